@@ -1,15 +1,17 @@
 """A year of work with 30 days of retention: what a removed task still needs, and what a claim then costs.
 
-`make test` runs the year with 100 tasks a day, five days at a time; `make soak` runs it with 100,000 a day,
-or as many as TESSERA_TASKS_A_DAY says.
+`make test` runs the year with 1,000 tasks a day. `make soak` runs it with 100,000 a day, or as many as
+TESSERA_TASKS_A_DAY says, and prints a line for each month. That takes hours and 7 GB of disk.
 """
 
 from __future__ import annotations
 
 import os
+import time
 import uuid
 from dataclasses import replace
 from pathlib import Path
+from statistics import median
 
 import apsw
 
@@ -20,9 +22,8 @@ from tessera.library import Tessera
 from tessera.testing import World
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
-TASKS_A_DAY = int(os.environ.get("TESSERA_TASKS_A_DAY", "100000")) if LONG else 100
-DAYS_AT_ONCE = 1 if LONG else 5
-STEADY_DAY = 100  # by then the room of removed tasks is used again
+TASKS_A_DAY = int(os.environ.get("TESSERA_TASKS_A_DAY", "100000")) if LONG else 1_000
+DAYS, DAYS_KEPT = 365, 30
 BYTES_A_TASK = 150
 
 
@@ -35,18 +36,20 @@ def test_a_year_of_work(tmp_path: Path) -> None:
     with tessera.open(str(path), runtime=runtime) as store:
         store.define_queue("q")
         for what in ("tasks", "events"):
-            store.set_retention(what, "*", 30)
+            store.set_retention(what, "*", DAYS_KEPT)
         first = _steps_of_a_claim(store)
-        for day in range(0, 365, DAYS_AT_ONCE):
-            if day == STEADY_DAY:
-                steady = path.stat().st_size
-            _work(store, TASKS_A_DAY * DAYS_AT_ONCE)
-            world.pass_seconds(DAYS_AT_ONCE * DAY_SECONDS)
+        sizes = {}
+        for day in range(1, DAYS + 1):
+            _work(store, TASKS_A_DAY)
+            world.pass_seconds(DAY_SECONDS)
             store.reap()
+            sizes[day] = _connection(store).pragma("page_count") * _connection(store).pragma("page_size")
+            if LONG and (day % DAYS_KEPT == 0 or day in (1, DAYS)):
+                ratio = _claim_by_one_in_a_new_store(store, tmp_path / f"new-{day}.db")
+                print(f"day {day}: {sizes[day]:,} bytes, a claim {ratio:.2f} times one in a new store")  # noqa: T201
 
-        assert store.counts().queues["q"].done <= 31 * TASKS_A_DAY + DAYS_AT_ONCE * TASKS_A_DAY
-        grown = path.stat().st_size - steady
-        assert grown / ((365 - STEADY_DAY) * TASKS_A_DAY) <= BYTES_A_TASK
+        assert store.counts().queues["q"].done <= (DAYS_KEPT + 1) * TASKS_A_DAY
+        assert (sizes[DAYS] - sizes[DAYS_KEPT]) / ((DAYS - DAYS_KEPT) * TASKS_A_DAY) <= BYTES_A_TASK
         assert _steps_of_a_claim(store) <= 1.1 * first
         assert LONG or store.verify().findings == []
 
@@ -68,11 +71,30 @@ def _work(store: Tessera, number: int) -> None:
             )
 
 
+def _connection(store: Tessera) -> apsw.Connection:
+    return store._door._engine._writer.connection
+
+
+def _claim_by_one_in_a_new_store(store: Tessera, path: Path) -> float:
+    """How many times as long a claim takes, in turns. It is printed, and no test depends on it."""
+    with tessera.open(str(path)) as new:
+        new.define_queue("q")
+        seconds: dict[Tessera, list[float]] = {store: [], new: []}
+        for _ in range(200):
+            for one, taken in seconds.items():
+                one.enqueue(queue="q", kind="k", brief={})
+                start = time.perf_counter()
+                lease = one.claim("q", "w")
+                taken.append(time.perf_counter() - start)
+                one.submit(lease.task_id, lease.fencing_token, None, uuid.uuid4().hex)
+    return median(seconds[store]) / median(seconds[new])
+
+
 def _steps_of_a_claim(store: Tessera) -> int:
     """How many steps SQLite takes for a claim."""
     store.enqueue_batch({"queue": "q", "kind": "k", "brief": {}} for _ in range(3))
     store.claim("q", "w")  # what is remembered is there
-    connection: apsw.Connection = store._door._engine._writer.connection
+    connection = _connection(store)
     counted = [0]
 
     def count() -> bool:
