@@ -93,9 +93,10 @@ agents: .venv/dev tmux agent-programs  ## scenes with agent programs, each TIMES
 mcp-conformance: .venv/dev .venv/mcp  ## the protocol's own suite and the inspector, on /mcp
 	$(BIN)/python -m pytest interop/mcp
 
-bench: .venv/dev  ## measure what docs/performance.md claims
+bench: .venv/dev tmux agent-programs  ## measure what docs/performance.md claims
 	$(BIN)/python -m benchmarks.startup
 	$(BIN)/python -m benchmarks.scale
+	$(BIN)/python -m benchmarks.limits
 	$(BIN)/python -m benchmarks.queue
 	$(BIN)/python -m benchmarks.http
 	$(BIN)/python -m benchmarks.beanstalkd
@@ -107,6 +108,7 @@ bench: .venv/dev  ## measure what docs/performance.md claims
 	$(BIN)/python -m benchmarks.lite
 	$(BIN)/python -m benchmarks.recall
 	$(BIN)/python -m benchmarks.wake
+	PYTHONPATH=tests $(BIN)/python -m benchmarks.idle_swarm
 	$(BIN)/python -m benchmarks.messages .
 	$(BIN)/python -m benchmarks.enqueue_files
 
@@ -115,7 +117,8 @@ bench-postgres: .venv/dev .venv/bench  ## measure what docs/guides/postgres.md c
 
 soak: .venv/dev  ## the long form of the racing, dying and power-cut tests, and a year of work
 	TESSERA_LONG=1 $(BIN)/python -m pytest tests/model tests/race tests/cases tests/crash tests/powercut tests/messages tests/wake \
-		tests/service/test_lifecycle.py tests/service/openapi tests/upkeep/test_deaths.py tests/upkeep/test_year.py
+		tests/service/test_lifecycle.py tests/service/openapi tests/upkeep/test_deaths.py tests/swarm/test_kills.py
+	TESSERA_LONG=1 $(BIN)/python -m pytest tests/upkeep/test_year.py --capture=no
 
 chaos: .venv/dev  ## kill and freeze nodes, workers and the database under load, on BACKEND=store or postgres
 	TESSERA_LONG=1 TESSERA_CHAOS_SEED=$(or $(SEED),$(shell date +%s)) $(BIN)/python -m pytest tests/chaos -k $(BACKEND) -vv
@@ -146,7 +149,7 @@ clean:  ## remove what was installed and made
 	touch $@
 
 # The adapters of Claude Code and Codex are installed as users get them, while npm installs the programs.
-.venv/agents/installed: tests/agents/package.json src/tessera/swarm/programs.py | .venv/dev
+.venv/agents/installed: tests/agents/package.json src/tessera/swarm/programs.py src/tessera/swarm/npm_packages.py | .venv/dev
 	@command -v npm > /dev/null || { echo "the tests with agent programs need npm: install node 20 or newer"; exit 1; }
 	mkdir -p $(@D) && cp $< $(@D)
 	XDG_DATA_HOME=$(CURDIR)/$(@D)/data $(BIN)/python -m tests.agents.adapters & adapters=$$!; \

@@ -7,6 +7,7 @@ from __future__ import annotations
 LONG_ONES = (
     "crash/test_crash.py", "verbs/test_every_verb.py", "upkeep/test_deaths.py",
     "agents/test_swarm.py", "agents/test_wakes_codex.py", "agents/test_wakes_claude.py", "test_pasted.py",
+    "upkeep/test_year.py", "agents/test_live.py", "agents/test_costs.py", "swarm/test_kills.py",
     "swarm/test_up.py", "swarm/test_agents.py", "swarm/test_landing.py",
     "cases/test_wake_terminals.py", "service/openapi/test_schemathesis.py", "model/test_model.py",
     "browser/test_pages.py", "wake/test_crash.py", "upkeep/test_verify.py", "powercut/test_power_cut.py",

@@ -13,7 +13,7 @@ from agents.model import Model
 from agents.scripts import say
 from agents.terminals import Terminal
 
-pytest.register_assert_rewrite("agents.wake_scenes")
+pytest.register_assert_rewrite("agents.live_scenes", "agents.wake_scenes")
 
 
 @pytest.fixture(scope="module")

@@ -27,7 +27,15 @@ class Say:
     text: str
 
 
-Step = Call | Say
+@dataclass(frozen=True)
+class Refuse:
+    """Answer as a provider does that does not serve the request."""
+
+    status: int
+    error: Mapping[str, Any]
+
+
+Step = Call | Say | Refuse
 Steps = Generator[Step, str, None]
 Script = Callable[[], Steps]
 

@@ -35,3 +35,10 @@ def test_live(terminal: Callable[..., Terminal], model: Model, program: str, pla
     screen.until("The moon is full")
     assert model.times_seen(prompt) == 1
     screen.leave()
+
+
+def test_adapters_have_a_node_that_is_new_enough(home: Home) -> None:
+    """Also where the machine's own is older."""
+    found = "from tessera.swarm.programs import program; print(program('claude', print).command[0])"
+    version = home.run(home.run("python", "-c", found).strip(), "--version")
+    assert int(version[1:].partition(".")[0]) >= 22

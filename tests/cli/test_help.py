@@ -18,6 +18,7 @@ from tessera.surface import SURFACE
 
 HEAVY = ["apsw", "msgspec", "rich", "uvicorn", "tessera.app", "tessera.library", "tessera.cli.options"]
 WITHOUT_JSON = {
+    "tessera open",
     "tessera export",
     "tessera retention root",
     "tessera retention verifier",

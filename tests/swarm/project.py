@@ -14,6 +14,7 @@ from typing import Any
 import psutil
 
 import tessera
+from tessera.swarm.programs import TESSERA
 
 AGENT = shlex.join([sys.executable, "-S", str(Path(__file__).with_name("scripted_agent.py"))])
 IDENTITY = {
@@ -75,7 +76,7 @@ class Project:
     def start(self, *words: str) -> Iterator[subprocess.Popen[str]]:
         """A command that runs beside the test, killed at the end if it is still there."""
         with subprocess.Popen(
-            [sys.executable, "-m", "tessera.cli.main", *words], cwd=self.path, env=self.env, text=True,
+            [*TESSERA, *words], cwd=self.path, env=self.env, text=True,
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
         ) as process:  # fmt: skip
             try:
@@ -101,7 +102,7 @@ class Project:
 
     def worktrees(self) -> list[str]:
         """The worktrees of attempts that are still there."""
-        return [path.name for path in (self.path / ".tessera" / "worktrees").iterdir()]
+        return [path.name for path in (self.path / ".tessera" / "worktrees").glob("*")]
 
 
 def _folder_of(process: psutil.Process) -> str:

@@ -21,7 +21,7 @@ OPTIONS = [
     {"optionId": "no", "name": "No", "kind": "reject_once"},
 ]
 _ids = itertools.count(1)
-costs = {"USD": 0.25}
+TURN_USD = 0.25
 
 
 def send(**message: Any) -> None:
@@ -38,8 +38,12 @@ def say(session: str, text: str) -> None:
     update(session, "agent_message_chunk", content={"type": "text", "text": text}, messageId=f"m{next(_ids)}")
 
 
-def tell_cost(session: str) -> None:
-    cost = {"amount": costs["USD"], "currency": "USD"}
+def spend(session: str, usd: float) -> None:
+    """The protocol tells what the whole session has cost."""
+    with (SESSIONS / f"{session}.costs").open("a+") as file:
+        file.write(f"{usd}\n")
+        file.seek(0)
+        cost = {"amount": sum(map(float, file)), "currency": "USD"}
     update(session, "usage_update", used=10, size=100, cost=cost)
 
 
@@ -74,10 +78,11 @@ def turn(session: str, prompt: str) -> str:
     file = SESSIONS / session
     steps = [line[2:] for line in prompt.splitlines() if line.startswith("> ")]
     steps = steps or os.environ.get("SCRIPTED_STEPS", "").splitlines()
-    steps = steps or json.loads(file.read_text())
+    steps = steps or (json.loads(file.read_text()) if file.exists() else [])
     while steps:
-        word, _, rest = steps.pop(0).partition(" ")
-        save(file, steps)
+        word, _, rest = steps[0].partition(" ")
+        save(file, steps if word == "write" else steps[1:])  # after a kill, a file is written again
+        del steps[0]
         if word == "write":
             name, _, text = rest.partition(" ")
             Path(name).write_text(f"{text}\n")
@@ -95,7 +100,7 @@ def turn(session: str, prompt: str) -> str:
                 subprocess.run(rest, shell=True, check=True)
         elif word == "leave":  # a process behind, outside of the group
             subprocess.Popen(["sleep", rest], start_new_session=True)
-        elif word == "crash" and os.environ["TESSERA_ATTEMPT"] == rest:
+        elif word == "crash" and rest in ("always", os.environ["TESSERA_ATTEMPT"]):
             sys.exit("scripted: out of memory")
         elif word == "hang":
             Path(rest).touch()
@@ -106,10 +111,12 @@ def turn(session: str, prompt: str) -> str:
                     return "cancelled"
             sys.exit("nobody is there any more")  # a next step would be begun, and not come to its end
         elif word == "cost":  # so many dollars; whoever minds has a moment to cancel the turn
-            costs["USD"] = float(rest)
-            tell_cost(session)
+            spend(session, float(rest))
             if select.select([sys.stdin], [], [], 1)[0]:
                 return "cancelled"
+        elif word == "await":
+            while not (SESSIONS / rest).exists():
+                time.sleep(0.05)
         elif word == "say":
             say(session, rest)
         elif word == "fail":  # the model does not answer: these words are not the agent's
@@ -130,8 +137,9 @@ def main() -> None:
             send(id=number, result={"protocolVersion": 1, "agentCapabilities": capabilities})
         elif method == "session/new":
             session = f"s{time.time_ns()}"
-            (SESSIONS / session).write_text("[]")
             send(id=number, result={"sessionId": session})
+        elif method == "session/resume" and not (SESSIONS / params["sessionId"]).exists():
+            send(id=number, error={"code": -32002, "message": "Nothing was ever said in this session"})
         elif method in ("session/resume", "session/set_mode"):
             send(id=number, result={})
         elif method == "session/prompt" and os.environ.get("SCRIPTED_LOGGED_OUT"):
@@ -139,7 +147,7 @@ def main() -> None:
         elif method == "session/prompt":
             session = params["sessionId"]
             reason = turn(session, params["prompt"][0]["text"])
-            tell_cost(session)
+            spend(session, TURN_USD)
             usage = {"inputTokens": 7, "outputTokens": 3, "totalTokens": 10}
             send(id=number, result={"stopReason": reason, "usage": usage})
 

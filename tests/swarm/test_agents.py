@@ -7,6 +7,8 @@ from pathlib import Path
 from agents.waiting import until
 from swarm.project import AGENT, Project
 
+from tessera.core.timestamps import instant_us
+
 WORK = ("work", "fixes", "--worker", "w", "--agent", AGENT, "--poll", "0.05")
 
 
@@ -68,6 +70,7 @@ def test_what_a_task_may_cost(project: Project) -> None:
         assert worker.wait(120) == 0
     (output,) = project.outputs("dear")
     assert (output["answer"], output["files"]) == ("Done.", ["a.txt", "b.txt"])
+    assert [job.cost_usd for job in project.store.jobs("dear").jobs] == [3.25, 1.75, 0.25]  # each dollar once
 
 
 def test_what_a_day_may_cost(project: Project) -> None:
@@ -102,6 +105,7 @@ def test_a_limit_counts_for_all_who_use_the_account(project: Project) -> None:
     """Workers of that account wait until its pause ends; those of another one go on."""
     project.task("limited", "stop API Error: 429 Too Many Requests")
     project.run(*WORK, "--once", "--account", "shared")
+    assert "at its account's limit until" in project.run("top")
     with project.start(*WORK, "--once", "--account", "shared") as waits:
         project.task("plain", "say Done.")
         assert "done: plain" in project.run(*WORK, "--once", "--account", "spare")
@@ -206,3 +210,72 @@ def test_what_is_refused(project: Project, tmp_path: Path) -> None:
     elsewhere = ("--agent", AGENT, "--repository", str(tmp_path / "elsewhere"))
     assert "is in no git repository" in project.run(*work, *elsewhere, code=1)
     assert project.store.task("plain").failures == 0
+
+
+def test_the_budget_of_a_queue(project: Project) -> None:
+    """It counts for all days, and holds back no other queue of the worker."""
+    project.store.define_queue("docs")
+    for name in ("one", "two"):
+        project.task(name, "say Done.")
+    with project.start(*WORK, "--also", "docs", "--budget", "fixes.tokens=10"):
+        (question,) = until(lambda: project.store.questions(open=True).questions, "the question")
+        assert question.question == "May the agents of the queue fixes use more than 10 tokens in all?"
+        project.task("other", "say Done.", queue="docs")
+        until(lambda: project.outputs("other"), "the other queue to go on")
+        assert project.store.task("two").attempts == 0
+
+
+def test_costs_without_a_result(project: Project) -> None:
+    """What an agent has spent counts though it crashes, so a task is not tried again beyond its budget."""
+    project.task("dear", "cost 1.5", "crash always")
+    with project.start(*WORK, "--task-usd", "2"):
+        (question,) = until(lambda: project.store.questions(open=True).questions, "the question")
+    assert question.question == "May the agent spend more than 2.00 USD on this task?"
+    assert project.store.task("dear").failures == 1
+    assert project.store.jobs("dear").jobs[0].cost_usd == 1.5
+
+
+def test_the_same_failure_again_and_again(project: Project) -> None:
+    """A worker slows down, then stops and asks, before the whole queue has died."""
+    project.store.define_queue("fixes", max_attempts=1)
+    for number in range(5):
+        project.task(f"t{number}", "crash always")
+    project.task("spared", "say Done.")
+    with project.start(*WORK, "--drain") as worker:
+        (question,) = until(lambda: project.store.questions(open=True).questions, "the question")
+        assert "5 tasks in a row have failed with: exit code 1: scripted: out of memory" in question.question
+        assert project.store.task("spared").attempts == 0
+        project.store.answer(question.question_id, "allow")
+        assert worker.wait(60) == 0
+    assert project.store.task("spared").state == "done"
+    fourth, fifth = (instant_us(project.store.task(name).updated_at) for name in ("t3", "t4"))
+    assert fifth - fourth > 4_000_000
+
+
+def test_a_conversation_stays_with_its_program(project: Project) -> None:
+    """Also if the worker of another program claims the task after the answer."""
+    project.task("asks", "run echo one > a.txt", "say Ran it.")
+    project.run(*WORK, "--once")
+    project.store.resume("asks", "allow")
+    project.run("work", "fixes", "--worker", "other", "--agent", "false", "--resume", AGENT, "--once")
+    assert project.outputs("asks")[0]["branch"] == "tessera/asks/1"
+
+
+def test_no_stash(project: Project) -> None:
+    """An agent's changes stay in its worktree. The user's stash stays too, and so does git's own upkeep."""
+    (project.path / "README").write_text("Mine.\n")
+    project.git("stash")
+    project.task("stashes", "write README theirs", "run ! git stash 2> said", "run git pack-refs --all")
+    project.run(*WORK, "--once", "--allow", "execute")
+    (output,) = project.outputs("stashes")
+    assert "+theirs" in output["diff"]
+    assert "+Tessera refuses git stash" in output["diff"]
+    assert project.git("show", "stash:README") == "Mine."
+
+
+def test_a_stuck_agent(project: Project) -> None:
+    """One that does nothing under a second lease either has failed."""
+    project.store.define_queue("fixes", lease_seconds=4, max_attempts=1)
+    project.task("stuck", "think", "think")
+    project.run(*WORK, "--drain")
+    assert "seems stuck" in project.outputs("stuck")[0]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from agents.waiting import until
 from swarm.project import AGENT, Project
 
@@ -12,6 +14,7 @@ def test_branches_land(project: Project) -> None:
     """What conflicts or does not pass comes back as a task, whose agent begins with the work and mends it.
     The user's own changes are left alone, and a branch that touches them waits.
     """
+    project.git("config", "merge.autoStash", "true")
     project.task("first", "write a.txt first")
     project.task("second", "write a.txt second", alone=["path:a.txt"])
     project.task("breaks", "break broken")
@@ -32,7 +35,10 @@ def test_branches_land(project: Project) -> None:
         assert "Do first" in landed["second"]["why"]  # why the other side has changed it
         assert "`test ! -e broken` fails on the merged state" in landed["breaks"]["why"]
         assert (project.path / "README").read_text() == "My own words.\n"
+        until(lambda: project.store.task("land:readme").not_before, "the last one to wait")
+        assert project.git("stash", "list") == ""
         project.git("checkout", "--quiet", "README")
+        project.run("tasks", "edit", "land:readme", "--delay", "0")
 
         project.store.define_queue("fixes", paused=False)
         project.run(*WORK, "--drain")
@@ -44,8 +50,33 @@ def test_branches_land(project: Project) -> None:
         said = lander.communicate(timeout=60)[1]
         assert lander.returncode == 0
     assert "tessera/second/1 has not landed: Conflicts in a.txt. It goes back as again1:second" in said
+    assert "main is unchanged, and no merge is left to resolve" in said
     assert project.git("show", "main:a.txt") == "second"
     assert (project.path / "README").read_text() == "landed\n"
     assert project.git("ls-tree", "--name-only", "main") == "README\na.txt"
     assert project.git("status", "--porcelain") == ""
     assert project.git("branch", "--format=%(refname:short)") == "main"  # the others have landed
+
+
+def test_pushes(project: Project, tmp_path: Path) -> None:
+    """Nothing is pushed unless a remote is named, and nothing there is overwritten without `--force`."""
+    remote = str(tmp_path / "remote")
+    project.git("init", "--quiet", "--bare", remote)
+    project.git("remote", "add", "origin", remote)
+    project.commit("theirs", "Only in the remote.")
+    project.git("push", "--quiet", "origin", "main")
+    theirs = project.git("rev-parse", "main")
+    project.git("reset", "--quiet", "--hard", "HEAD~")
+    project.store.define_queue("fixes.landing", backoff_base_seconds=0)
+    for name in ("a", "b"):
+        project.task(name, f"write {name}.txt one")
+    project.run(*WORK, "--drain")
+    land = ("land", "fixes", "--worker", "l", "--once")
+
+    project.run(*land)
+    assert "has landed in main, but origin has not taken it" in project.run(*land, "--push", "origin")
+    assert project.git("-C", remote, "rev-parse", "main") == theirs
+
+    project.run(*land, "--push", "origin", "--force")
+    assert project.git("-C", remote, "rev-parse", "main") == project.outputs("land:b")[-1]["landed"]
+    assert len(project.git("log", "--merges", "--oneline").splitlines()) == 2

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import plistlib
 import shlex
 import subprocess
 from configparser import ConfigParser
@@ -13,9 +14,14 @@ from agents.waiting import until
 from swarm.project import AGENT, Project
 
 import tessera
+from tessera.core.errors import InvalidRequest
+from tessera.core.limits import DAY_SECONDS
+from tessera.swarm import pages_key, swarm_file
 from tessera.swarm.repository import Repository
 from tessera.swarm.swarm_file import command_for_tests
 from tessera.swarm.task_lists import tasks_in
+from tessera.swarm.worktrees import Worktrees
+from tessera.testing import World
 
 
 def test_up_again_after_kills(project: Project) -> None:
@@ -49,6 +55,65 @@ def test_up_again_after_kills(project: Project) -> None:
     assert "no agents were up" in project.run("down")
 
 
+def test_agents_finish(project: Project) -> None:
+    """After `down --finish` the task at hand is done and lands, and no other begins. The agent is a plain
+    command on two queues, and the repository has a module named like one of Tessera's.
+    """
+    project.commit("click.py", "raise SystemExit('the wrong click')")
+    command = "cat > prompt.txt; until test -e $SCRIPTED_SESSIONS/go; do sleep 0.05; done; echo Wrote it."
+    (project.path / "swarm.toml").write_text(
+        f'[[agents]]\ncommand = "{command}"\nqueues = ["tasks", "fixes"]\nprompt = "--Be brief."\n',
+        encoding="utf-8-sig",
+    )
+    project.task("first", "the first one")
+    project.task("second")
+    with project.start("up") as swarm:
+        until(lambda: project.store.task("first").state == "leased", "the agent to be at work")
+        with project.start("down", "--finish") as down:
+            assert any("no further task begins" in line for line in swarm.stderr)
+            Path(project.env["SCRIPTED_SESSIONS"], "go").touch()
+            assert (down.wait(60), swarm.wait(60)) == (0, 0)
+        assert "fixes: 1 done, 1 to do, 0 dead" in swarm.stderr.read()
+    assert project.outputs("first")[0]["answer"] == "Wrote it."
+    assert project.git("show", "main:prompt.txt").startswith(
+        "--Be brief.\n\n# Your task: Do first\n\n> the first"
+    )
+    assert project.store.task("second").attempts == 0
+
+
+def test_the_key_is_renewed(project: Project, store: tessera.Tessera, world: World) -> None:
+    """A week before its end, and when it was revoked. The former one counts for as long as it would have."""
+    repository, file = Repository(project.path), project.path / ".tessera" / "key"
+    keys = []
+    for days in (0, 6, 2):
+        world.pass_seconds(days * DAY_SECONDS)
+        pages_key.renew(store, repository, world.runtime().now_us())
+        keys.append(file.read_text())
+    assert keys[0] == keys[1] != keys[2]
+    assert [store.as_key(key).queues() for key in keys] == [[]] * 3
+    assert file.stat().st_mode & 0o777 == 0o600
+    pages_key.revoke_all(store, repository)
+    assert pages_key.renew(store, repository, world.runtime().now_us())
+
+
+@pytest.mark.parametrize(
+    ("lines", "said"),
+    [
+        ("count = 2", "either a program or a command"),
+        ('program = "claude"\ncommand = "true"', "either a program or a command"),
+        ('command = "true"\nlive = true', "needs a program"),
+        ('program = "claude"\nallow = ["git"]', "begins with no kind of action"),
+        ('program = "claude"\n[landing]\nforce = true', "name the remote"),
+        ('program = "claude"\n[budgets.other]\nusd = 1', "no agents work on a queue of that name"),
+    ],
+)
+def test_wrong_settings(tmp_path: Path, lines: str, said: str) -> None:
+    """They are refused before anything starts."""
+    (tmp_path / "swarm.toml").write_text(f"[[agents]]\n{lines}\n")
+    with pytest.raises(InvalidRequest, match=said):
+        swarm_file.read(tmp_path / "swarm.toml")
+
+
 def test_undo(project: Project) -> None:
     """All that `init` and `up` have set is gone. The store stays, and so does what nobody has merged."""
 
@@ -74,11 +139,15 @@ def test_undo(project: Project) -> None:
         env=project.env, text=True,
     )  # fmt: skip
     assert again == printed
-    worktree = Repository(project.path).begin("half", 1, "main")
+    job = plistlib.loads(project.run("up", "--launchd").encode())
+    assert job["ProgramArguments"] == shlex.split(unit["Service"]["ExecStart"])
+    assert job["WorkingDirectory"] == str(project.path)
+    assert job["EnvironmentVariables"]["TESSERA_STORE"] == project.env["TESSERA_STORE"]
+    worktree = Worktrees(Repository(project.path)).begin("half", 1, "main")
     (Path(worktree.path) / "half.txt").write_text("Half of it\n")
 
     said = project.run("down", "--undo")
-    assert "the branch tessera/half/1" in said
+    assert "tessera/half/1 (1 file changed, 1 insertion(+)). To take it: git merge tessera/half/1" in said
     assert "[[agents]]" in said
     assert project.git("show", "tessera/half/1:half.txt") == "Half of it"
     project.git("branch", "-D", "tessera/half/1")

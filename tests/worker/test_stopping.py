@@ -102,12 +102,12 @@ def test_a_worker_that_is_told_to_stop_claims_nothing_on_its_way_out(place, monk
     asked, late = threading.Event(), []
     claim, clear = Shift._claim, Shift._clear
 
-    async def claims(shift, key, wait_seconds, **more):
+    async def claims(shift, queues, key, wait_seconds, **more):
         """A claim that waits never comes to the service, which could else give it the late task."""
         asked.set()
         if wait_seconds:
             await asyncio.Event().wait()
-        return await claim(shift, key, wait_seconds, **more)
+        return await claim(shift, queues, key, wait_seconds, **more)
 
     async def clears(shift, key):
         late.append(place.enqueue())

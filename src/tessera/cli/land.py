@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 @click.option("--repository", metavar="FOLDER", default=".", show_default=True,
               type=click.Path(exists=True, file_okay=False, path_type=Path),
               help="The git repository.")  # fmt: skip
+@click.option("--push", metavar="REMOTE", help="Push the target branch there after each landing.")
+@click.option("--force", is_flag=True, help="Push with --force-with-lease.")
 @options.worker
 @click.option("--once", is_flag=True, help="Wait for a branch, land it, then end.")
 @click.option("--drain", is_flag=True, help="End when no branch of the queue is left to land.")
@@ -30,13 +32,13 @@ if TYPE_CHECKING:
 @options.takes_store
 def land(
     store: Tessera, queue: str, worker: str, check: str | None, into: str | None, repository: Path,
-    quiet: bool, **how: Any,
+    quiet: bool, push: str | None, force: bool, **how: Any,
 ) -> None:  # fmt: skip
     """Merge the branches that agents have finished, one at a time.
 
     A branch is merged in a worktree of its own. If the command of --check passes there, the target branch
     moves forward to the merge. What conflicts or fails goes back to the queue as a task, with the reason, and
-    its agent begins with the branch's work. Nothing is pushed.
+    its agent begins with the branch's work. Nothing is pushed without --push.
 
     If the target branch is checked out, its files change with it. Changes of your own that are in the way are
     left alone, and the branch waits for them.
@@ -47,14 +49,17 @@ def land(
       tessera land fixes --worker lander --check "make test"
     """
     from tessera.cli.work_handler import Lines
-    from tessera.swarm.landing import LandingHandler
+    from tessera.swarm.landing import LandingHandler, define_queue_for
     from tessera.swarm.repository import Repository
-    from tessera.swarm.set_up import landing_queue
     from tessera.worker import Worker
 
+    if force and push is None:
+        raise click.UsageError("--force is about a push: name the remote with --push")
     place = Repository(repository)
     into = into or place.current_branch()
     place.commit_of(into)
-    lander = Worker(landing_queue(store, queue), store, name=worker, listener=Lines(quiet))
-    lander.handles()(LandingHandler(place, into, check, partial(click.echo, err=True)))
+    lander = Worker(define_queue_for(store, queue), store, name=worker, listener=Lines(quiet))
+    lander.handles()(
+        LandingHandler(place, into, check, partial(click.echo, err=True), push=push, force=force)
+    )
     lander.run(**how)

@@ -22,6 +22,7 @@ COMMANDS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "init": ("swarm", "Write `swarm.toml`, which says which agents work on this repository."),
         "up": ("swarm", "Start the agents that `swarm.toml` names, and keep them running."),
         "down": ("swarm", "End the agents of this repository."),
+        "open": ("swarm", "Sit down at a live session, or open the conversation of a task's agent."),
     },
     "Queues and tasks": {
         "queues": ("queues", "Define, list, pause and resume queues."),

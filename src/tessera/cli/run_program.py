@@ -103,7 +103,15 @@ class Program:
     process does, even if it is killed.
     """
 
-    def __init__(self, command: Sequence[str], stdin: bytes, lease: bytes, env: Mapping[str, str]) -> None:
+    def __init__(
+        self,
+        command: Sequence[str],
+        stdin: bytes,
+        lease: bytes,
+        env: Mapping[str, str],
+        cwd: str | None = None,
+    ) -> None:
+        self._cwd = cwd
         self._command = command
         self._given = {"stdin": stdin, "lease.json": lease}
         self._env = env
@@ -134,7 +142,7 @@ class Program:
         self._files.callback(self._leash.let_go)
         self._process = subprocess.Popen(  # noqa: S603 - running the user's command is the purpose
             self._command, stdin=stdin, stdout=self._stdout, stderr=self._stderr, start_new_session=True,
-            env={**self._env, "TESSERA_LEASE_FILE": str(self._home / "lease.json")},
+            env={**self._env, "TESSERA_LEASE_FILE": str(self._home / "lease.json")}, cwd=self._cwd,
         )  # fmt: skip
         self._started = True
         self._leash.hold(self._process.pid)

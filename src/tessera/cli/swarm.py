@@ -1,14 +1,18 @@
-"""`tessera init`, `up` and `down`: agents on a repository, from one file."""
+"""`tessera init`, `up`, `down` and `open`: agents on a repository, from one file."""
 
 from __future__ import annotations
 
 import os
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
 from tessera.cli import options
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
 
 
 @click.command()
@@ -18,7 +22,8 @@ from tessera.cli import options
               help="How many agents of each program.")  # fmt: skip
 @click.option("--check", metavar="COMMAND",
               help="Must pass before a branch lands.  [default: how the repository's tests run]")  # fmt: skip
-def init(agents: tuple[str, ...], count: int, check: str | None) -> None:
+@click.option("--live", is_flag=True, help="Sessions in terminals that you can sit down at.")
+def init(agents: tuple[str, ...], count: int, check: str | None, live: bool) -> None:
     """Write `swarm.toml`, which says which agents work on this repository.
 
     A repository without a commit gets an empty one, for agents to begin from. A file that is there is kept.
@@ -42,7 +47,7 @@ def init(agents: tuple[str, ...], count: int, check: str | None) -> None:
     if not found:
         raise InvalidRequest("no agent program is installed here that Tessera knows: name one with --agent")
     check = check or swarm_file.command_for_tests(repository.root)
-    path.write_text(swarm_file.written(found, count, check))
+    path.write_text(swarm_file.written(found, count, check, live=live))
     click.echo(f"{path}: {', '.join(found)}, {count} of each. Branches land after: {check or 'no check'}")
     click.echo("Next: tessera up TASKS.txt   (one task to a line)")
 
@@ -51,8 +56,9 @@ def init(agents: tuple[str, ...], count: int, check: str | None) -> None:
 @click.argument("tasks", required=False, type=click.Path(exists=True, dir_okay=False, path_type=Path))
 @click.option("--drain", is_flag=True, help="End when all tasks are done and all branches have landed.")
 @click.option("--unit", is_flag=True, help="Start nothing: print a unit by which systemd runs this.")
+@click.option("--launchd", is_flag=True, help="The same for launchd: put it into ~/Library/LaunchAgents.")
 @options.takes_url
-def up(url: str, tasks: Path | None, drain: bool, unit: bool) -> None:
+def up(url: str, tasks: Path | None, drain: bool, unit: bool, launchd: bool) -> None:
     """Start the agents that `swarm.toml` names, and keep them running.
 
     They run until Ctrl-C or `tessera down`.
@@ -75,9 +81,8 @@ def up(url: str, tasks: Path | None, drain: bool, unit: bool) -> None:
     from tessera.core.limits import TASKS_PER_BATCH_MAX
     from tessera.core.store_urls import is_service
     from tessera.core.text_decoding import decoded
-    from tessera.swarm import supervisor, swarm_file
+    from tessera.swarm import supervisor, swarm_file, units
     from tessera.swarm import up as swarm_up
-    from tessera.swarm.programs import program
     from tessera.swarm.repository import Repository
     from tessera.swarm.task_lists import tasks_in
 
@@ -89,25 +94,27 @@ def up(url: str, tasks: Path | None, drain: bool, unit: bool) -> None:
     swarm_up.refuse_tasks_for_nobody(listed, swarm)
     place = _place(url)
     if unit:
-        from tessera.swarm import systemd_unit
-
-        programs = [one.program for one in swarm.agents for _ in range(one.count)]
-        click.echo(systemd_unit.unit(repository, place, programs, os.environ), nl=False)
+        programs = [one.runs.split()[0] for one in swarm.agents for _ in range(one.count)]
+        click.echo(units.systemd(repository, place, programs, os.environ), nl=False)
         return
-    for one in swarm.agents:
-        program(one.program, say)  # one that is missing would be started again and again
+    if launchd:
+        click.echo(units.launchd(repository, place, os.environ), nl=False)
+        return
+    swarm_up.refuse_missing_programs(swarm, say)
     repository.ignore(place)
-    with supervisor.only_one(repository.folder(swarm_up.LOCK)), tessera.open(url) as store:
-        swarm_up.make_ready(store, swarm, repository)
+    with (
+        supervisor.Signals() as signals,
+        supervisor.only_one(repository.folder(supervisor.LOCK)),
+        tessera.open(url) as store,
+    ):
+        env = {**os.environ, "TESSERA_STORE": place}
+        running = swarm_up.RunningSwarm(swarm, repository, store, env, say, real_runtime())
         if tasks is not None:
             for first in range(0, len(listed), TASKS_PER_BATCH_MAX):
                 store.enqueue_batch(listed[first : first + TASKS_PER_BATCH_MAX])
             say(f"tasks from {tasks}: {len(listed)}, on the queue {swarm.queues[0]}")
-        swarm_up.key_file(store, repository, say)
         say("tessera top   shows who does what, and what agents ask you")
-        runtime = real_runtime()
-        parts = swarm_up.parts(swarm, repository, {**os.environ, "TESSERA_STORE": place}, runtime)
-        supervisor.watch(parts, lambda: drain and swarm_up.is_done(store, swarm), say)
+        running.run(signals, drain=drain)
 
 
 def _place(url: str) -> str:
@@ -116,13 +123,15 @@ def _place(url: str) -> str:
 
 
 @click.command()
+@click.option("--finish", is_flag=True, help="Let them finish the tasks at hand first, and land these.")
 @click.option("--undo", is_flag=True,
               help="Remove `swarm.toml` and whatever else `init` and `up` have set here.")  # fmt: skip
 @options.takes_url
-def down(url: str, undo: bool) -> None:
+def down(url: str, finish: bool, undo: bool) -> None:
     """End the agents of this repository.
 
     Waits until their tasks are given back. What an agent has written and said is kept for the next `up`.
+    Then it lists what has not landed, also if no agents were up.
 
     With --undo the repository is as before, but for the commits. Branches that are not merged stay, and so
     does the store with its tasks.
@@ -132,17 +141,48 @@ def down(url: str, undo: bool) -> None:
       tessera down
       tessera down --undo
     """
-    from tessera.swarm import supervisor
-    from tessera.swarm import up as swarm_up
+    import signal
+    from contextlib import suppress
+
+    from tessera.core.errors import InvalidRequest
+    from tessera.swarm import leftovers, pages_key, supervisor, swarm_file
     from tessera.swarm.repository import Repository
+    from tessera.swarm.undo import clear
 
     repository = Repository(Path.cwd())
-    was_up = supervisor.end(repository.folder(swarm_up.LOCK))
+    if finish:
+        click.echo("waiting for the tasks at hand: `tessera top` shows them, `tessera down` ends them now")
+    was_up = supervisor.end(
+        repository.folder(supervisor.LOCK), supervisor.FINISH if finish else signal.SIGTERM
+    )
     click.echo("the agents have ended" if was_up else "no agents were up")
     if undo:
-        from tessera.swarm.undo import clear, revoke_keys
-
-        if repository.folder(swarm_up.KEY).exists():
+        if repository.folder(pages_key.FILE).exists():
             with options.opened(url, None, makes=False) as store:
-                revoke_keys(store, repository)
+                pages_key.revoke_all(store, repository)
         clear(repository, _place(url), click.echo)
+        return
+    into = "HEAD"
+    with suppress(InvalidRequest):  # agents can be ended whatever has become of the file
+        into = repository.commit_of(swarm_file.read(repository.root / swarm_file.FILE).landing.into or into)
+    for line in leftovers.report(repository, into):
+        click.echo(line)
+
+
+@click.command()
+@click.argument("name", metavar="SESSION_OR_TASK")
+@options.takes_store
+def open(store: Tessera, name: str) -> None:
+    """Sit down at a live session, or open the conversation of a task's agent.
+
+    F12 leaves a live session, which goes on. Of any other agent you get a copy of the conversation, in the
+    agent's own program: what you say there does not reach the task.
+
+    \b
+    Example:
+      tessera open claude-1
+      tessera open do-3f9c2a61b07e
+    """
+    from tessera.swarm.open_session import root_of, sit_down
+
+    sit_down(store, root_of(Path.cwd()), name)

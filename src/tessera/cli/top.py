@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
@@ -19,8 +20,8 @@ if TYPE_CHECKING:
 def top(store: Tessera) -> None:
     """Watch who works on what and what waits for you, and act on it.
 
-    The keys at the bottom answer a question, requeue a dead task, pause a queue and open a task. Into a pipe
-    it prints one picture and ends.
+    The keys at the bottom answer a question, requeue a dead task, pause a queue and show a task. In the
+    agents' repository they also open a session. Into a pipe it prints one picture and ends.
 
     \b
     Example:
@@ -29,14 +30,16 @@ def top(store: Tessera) -> None:
     """
     from tessera.cli import text_layout
     from tessera.cli.top_picture import picture
+    from tessera.swarm.open_session import root_of
 
-    first = picture(store)
+    root = root_of(Path.cwd())
+    first = picture(store, root)
     if not (sys.stdin.isatty() and sys.stdout.isatty()) or os.environ.get("TERM", "dumb") == "dumb":
         text_layout.write(first.plain())
         return
     from tessera.cli.top_live import LiveView
 
     try:
-        LiveView(store, first).run()
+        LiveView(store, first, root).run()
     except (KeyboardInterrupt, EOFError):
         return

@@ -6,6 +6,8 @@ import os
 import signal
 import sys
 from collections.abc import Callable
+from functools import partial
+from pathlib import Path
 from typing import Final
 
 import click
@@ -23,6 +25,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.exact_json import document
 from tessera.core.limits import SECOND_US
 from tessera.library import Tessera
+from tessera.swarm.open_session import sit_down
 
 LOOK_US: Final = 2 * SECOND_US  # between two looks at the store
 TIMES: Final = 5  # a look that took long is followed by a pause of so many times that
@@ -34,8 +37,8 @@ _NOTHING: Final = Line("", ())
 class LiveView:
     """The last picture, the chosen line, and the details of a task while they are open."""
 
-    def __init__(self, store: Tessera, first: Picture) -> None:
-        self._store, self._picture = store, first
+    def __init__(self, store: Tessera, first: Picture, root: Path | None) -> None:
+        self._store, self._picture, self._root = store, first, root
         for size in ("COLUMNS", "LINES"):  # as a shell may have exported them: the terminal's size may change
             os.environ.pop(size, None)
         self._console = Console(highlight=False, emoji=False, markup=False)
@@ -52,12 +55,12 @@ class LiveView:
         be edited and pasted. A signal that ends the program gives the terminal back, as Ctrl-C does.
         """
         signal.signal(signal.SIGTERM, signal.default_int_handler)
-        while self._watch():
-            self._attempt(self._answer)
+        while act := self._watch():
+            self._attempt(act)
             self._due_us = 0
 
-    def _watch(self) -> bool:
-        """Look and act until somebody quits (False) or wants to answer the chosen question (True)."""
+    def _watch(self) -> Callable[[], None] | None:
+        """Look and act until somebody quits, or wants what needs the usual screen: that is returned."""
         with self._console.screen(), Keys(sys.stdin.fileno()) as keys:
             size: ConsoleDimensions | None = None  # that the screen was drawn for
             while True:
@@ -69,18 +72,25 @@ class LiveView:
                     self._draw()
                 key = keys.press(KEY_SECONDS)
                 if key == "q":
-                    return False
+                    return None
                 if key == "a" and self._line.question_id:
-                    return True
+                    return self._answer
+                if key == "o" and self._session:
+                    return partial(sit_down, self._store, self._root, self._session)
                 if key:
                     self._said = ""
                     self._act(key)
                     size = None
 
+    @property
+    def _session(self) -> str:
+        """The live session or the task whose agent can be opened on the chosen line."""
+        return "" if self._root is None else self._line.session or self._line.task_id
+
     def _look(self) -> None:
         began_us = self._elapsed_us()
         try:
-            self._picture = picture(self._store)
+            self._picture = picture(self._store, self._root)
             if self._details is not None:
                 self._open()
         except TesseraError as refusal:
@@ -191,6 +201,7 @@ class LiveView:
             ("Up/Down", "choose" if self._details is None else "scroll"),
             ("Enter", ("details" if line.task_id else "") if self._details is None else "back"),
             ("a", "answer" if line.question_id else ""),
+            ("o", "open session" if self._session else ""),
             ("r", "requeue" if line.dead else ""),
             ("p", f"{pauses} {line.queue}" if line.queue else ""),
             ("q", "quit"),

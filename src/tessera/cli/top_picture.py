@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import platform
 from collections.abc import Iterator, Sequence
 from itertools import islice
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from tessera.cli.safe_text import shortened
 from tessera.cli.text_layout import Group, Shown, Table, Text
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.timestamps import instant_us, rfc3339
+from tessera.swarm import agent_limits
+from tessera.swarm.live import listing
 
 if TYPE_CHECKING:
     from tessera import models
@@ -32,6 +36,7 @@ class Line(Struct, frozen=True):
     task_id: str = ""
     question_id: str = ""
     dead: bool = False
+    session: str = ""  # the name of a live one
 
 
 class Part(Struct, frozen=True):
@@ -67,17 +72,24 @@ class Picture(Struct, frozen=True):
         return Group(*shown)
 
 
-def picture(store: Tessera) -> Picture:
-    """Look at a store."""
+def picture(store: Tessera, root: Path | None = None) -> Picture:
+    """Look at a store, and at the live sessions of a repository."""
     counts, queues = store.counts(), store.queues()
     now_us = instant_us(counts.as_of)
     costs = store.costs(since=rfc3339(now_us - COST_SECONDS * SECOND_US))
     questions = store.questions(open=True, limit=LINES_MAX)
     dead = store.find_tasks(state="dead", unresolved=True, limit=LINES_MAX)
-    waiting = [*_questions(questions, now_us), *_dead(dead, now_us)]
-    working = list(islice(_working(store, now_us), LINES_MAX))
+    workers = store.workers()
+    busy = {one.worker for one in workers if one.tasks}
+    idle = [entry for entry in listing.entries(root) if entry.worker not in busy] if root else []
+    waiting = [*_questions(questions, now_us), *_sessions(idle, waiting=True), *_dead(dead, now_us)]
+    working = [*islice(_working(store, workers, now_us), LINES_MAX), *_sessions(idle, waiting=False)]
+    if agent_limits.QUEUE in counts.queues:
+        working += _paused_accounts(store, now_us)
     more = "" if questions.next is dead.next is None else " or more"
     time = f"{counts.as_of[11:19]} UTC"
+    here = None if root is None else f"@{platform.node()}:{root}"  # how the names of its workers end
+    waiting, working = ([_without(here, line) for line in lines] for lines in (waiting, working))
     return Picture(
         time=time,
         head=f"{sum(one.leased for one in counts.queues.values())} working, "
@@ -94,6 +106,10 @@ def picture(store: Tessera) -> Picture:
     )  # fmt: skip
 
 
+def _without(ending: str | None, line: Line) -> Line:
+    return structs.replace(line, cells=tuple(cell.removesuffix(ending or "") for cell in line.cells))
+
+
 def _questions(page: models.Questions, now_us: int) -> Iterator[Line]:
     for one in page.questions:
         cells = ("asks", _short(one.question), _age(one.asked_at, now_us), one.asked_by or "", one.queue)
@@ -107,9 +123,27 @@ def _dead(page: models.FoundTasks, now_us: int) -> Iterator[Line]:
         yield Line(one.task_id, cells, one.queue, one.task_id, dead=True)
 
 
-def _working(store: Tessera, now_us: int) -> Iterator[Line]:
+def _sessions(idle: Sequence[listing.Entry], *, waiting: bool) -> Iterator[Line]:
+    """The live sessions without a task that wait for a person, or the others."""
+    for one in idle:
+        if waiting and one.waits_for:
+            yield Line(one.worker, ("asks", one.waits_for, "", one.name, ""), session=one.name)
+        elif not waiting and not one.waits_for:
+            yield Line(
+                one.worker, (one.name, "a live session without a task", "", "", "", ""), session=one.name
+            )
+
+
+def _paused_accounts(store: Tessera, now_us: int) -> Iterator[Line]:
+    for account, until_us in agent_limits.account_pauses(store).items():
+        if until_us > now_us:
+            what = f"at its account's limit until {rfc3339(until_us)[:16].replace('T', ' ')} UTC"
+            yield Line(f"account {account}", (account, what, "", "", "", ""))
+
+
+def _working(store: Tessera, workers: Sequence[models.WorkerView], now_us: int) -> Iterator[Line]:
     """The held tasks, each with what its model jobs have cost, and the workers that fell silent."""
-    for one in store.workers():
+    for one in workers:
         for task in one.tasks:
             share = "" if task.fraction is None else f"{task.fraction:.0%} "
             spent = sum(job.cost_usd or 0 for job in store.jobs(task.task_id, limit=PAGE_MAX).jobs)

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import shutil
-from functools import partial
+import signal
+import sys
+import threading
+from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -30,6 +33,7 @@ def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, 
 @click.command()
 @options.queue
 @options.worker
+@click.option("--also", multiple=True, metavar="QUEUE", help="Take tasks of this queue too. Repeatable.")
 @options.kinds
 @click.option("--effect", "effect_classes", multiple=True, type=options.EFFECT,
               help="Take only tasks of this effect class. Repeatable.  [default: all that the key"
@@ -48,6 +52,12 @@ def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, 
 @click.option("--agent", metavar="PROGRAM", is_eager=True,
               help="An agent for each task: claude, codex, opencode, gemini, or any command line that speaks"
               " the Agent Client Protocol.")  # fmt: skip
+@click.option("--live", is_flag=True,
+              help="One session of the agent for all tasks, in a terminal: see `tessera open`.")  # fmt: skip
+@click.option("--worktree", is_flag=True,
+              help="Run the command as an agent: on a branch, with a prompt on standard input.")  # fmt: skip
+@click.option("--resume", multiple=True, metavar="PROGRAM",
+              help="Agents: go on with this program in its own conversations. Repeatable.")  # fmt: skip
 @click.option("--repository", metavar="FOLDER", default=".", show_default=True,
               type=click.Path(exists=True, file_okay=False, path_type=Path),
               help="Agents: the git repository that they work on.")  # fmt: skip
@@ -60,10 +70,14 @@ def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, 
 @click.option("--mode", metavar="NAME", help="Agents: the program's own mode, such as acceptEdits.")
 @click.option("--task-usd", type=click.FloatRange(min=0, min_open=True), metavar="DOLLARS",
               help="Agents: what a task may cost before a person is asked.")  # fmt: skip
+@click.option("--task-tokens", type=click.IntRange(min=1), metavar="N", help="Agents: the same in tokens.")
 @click.option("--day-usd", type=click.FloatRange(min=0, min_open=True), metavar="DOLLARS",
               help="Agents: what the queue's tasks may cost in a day before a person is asked.")  # fmt: skip
 @click.option("--day-tokens", type=click.IntRange(min=1), metavar="N",
               help="Agents: the same in tokens.")  # fmt: skip
+@click.option("--budget", multiple=True, metavar="[QUEUE.]NAME=N",
+              help="Agents: a bound of a queue: day_usd, day_tokens, or usd and tokens for all days."
+              " Repeatable.")  # fmt: skip
 @click.option("--account", metavar="NAME",
               help="Agents: the account that they use. At its limit all agents of that name pause."
               "  [default: the program's name]")  # fmt: skip
@@ -73,11 +87,8 @@ def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, 
 @options.takes_store
 def work(
     store: Tessera, queue: str, worker: str, kinds: tuple[str, ...], effect_classes: tuple[str, ...],
-    command: tuple[str, ...],
-    parallel: int, poll_seconds: float, text: bool, keep_going: bool, quiet: bool, agent: str | None,
-    repository: Path, base: str | None, prompt: str, allow: tuple[str, ...], mode: str | None,
-    land: bool, task_usd: float | None, day_usd: float | None, day_tokens: int | None, account: str | None,
-    **how: Any,
+    also: tuple[str, ...], command: tuple[str, ...], parallel: int, poll_seconds: float, text: bool,
+    keep_going: bool, quiet: bool, once: bool, drain: bool, **agents: Any,
 ) -> None:  # fmt: skip
     """Run a command, or an agent, for each task of a queue, with heartbeats meanwhile.
 
@@ -109,7 +120,7 @@ def work(
     SIGTERM or Ctrl-C: no more claims; what runs is terminated the same way, its leases are released without
     a failure, and the exit code is 0. A result that the store does not take is kept and tried again for as
     long as its lease lives; if it is lost, the exit code is 1. A second signal ends all of that at once; a
-    third ends this process.
+    third ends this process. SIGUSR1: no more claims, and what runs comes to its end.
 
     With --agent each task gets an agent program in a git worktree and on a branch of its own. The output has
     its last words, its branch, commits and diff. What it may not do by the rules becomes a question to a
@@ -130,33 +141,40 @@ def work(
     from tessera.core.temporary_folders import sweep
     from tessera.worker import Unfit, Worker
 
+    if agents["live"] and (agents["agent"] is None or parallel > 1):
+        raise click.UsageError("--live is one session of an --agent: start a worker for each")
     sweep(FOLDERS)
     given = click.get_current_context().params
-    lines = Lines(quiet)
+    lines, queues = Lines(quiet), [queue, *also]
     swarm = Worker(
-        queue, store, name=worker, parallel=parallel, poll_seconds=poll_seconds,
+        queues, store, name=worker, parallel=parallel, poll_seconds=poll_seconds,
         grace_seconds=GRACE_SECONDS + 1, listener=lines, effect_classes=effect_classes or None,
+        **options.given(wait_seconds=0 if agents["live"] else None),  # a session may not stay idle
     )  # fmt: skip
     env = _env(str(given["url"]), given["key_file"])
-    if agent is None:
-        breaker = None if keep_going or how["once"] else CircuitBreaker()
-        handler: Any = Carry(command, env, text=text, breaker=breaker)
-    else:
-        from tessera.swarm.agent_limits import Budget
-        from tessera.swarm.set_up import agents_for  # with the protocol's SDK, which takes a moment to load
+    breaker = None if keep_going or once else CircuitBreaker()
+    with ExitStack() as stack:
+        if agents["agent"] is None and not agents["worktree"]:
+            swarm.handles(*kinds)(Carry(command, env, text=text, breaker=breaker))
+        else:
+            from tessera.cli.work_in_worktrees import Options, handler_for
 
-        handler, limits = agents_for(
-            agent, queue, store, repository=repository, base=base, prompt=prompt, allow=allow, mode=mode,
-            land=land, task_usd=task_usd, budget=Budget(day_usd, day_tokens), account=account, env=env,
-            worker=worker, say=partial(click.echo, err=True),
-        )  # fmt: skip
-        swarm.ask_before_claims(limits.seconds_to_wait)
-    swarm.handles(*kinds)(handler)
-    try:
-        swarm.run(**how)
-    except Unfit as unfit:
-        cause = unfit.__cause__  # which has the code
-        raise cause if isinstance(cause, TesseraError) else TesseraError(str(unfit)) from unfit
+            handler, may_claim = stack.enter_context(
+                handler_for(
+                    Options(**agents), store, queues, worker, env, command=command, breaker=breaker,
+                    poll_seconds=poll_seconds,
+                )
+            )  # fmt: skip
+            swarm.handles(*kinds)(handler)
+            swarm.ask_before_claims(may_claim)
+        if threading.current_thread() is threading.main_thread():
+            former = signal.signal(signal.SIGUSR1, lambda *_: swarm.finish() or sys.exit(0))
+            stack.callback(signal.signal, signal.SIGUSR1, former)
+        try:
+            swarm.run(once=once, drain=drain)
+        except Unfit as unfit:
+            cause = unfit.__cause__  # which has the code
+            raise cause if isinstance(cause, TesseraError) else TesseraError(str(unfit)) from unfit
     if lines.result_lost:
         raise click.exceptions.Exit(1)
 

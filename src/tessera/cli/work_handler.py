@@ -44,8 +44,11 @@ class Carry:
 
     async def __call__(self, lease: Lease, context: Context) -> Any:
         """The command's output; raises `Failed` with its last words if it has none."""
-        brief, whole = msgspec.json.encode(lease.brief), msgspec.json.encode(lease)
-        with Program(self._command, brief + b"\n", whole, self._env_for(lease)) as program:
+        return await self.run(lease, context, msgspec.json.encode(lease.brief) + b"\n")
+
+    async def run(self, lease: Lease, context: Context, stdin: bytes, cwd: str | None = None) -> Any:
+        """The same with another input than the brief, and in another folder."""
+        with Program(self._command, stdin, msgspec.json.encode(lease), self._env_for(lease), cwd) as program:
             try:
                 program.start()
             except OSError as error:  # the command's or this machine's fault, not the task's

@@ -67,6 +67,12 @@ def note(store: Tessera, lease: Lease, run: AgentRun, *, ok: bool) -> None:
     """Note the run as a model job of the lease, under the session's id. Raises what the store refuses, such
     as `StaleLease` when the lease has ended.
     """
+    status = "completed" if ok else "failed"
+    store.update_job(register(store, lease, run), status=status, usage=run.usage, cost_usd=run.cost_usd)
+
+
+def register(store: Tessera, lease: Lease, run: AgentRun) -> str:
+    """Make a run a model job of the lease. Returns the job's id, which begins with the session's."""
     job_id = run.session
     try:
         store.register_job(lease.task_id, lease.fencing_token, job_id, run.model)
@@ -74,8 +80,7 @@ def note(store: Tessera, lease: Lease, run: AgentRun, *, ok: bool) -> None:
         of_lease = hashlib.sha256(f"{lease.task_id}:{lease.fencing_token}".encode()).hexdigest()
         job_id = f"{run.session}:{of_lease[:12]}"
         store.register_job(lease.task_id, lease.fencing_token, job_id, run.model)
-    status = "completed" if ok else "failed"
-    store.update_job(job_id, status=status, usage=run.usage, cost_usd=run.cost_usd)
+    return job_id
 
 
 def _events(lines: Iterable[bytes]) -> Iterator[dict[str, Any]]:

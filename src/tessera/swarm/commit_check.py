@@ -2,7 +2,8 @@
 all that no other task has.
 
 Run as a program, this is the `pre-commit` hook of an agent's session. Git is told of it by the environment:
-neither the repository nor the user's settings change. The repository's own hooks run as before.
+neither the repository nor the user's settings change. The repository's own hooks run as before. A second
+hook refuses `git stash`.
 """
 
 from __future__ import annotations
@@ -26,6 +27,17 @@ SHOWN_MAX: Final = 20  # files in one message
 _SPECIAL: Final = re.compile(r"[=*?\[\\]")  # in a path that git takes for a pattern
 _HAS_MERGE: Final = "git rev-parse --verify --quiet MERGE_HEAD > /dev/null"  # it brings the work of others
 _STAGED: Final = "git diff --cached --name-only --no-renames -z"
+# The stash belongs to the repository, not to a worktree. The last lines pass the input on.
+_NO_STASH: Final = """\
+changes=$(cat)
+case "$1 $changes" in "prepared "*" "*[1-9a-f]*" refs/stash")
+  case "$changes" in *" $(git rev-parse --verify --quiet refs/stash) refs/stash") ;; *)
+    echo "Tessera refuses git stash: all agents would share it. Commit instead." >&2; exit 1 ;;
+  esac ;;
+esac
+exec <<END
+$changes
+END"""
 
 
 def refusal(
@@ -70,9 +82,9 @@ def environment(
     for hook in own.iterdir() if own.is_dir() else ():
         if hook.suffix != ".sample" and os.access(hook, os.X_OK):
             _write(folder / hook.name, f'exec {shlex.quote(str(hook))} "$@"')
-    first = f"{_HAS_MERGE} || {_STAGED} | {shlex.quote(sys.executable)} -m {__name__} || exit 1"
-    former = folder / "pre-commit"
-    _write(former, "\n".join([first, *(former.read_text().splitlines()[1:] if former.exists() else ())]))
+    first = f"{_HAS_MERGE} || {_STAGED} | {shlex.quote(sys.executable)} -P -m {__name__} || exit 1"
+    _run_first(folder / "pre-commit", first)
+    _run_first(folder / "reference-transaction", _NO_STASH)
     settings = folder / "settings"
     repository.git("config", "--file", str(settings), "core.hooksPath", str(folder))
     place = _SPECIAL.sub("?", repository.git("rev-parse", "--absolute-git-dir", cwd=worktree))
@@ -87,13 +99,21 @@ def main() -> int:
     key = Path(key_file).read_text().strip() if key_file else None
     try:
         with open_store(key=key) as store:
-            why = refusal(store, os.environ["TESSERA_QUEUE"], os.environ["TESSERA_TASK_ID"], files)
+            why = refusal(store, *_own_task(store, os.environ), files)
     except TesseraError as error:  # the work is worth more than the check
         sys.stderr.write(f"Tessera cannot tell whose these files are: {error}\n")
         return 0
     if why is not None:
         sys.stderr.write(f"Tessera refuses this commit. Take these files out of it:\n{why}\n")
     return int(why is not None)
+
+
+def _own_task(store: Tessera, env: Mapping[str, str]) -> tuple[str, str]:
+    """The queue and the task of this session. A live session has one task after the other, or none."""
+    if "TESSERA_TASK_ID" in env:
+        return env["TESSERA_QUEUE"], env["TESSERA_TASK_ID"]
+    held = (task for one in store.workers() if one.worker == env["TESSERA_WORKER"] for task in one.tasks)
+    return next(((task.queue, task.task_id) for task in held), ("", ""))
 
 
 def alone_of(store: Tessera, task_id: str) -> list[str]:
@@ -108,6 +128,10 @@ def _paths(task: models.HeldTask) -> list[str]:
 
 def _is_in(file: str, path: str) -> bool:
     return path in ("", ".", file) or file.startswith(f"{path}/")
+
+
+def _run_first(hook: Path, script: str) -> None:
+    _write(hook, "\n".join([script, *(hook.read_text().splitlines()[1:] if hook.exists() else ())]))
 
 
 def _write(hook: Path, script: str) -> None:

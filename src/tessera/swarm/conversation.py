@@ -36,7 +36,7 @@ CANCEL_SECONDS: Final = 10.0  # to end a turn that was cancelled, and to write t
 GRACE_SECONDS: Final = 3.0  # between asking the process to end and killing it
 LINE_BYTES_MAX: Final = 50 * 1024 * 1024  # of a message; an agent may send whole files
 NOT_LOGGED_IN: Final = -32000  # the protocol's own code
-METHOD_NOT_FOUND: Final = -32601
+_WORK: Final = ("agent_message_chunk", "agent_thought_chunk", "tool_call", "tool_call_update")
 
 Decide = Callable[[Request], str | None]  # allow, refuse, or None: a person has to be asked
 Tell = Callable[[str | None, float | None], None]
@@ -53,7 +53,7 @@ class Ended(Exception):
 class Turn(Struct):
     """What a turn came to."""
 
-    run: AgentRun
+    answer: str
     stop_reason: str
     unanswered: Request | None = None  # what a person has to allow before the agent can go on
 
@@ -66,10 +66,10 @@ class Conversation:
 
     def __init__(
         self, program: Program, folder: Path, log: Path, decide: Decide, tell: Tell,
-        over_budget: Callable[[float], Request | None],
+        over_budget: Callable[[AgentRun], Request | None],
     ) -> None:  # fmt: skip
         """`folder` is where the agent works, `log` takes what it prints on standard error. `over_budget` gets
-        what the session has cost, and may stop it with a question.
+        what the turn has used so far, and may stop it with a question.
         """
         self._program = program
         self._folder = folder
@@ -83,10 +83,13 @@ class Conversation:
         self._unanswered: Request | None = None
         self._said: list[str] = []
         self._message: str | None = None
-        self._cost_usd: float | None = None
-        self._model = program.name
+        self._session_usd = 0.0  # what the program last said that the whole session has cost
+        self._step_tokens = 0  # of the last request to the model, until they are counted
         self._can_resume = self._can_load = False
         self.session_id = ""
+        self.run = AgentRun("", program.name)  # what the turn has used so far
+        self.news = asyncio.Event()  # is set when that may have changed
+        self.has_worked = False  # whether the agent has said or done anything in the turn
 
     async def start(self, env: Mapping[str, str]) -> None:
         """Start the program. Raises `CannotStart`."""
@@ -97,8 +100,7 @@ class Conversation:
                 self._process = await asyncio.create_subprocess_exec(
                     *self._program.command, stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,
                     stderr=log, cwd=self._folder, start_new_session=True, limit=LINE_BYTES_MAX,
-                    env={**env, **self._program.env, strays.WORKTREE: str(self._folder),
-                         strays.OWNER: strays.owner()},
+                    env={**env, **self._program.env, **strays.marks(self._folder)},
                 )  # fmt: skip
             except OSError as error:
                 raise CannotStart(f"cannot run {self._program.command[0]}: {error.strerror}") from error
@@ -118,25 +120,49 @@ class Conversation:
             sessions = capabilities.session_capabilities
             self._can_resume = sessions is not None and sessions.resume is not None
 
-    async def open(self, tools: Sequence[str], tools_env: Mapping[str, str], session_id: str | None) -> bool:
+    async def open(
+        self,
+        tools: Sequence[str],
+        tools_env: Mapping[str, str],
+        session_id: str | None,
+        session_usd: float,
+        *,
+        usd_max: float | None,
+    ) -> bool:
         """Begin a session, or go on with that one, with the tools of an MCP server that this command starts.
         Whether the old session goes on; if the program does not know it any more, a new one begins.
+
+        `session_usd` is what the old one has cost. Claude Code tells its cost only at a turn's end, so it is
+        told to end the turn itself when that has cost `usd_max`.
         """
+        meta: dict[str, Any] = (
+            {} if usd_max is None else {"claudeCode": {"options": {"maxBudgetUsd": usd_max}}}
+        )
         server = McpServerStdio(
             name="tessera", command=tools[0], args=list(tools[1:]),
             env=[EnvVariable(name=name, value=value) for name, value in tools_env.items()],
         )  # fmt: skip
         if session_id and (self._can_resume or self._can_load):
             again = self._connection.resume_session if self._can_resume else self._connection.load_session
-            with suppress(acp.RequestError):
-                await asyncio.wait_for(
-                    again(session_id=session_id, cwd=str(self._folder), mcp_servers=[server]), START_SECONDS
+            with suppress(acp.RequestError, ConnectionError, EOFError, TimeoutError):
+                old = await asyncio.wait_for(
+                    again(session_id=session_id, cwd=str(self._folder), mcp_servers=[server], **meta),
+                    START_SECONDS,
                 )
-                self.session_id = session_id
+                self._opened(session_id, old)
+                self._session_usd = session_usd
                 return True
-        new = await self._first(self._connection.new_session(cwd=str(self._folder), mcp_servers=[server]))
-        self.session_id = new.session_id
+        new = await self._first(
+            self._connection.new_session(cwd=str(self._folder), mcp_servers=[server], **meta)
+        )
+        self._opened(new.session_id, new)
         return False
+
+    def _opened(self, session_id: str, answer: Any) -> None:
+        self.session_id = self.run.session = session_id
+        for option in getattr(answer, "config_options", None) or ():
+            if option.category == "model":
+                self.run.model = str(option.current_value)
 
     async def set_mode(self, mode: str) -> None:
         """Put the session into one of the program's own modes. Raises `CannotStart` if there is none of that
@@ -158,18 +184,23 @@ class Conversation:
         except acp.RequestError as error:
             if error.code == NOT_LOGGED_IN:
                 raise self._not_logged_in() from error
+            if self._unanswered is not None:  # some end a turn that was stopped with an error
+                return Turn("", "cancelled", self._unanswered)
             raise Ended(_text_of(error)) from error
         except (ConnectionError, EOFError) as error:
             raise Ended(await self._last_words()) from error
         answer = "".join(self._said).strip()
-        if answer and self._message is None and self._program.names_messages:
+        if answer and self._message is None and self._program.names_messages and self._unanswered is None:
             raise Ended(answer)  # the program's own words about what went wrong
-        usage = {} if end.usage is None else end.usage.model_dump(exclude_none=True, exclude={"field_meta"})
-        run = AgentRun(
-            session=self.session_id, model=_model_in(end.field_meta) or self._model,
-            answer=answer, usage=usage, cost_usd=self._cost_usd,
-        )  # fmt: skip
-        return Turn(run, end.stop_reason, self._unanswered)
+        if end.usage is not None and end.usage.total_tokens >= self.run.usage.get("total_tokens", 0):
+            self.run.usage = end.usage.model_dump(exclude_none=True, exclude={"field_meta"})
+        if (
+            end.stop_reason == "end_turn"
+            and self._unanswered is not None
+            and self._unanswered.kind == "spend"
+        ):
+            self._unanswered = None  # it is done, and will spend nothing more
+        return Turn(answer, end.stop_reason, self._unanswered)
 
     async def close(self) -> None:
         """End the turn, then the process and all that it has started."""
@@ -223,6 +254,11 @@ class Conversation:
 
     async def session_update(self, session_id: str, update: Any, **_: Any) -> None:
         """Note what the agent says, does and costs."""
+        if self._turn_running is None:
+            return  # a session that is loaded tells its past again
+        if update.session_update in _WORK:
+            self.has_worked = True
+            self.news.set()
         match update.session_update:
             case "agent_message_chunk":
                 text = getattr(update.content, "text", None)
@@ -233,18 +269,39 @@ class Conversation:
             case "tool_call" | "tool_call_update":
                 if update.session_update == "tool_call":
                     self._said = []  # the answer is what comes after the last tool
+                    await self._count_step()
                 if update.title:
                     self._tell(update.title, None)
             case "plan":
                 done = sum(entry.status == "completed" for entry in update.entries)
                 self._tell(None, done / len(update.entries) if update.entries else None)
             case "usage_update":
+                self._step_tokens = update.used
+                self.run.model = (update.field_meta or {}).get("_claude/model") or self.run.model
                 if update.cost is not None and update.cost.currency == "USD":
-                    self._cost_usd = update.cost.amount
-                    if self._unanswered is None and (over := self._over_budget(update.cost.amount)):
-                        self._unanswered = over
-                        await self._connection.cancel(session_id=session_id)
-                self._model = (update.field_meta or {}).get("_claude/model") or self._model
+                    await self._count_cost(update.cost.amount)
+
+    async def _count_step(self) -> None:
+        """Programs tell a turn's tokens at its end. Until then each request counts with its
+        context's size.
+        """
+        if self._step_tokens:
+            self.run.usage = {"total_tokens": self.run.usage.get("total_tokens", 0) + self._step_tokens}
+            self._step_tokens = 0
+            await self._keep_to_budget()
+
+    async def _count_cost(self, session_usd: float) -> None:
+        """The protocol tells the sum of a session. A program that has lost it counts from nothing again."""
+        more = round(session_usd - self._session_usd, 9)
+        self.run.cost_usd = (self.run.cost_usd or 0) + (more if more >= 0 else session_usd)
+        self._session_usd = session_usd
+        await self._keep_to_budget()
+
+    async def _keep_to_budget(self) -> None:
+        self.news.set()
+        if self._unanswered is None and (over := self._over_budget(self.run)):
+            self._unanswered = over
+            await self._connection.cancel(session_id=self.session_id)
 
     async def ext_method(self, method: str, params: dict[str, Any]) -> dict[str, Any]:
         """Refuse what only some programs ask for."""
@@ -297,10 +354,3 @@ def _text_of(error: acp.RequestError) -> str:
     data = error.data
     details = data.get("message") or data.get("details") if isinstance(data, dict) else data
     return f"{error}: {details}" if isinstance(details, str) and details not in str(error) else str(error)
-
-
-def _model_in(meta: Mapping[str, Any] | None) -> str | None:
-    """The model that had most of a turn, where the program names it."""
-    used = ((meta or {}).get("quota") or {}).get("model_usage") or []
-    names = [one.get("model") for one in used if isinstance(one, dict)]
-    return names[0] if names else None

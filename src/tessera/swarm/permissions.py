@@ -14,6 +14,7 @@ from msgspec import Struct
 ALLOW, REFUSE = "allow", "refuse"
 ANSWER_SCHEMA: Final = {"enum": [ALLOW, REFUSE]}
 ALL: Final = "all"
+OUR_TOOLS: Final = "mcp__tessera__"
 KINDS: Final = (
     "read", "edit", "delete", "move", "search", "execute", "think", "fetch", "switch_mode", "other",
 )  # fmt: skip
@@ -77,7 +78,7 @@ def request_of(tool_call: Any) -> Request:
         kind=tool_call.kind or "other",
         what=_command(given.get("command")) or tool_call.title or name or "something that it does not name",
         paths=tuple(place.path for place in tool_call.locations or ()),
-        is_our_tool=name.startswith("mcp__tessera__"),
+        is_our_tool=name.startswith(OUR_TOOLS),
     )
 
 

@@ -5,18 +5,18 @@ from __future__ import annotations
 import os
 import shlex
 import shutil
-import subprocess
-import tempfile
+import sys
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from msgspec import Struct
 
 from tessera.core.errors import InvalidRequest
+from tessera.swarm import npm_packages
 
-NODE: Final = "node 22 or newer with npm (https://nodejs.org, or `micromamba install -c conda-forge nodejs`)"
+# With -P, modules in the folder that it runs in cannot take the place of its own.
+TESSERA: Final = (sys.executable, "-P", "-m", "tessera.cli.main")
 
 
 class Program(Struct, frozen=True):
@@ -64,38 +64,31 @@ def program(given: str, say: Callable[[str], object]) -> Program:
         found = shutil.which(given)
         if found is None:
             raise InvalidRequest(f"{given} is not installed, or not in the PATH")
-        speaks = shutil.which(adapter.command) or installed(adapter, say)
+        own = shutil.which(adapter.command)
+        speaks = (own,) if own else installed(adapter, say)
         env = {adapter.names_program: found}
-        return Program(given, (speaks,), env, adapter.mode, adapter.names_messages)
+        return Program(given, speaks, env, adapter.mode, adapter.names_messages)
     command = SPEAKING.get(given) or tuple(shlex.split(given))
     if not command or shutil.which(command[0]) is None:
         raise InvalidRequest(f"{given!r} is no agent program that is installed here")
     return Program(Path(command[0]).name, command)
 
 
-def installed(adapter: Adapter, say: Callable[[str], object]) -> str:
+def installed(adapter: Adapter, say: Callable[[str], object]) -> tuple[str, ...]:
     """The adapter's command in a folder of the user's. The program that it would bring is left out."""
-    data = Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local" / "share")
-    folder = data / "tessera" / "adapters" / f"{adapter.command}-{adapter.version}"
-    command = folder / "node_modules" / ".bin" / adapter.command
-    if command.exists():
-        return str(command)
-    npm = shutil.which("npm")
-    if npm is None or shutil.which("node") is None:
-        raise InvalidRequest(f"{adapter.command} is missing, and to install it Tessera needs {NODE}")
-    say(f"installing {adapter.package} {adapter.version} in {folder}, once")
-    folder.parent.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(prefix=".new-", dir=folder.parent) as new:
-        ran = subprocess.run(  # noqa: S603
-            [npm, "install", "--prefix", new, "--omit=optional", "--no-fund", "--no-audit", "--silent",
-             f"{adapter.package}@{adapter.version}"],
-            stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False,
-        )  # fmt: skip
-        if ran.returncode:
-            raise InvalidRequest(
-                f"npm could not install {adapter.package}: {(ran.stderr or ran.stdout)[-500:]}"
-            )
-        with suppress(OSError):  # another worker was quicker: its folder is the same
-            Path(new).rename(folder)
-            Path(new).mkdir()  # for the context to remove
-    return str(command)
+    node = npm_packages.node(say)
+    folder = npm_packages.installed(adapter.package, adapter.version, say, node)
+    return node, str(folder / ".bin" / adapter.command)
+
+
+def tool_server(store_env: Mapping[str, str], scratch: Path) -> tuple[list[str], dict[str, str]]:
+    """The command that gives an agent Tessera's tools, and its environment. A key travels in a file, because
+    some programs put a session's settings on the command line of a process.
+    """
+    env = dict(store_env)
+    if key := os.environ.get("TESSERA_KEY"):
+        file = scratch / "key"
+        file.write_text(key)
+        file.chmod(0o600)
+        env.setdefault("TESSERA_KEY_FILE", str(file))
+    return [*TESSERA, "mcp", "stdio", "--short", "--held"], env

@@ -1,13 +1,8 @@
-"""A git repository in which agents work: a worktree and a branch for each attempt at a task.
-
-Nothing here pushes, stashes or forces. What an attempt has written is committed to its branch before its
-worktree is removed.
-"""
+"""A git repository in which agents work, and how git is run there."""
 
 from __future__ import annotations
 
-import fcntl
-import hashlib
+import glob
 import os
 import re
 import subprocess
@@ -19,7 +14,8 @@ from typing import Final
 from msgspec import Struct
 
 from tessera.core.clock_and_chance import real_runtime
-from tessera.core.errors import InvalidRequest
+from tessera.core.errors import InvalidRequest, Unavailable
+from tessera.swarm import git_locks
 
 FOLDER: Final = ".tessera"  # in the repository's root; git ignores it
 BRANCHES: Final = "tessera/"
@@ -28,8 +24,23 @@ COMMITS_MAX: Final = 100
 TRIES: Final = 5
 TRY_AGAIN_SECONDS: Final = 0.3
 # Another git command holds a lock for a moment. Nothing is concluded from that.
-_BUSY: Final = re.compile(r"\.lock'?: File exists|cannot lock ref|Another git process", re.IGNORECASE)
-_NOT_IN_A_NAME: Final = re.compile(r"[^A-Za-z0-9_-]+")
+_BUSY: Final = re.compile(r"\.(lock|new)'?: File exists|cannot lock ref|Another git process", re.IGNORECASE)
+_KILLED: Final = re.compile(r"^error: \S+ died of signal \d+$", re.MULTILINE)  # a part of the command
+_USERS_VARIABLES: Final = (
+    "GIT_AUTHOR_",
+    "GIT_COMMITTER_",
+    "GIT_CONFIG",
+    "GIT_SSH",
+    "GIT_SSL_",
+    "GIT_ASKPASS",
+)
+# Locks that the git commands of a swarm take outside of its worktrees.
+_LOCKS: Final = (
+    f"refs/heads/{BRANCHES}**/*.lock",
+    "packed-refs.lock",
+    "packed-refs.new",
+    "objects/maintenance.lock",
+)
 _SOMEBODY: Final = {
     "GIT_AUTHOR_NAME": "Tessera", "GIT_AUTHOR_EMAIL": "tessera@localhost",
     "GIT_COMMITTER_NAME": "Tessera", "GIT_COMMITTER_EMAIL": "tessera@localhost",
@@ -38,6 +49,10 @@ _SOMEBODY: Final = {
 
 class GitFailed(Exception):
     """A git command has failed. The text is what it printed."""
+
+
+class GitKilled(Unavailable):
+    """A git command was killed. That tells nothing about the repository, or about a task."""
 
 
 class Worktree(Struct, frozen=True):
@@ -68,7 +83,7 @@ class Repository:
         """
         self._env = {
             name: value for name, value in os.environ.items()
-            if not name.startswith("GIT_") or name.startswith(("GIT_AUTHOR_", "GIT_COMMITTER_", "GIT_CONFIG"))
+            if not name.startswith("GIT_") or name.startswith(_USERS_VARIABLES)
         } | {"LC_ALL": "C", "GIT_TERMINAL_PROMPT": "0", "GIT_EDITOR": "true"}  # fmt: skip
         try:
             self.root = Path(self.git("rev-parse", "--show-toplevel", cwd=folder))
@@ -76,6 +91,7 @@ class Repository:
             raise InvalidRequest("git is not installed, or the folder does not exist") from None
         except GitFailed:
             raise InvalidRequest(f"{folder} is in no git repository: run `git init` there") from None
+        self.git_folder = Path(self.git("rev-parse", "--path-format=absolute", "--git-common-dir"))
         if not self.succeeds("var", "GIT_COMMITTER_IDENT"):
             self._env |= _SOMEBODY
         if self.succeeds("rev-parse", "--verify", "--quiet", "HEAD"):
@@ -87,21 +103,37 @@ class Repository:
             )
         self.git("commit", "--quiet", "--allow-empty", "--no-verify", "--no-gpg-sign", "-m", "Begin")
 
-    def git(self, *words: str, cwd: Path | str | None = None, also_fine: Iterable[int] = ()) -> str:
+    def git(
+        self, *words: str, cwd: Path | str | None = None, also_fine: Iterable[int] = (),
+        holding: Sequence[int] = (),
+    ) -> str:  # fmt: skip
+        """What a git command prints, as text."""
+        printed = self.output(*words, cwd=cwd, also_fine=also_fine, holding=holding)
+        return printed.decode(errors="replace").rstrip("\n")
+
+    def output(
+        self, *words: str, cwd: Path | str | None = None, also_fine: Iterable[int] = (),
+        holding: Sequence[int] = (),
+    ) -> bytes:  # fmt: skip
         """What a git command prints. It is tried again while another one holds a lock. Git has a session of
-        its own: it comes to its end even if this process is killed, and leaves no lock behind.
+        its own, so it comes to its end even if this process is killed. It inherits the descriptors `holding`.
         """
-        for tries_left in reversed(range(TRIES)):
+        for tried in range(1, TRIES + 1):
             ran = subprocess.run(  # noqa: S603
                 ["git", *words], cwd=cwd or self.root, env=self._env, stdin=subprocess.DEVNULL,  # noqa: S607
-                capture_output=True, text=True, errors="replace", check=False, start_new_session=True,
+                capture_output=True, check=False, start_new_session=True, pass_fds=holding,
             )  # fmt: skip
             if ran.returncode == 0 or ran.returncode in also_fine:
-                return ran.stdout.rstrip("\n")
-            if not tries_left or not _BUSY.search(ran.stderr):
+                return ran.stdout
+            said = (ran.stderr.strip() or ran.stdout.strip()).decode(errors="replace")
+            if ran.returncode < 0 or _KILLED.search(said):
+                raise GitKilled(f"git {words[0]} was killed: try again")
+            if tried == TRIES or not _BUSY.search(said):
                 break
             real_runtime().sleep(TRY_AGAIN_SECONDS)
-        raise GitFailed(ran.stderr.strip() or ran.stdout.strip() or f"git {words[0]} failed")
+            if tried > 1:
+                self.remove_stale_locks()
+        raise GitFailed(said or f"git {words[0]} failed")
 
     def succeeds(self, *words: str, cwd: Path | str | None = None) -> bool:
         """Whether a git command succeeds."""
@@ -129,14 +161,41 @@ class Repository:
         """Whether a commit is part of a branch."""
         return self.succeeds("merge-base", "--is-ancestor", commit, in_branch)
 
-    # Worktrees
+    def branches(self, beginning: str = "", *options: str) -> list[str]:
+        """The branches of agents."""
+        pattern = f"refs/heads/{BRANCHES}{beginning}"
+        return self.git("for-each-ref", "--format=%(refname:lstrip=2)", *options, pattern).split()
+
+    def checkouts(self) -> list[Path]:
+        """The folders in which git may be at work on this repository."""
+        return [self.root, self.git_folder.parent, *self._worktree_folders().values()]
+
+    def remove_stale_locks(self) -> None:
+        """Remove the locks that killed git commands of agents have left. Those of the user's
+        checkouts stay.
+        """
+        locks = [lock for pattern in _LOCKS for lock in _found(self.git_folder, pattern)]
+        for own, folder in self._worktree_folders().items():
+            if folder.is_relative_to(self.root / FOLDER):
+                locks += _found(own, "*.lock")
+        git_locks.remove_stale(locks, self.checkouts())
+
+    def _worktree_folders(self) -> dict[Path, Path]:
+        """Git's own folder for each worktree, and the worktree."""
+        found = {}
+        for file in _found(self.git_folder, "worktrees/*/gitdir"):
+            with suppress(FileNotFoundError):
+                found[file.parent] = Path(file.parent, file.read_text().strip()).resolve().parent
+        return found
+
+    # Tessera's own files
 
     def folder(self, *names: str) -> Path:
         """A folder or file of Tessera's own below the repository. Git does not see it."""
         own = self.root / FOLDER
         own.mkdir(exist_ok=True)
         ignore = own / ".gitignore"
-        if not ignore.exists():
+        if not ignore.exists() or not ignore.stat().st_size:
             ignore.write_text("*\n")
         return own.joinpath(*names)
 
@@ -164,34 +223,7 @@ class Repository:
     def _exclude(self) -> Path:
         return Path(self.git("rev-parse", "--path-format=absolute", "--git-path", "info/exclude"))
 
-    def begin(self, task_id: str, attempt: int, base: str) -> Worktree:
-        """A new worktree with a new branch for this attempt. What earlier attempts at the task have left in
-        theirs is committed first, and stays on their branches.
-        """
-        name = name_of(task_id)
-        for left in self.folder("worktrees").glob(f"{name}~*"):
-            self.put_away(left, f"Unfinished work on {task_id}")
-        path = self.folder("worktrees", f"{name}~{attempt}")
-        branch = f"{BRANCHES}{name}/{attempt}"
-        commit = self.commit_of(base)
-        self.change_worktrees("add", "--quiet", "-b", branch, str(path), commit)
-        return Worktree(str(path), branch, commit)
-
-    def change_worktrees(self, *words: str) -> None:
-        """Add or remove a worktree, and forget those whose folders are gone. One process at a time: git
-        removes the folder of all worktrees with the last one, also while another git begins to write there.
-        """
-        with self.folder("worktrees.lock").open("a") as file:
-            fcntl.flock(file, fcntl.LOCK_EX)
-            self.git("worktree", "prune")
-            self.git("worktree", *words)
-
-    def branches_of(self, task_id: str) -> list[str]:
-        """The branches of earlier attempts at a task, oldest first."""
-        found = self.git(
-            "for-each-ref", "--format=%(refname:short)", f"refs/heads/{BRANCHES}{name_of(task_id)}/"
-        )
-        return sorted(found.split(), key=lambda name: (len(name), name))
+    # In a worktree
 
     def merge(self, commit: str, *, cwd: str | Path, message: str) -> list[str]:
         """Merge a commit into what is checked out there. The files in conflict, which then have the usual
@@ -199,8 +231,8 @@ class Repository:
         """
         try:
             self.git(
-                "merge", "--no-ff", "--no-verify", "--no-gpg-sign", "--no-edit", "-m", message, commit,
-                cwd=cwd,
+                "merge", "--no-ff", "--no-verify", "--no-gpg-sign", "--no-edit", "--no-autostash", "-m",
+                message, commit, cwd=cwd,
             )  # fmt: skip
         except GitFailed:
             conflicts = self.git("diff", "--name-only", "--diff-filter=U", cwd=cwd).splitlines()
@@ -228,9 +260,8 @@ class Repository:
         named = self.git("diff", "--cached", "--name-only", "--no-renames", "-z", cwd=path)
         return [name for name in named.split("\0") if name]
 
-    def work_in(self, worktree: Worktree) -> Work | None:
-        """What the attempt has committed; None if nothing."""
-        commit = self.git("rev-parse", "HEAD", cwd=worktree.path)
+    def work_in(self, worktree: Worktree, commit: str) -> Work | None:
+        """What an attempt has committed, up to that commit; None if nothing."""
         if commit == worktree.base:
             return None
         both = f"{worktree.base}..{commit}"
@@ -242,18 +273,6 @@ class Repository:
             commits=self.git("log", "--format=%h %s", f"--max-count={COMMITS_MAX}", both).splitlines(),
             files=self.git("diff", "--name-only", worktree.base, commit).splitlines(),
         )  # fmt: skip
-
-    def put_away(self, path: str | Path, message: str) -> None:
-        """Remove a worktree. What it holds stays on its branch. A folder that git does not take for a clean
-        worktree stays where it is.
-        """
-        if not Path(path, ".git").exists():
-            return
-        if Path(self.git("rev-parse", "--show-toplevel", cwd=path)) != Path(path).resolve():
-            return  # an ordinary folder: git looks at the repository around it
-        self.save(path, message)
-        with suppress(GitFailed):
-            self.change_worktrees("remove", str(path))
 
     # Landing
 
@@ -271,38 +290,19 @@ class Repository:
             told.append(f"What changed these files in {side}:\n{log}")
         return "\n\n".join(told)
 
-    def forward(self, branch: str, before: str, commit: str) -> str | None:
-        """Move a branch forward from one commit to another, with the files where it is checked out. What git
-        says if it cannot; then nothing has changed.
-        """
-        place = ""
-        for line in self.git("worktree", "list", "--porcelain").splitlines():
-            word, _, value = line.partition(" ")
-            place = value if word == "worktree" else place
-            if line == f"branch refs/heads/{branch}":
-                break
-        else:
-            place = ""
-        try:
-            if place:
-                self.git("merge", "--quiet", "--ff-only", commit, cwd=place)
-            else:
-                self.git("update-ref", f"refs/heads/{branch}", commit, before)
-        except GitFailed as error:
-            return str(error)
-        return None
-
     def drop_branch(self, branch: str, *, landed_in: str) -> bool:
-        """Remove a branch whose commits are all in another one; whether it was."""
-        if not self.has_commit(branch, in_branch=landed_in):
-            return False
-        return self.succeeds("update-ref", "-d", f"refs/heads/{branch}", self.commit_of(branch))
+        """Remove a branch whose commits are all in another one, unless it is checked out; whether it was."""
+        ref = f"refs/heads/{branch}"
+        told = self.git(
+            "for-each-ref", "--format=%(objectname) %(worktreepath)", f"--merged={landed_in}", ref
+        )
+        commit, _, folder = told.partition(" ")
+        return bool(commit) and not folder and self.succeeds("update-ref", "-d", ref, commit)
 
 
-def name_of(task_id: str) -> str:
-    """A task's id as a part of a branch's name. Different ids have different names."""
-    name = _NOT_IN_A_NAME.sub("-", task_id)
-    return name if name == task_id else f"{name}-{hashlib.sha256(task_id.encode()).hexdigest()[:8]}"
+def _found(folder: Path, pattern: str) -> list[Path]:
+    """Files by a pattern. Unlike `Path.glob`, this bears folders that go away meanwhile."""
+    return [folder / name for name in glob.glob(pattern, root_dir=folder, recursive=True)]
 
 
 def _has_marks(file: Path) -> bool:

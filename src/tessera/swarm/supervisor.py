@@ -6,7 +6,6 @@ import fcntl
 import os
 import signal
 import subprocess
-import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -17,7 +16,10 @@ from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.process_group import Leash
+from tessera.swarm.programs import TESSERA
 
+LOCK: Final = "up.lock"
+FINISH: Final = signal.SIGUSR1  # claim nothing more, and end when the tasks at hand are done
 LOOK_SECONDS: Final = 0.5
 PAUSE_SECONDS_MAX: Final = 60.0  # between two starts of a process that keeps ending
 STEADY_SECONDS: Final = 60.0  # a process that has run so long begins with short pauses again
@@ -37,23 +39,41 @@ class Part:
         self._leash: Leash | None = None
         self._started_us = 0
         self._start_at_us = 0
+        self._is_finishing = False
         self._pause_seconds = 1.0
 
-    def look(self, say: Callable[[str], object]) -> None:
-        """Start the process if it is due; notice its end."""
+    @property
+    def is_running(self) -> bool:
+        """Whether it was started, and its end has not been noticed."""
+        return self._process is not None
+
+    def start_if_due(self) -> None:
+        """Start the process, unless it runs, pauses or is to finish."""
         now_us = self._runtime.elapsed_us()
-        if self._process is None:
-            if now_us >= self._start_at_us:
-                self._start(now_us)
-        elif (code := self._process.poll()) is not None:
-            self._forget()
-            if now_us - self._started_us > STEADY_SECONDS * SECOND_US:
-                self._pause_seconds = 1.0
+        if self._process is None and now_us >= self._start_at_us and not self._is_finishing:
+            self._start(now_us)
+
+    def has_ended(self, say: Callable[[str], object]) -> bool:
+        """Whether the process has ended since the last look. Then its pause begins."""
+        if self._process is None or (code := self._process.poll()) is None:
+            return False
+        self._forget()
+        now_us = self._runtime.elapsed_us()
+        if now_us - self._started_us > STEADY_SECONDS * SECOND_US:
+            self._pause_seconds = 1.0
+        if not self._is_finishing:
             say(
                 f"{self.name} has ended with exit code {code}; it starts again in {self._pause_seconds:.0f} s"
             )
-            self._start_at_us = now_us + int(self._pause_seconds * SECOND_US)
-            self._pause_seconds = min(2 * self._pause_seconds, PAUSE_SECONDS_MAX)
+        self._start_at_us = now_us + int(self._pause_seconds * SECOND_US)
+        self._pause_seconds = min(2 * self._pause_seconds, PAUSE_SECONDS_MAX)
+        return True
+
+    def let_finish(self) -> None:
+        """Let a worker end when its tasks are done, and start it no more."""
+        if self._process is not None:
+            self._process.send_signal(FINISH)
+        self._is_finishing = True
 
     def tell_end(self) -> None:
         """Ask the process to end. A worker gives its tasks back first."""
@@ -73,7 +93,7 @@ class Part:
     def _start(self, now_us: int) -> None:
         self._leash = Leash()
         self._process = subprocess.Popen(  # noqa: S603
-            [sys.executable, "-m", "tessera.cli.main", *self._words], env=self._env,
+            [*TESSERA, *self._words], env=self._env,
             stdin=subprocess.DEVNULL, start_new_session=True,
         )  # fmt: skip
         self._leash.hold(self._process.pid)
@@ -85,28 +105,38 @@ class Part:
         self._process = self._leash = None
 
 
-def watch(parts: Sequence[Part], is_over: Callable[[], bool], say: Callable[[str], object]) -> None:
-    """Keep all parts running until SIGTERM, Ctrl-C, or until it is over. A second signal ends this process,
-    and all parts with it.
+def end_all(parts: Sequence[Part]) -> None:
+    """End them side by side."""
+    for part in parts:
+        part.tell_end()
+    for part in parts:
+        part.wait()
+
+
+class Signals:
+    """What this process was told while the block lasts. A second SIGTERM or Ctrl-C ends it, and all parts
+    with it.
     """
-    stopping = threading.Event()
 
-    def stop(number: int, _: object) -> None:
-        stopping.set()
-        signal.signal(number, signal.SIG_DFL)
+    def __init__(self) -> None:
+        self.stop = threading.Event()
+        self.finish = False
 
-    former = {number: signal.signal(number, stop) for number in (signal.SIGTERM, signal.SIGINT)}
-    try:
-        while not stopping.wait(LOOK_SECONDS) and not is_over():
-            for part in parts:
-                part.look(say)
-    finally:
-        for part in parts:
-            part.tell_end()
-        for part in parts:
-            part.wait()
-        for number, handler in former.items():
+    def __enter__(self) -> Signals:
+        numbers = (signal.SIGTERM, signal.SIGINT, FINISH)
+        self._former = {number: signal.signal(number, self._heed) for number in numbers}
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        for number, handler in self._former.items():
             signal.signal(number, handler)
+
+    def _heed(self, number: int, _: object) -> None:
+        if number == FINISH:
+            self.finish = True
+        else:
+            self.stop.set()
+            signal.signal(number, signal.SIG_DFL)
 
 
 @contextmanager
@@ -127,8 +157,8 @@ def only_one(path: Path) -> Iterator[None]:
         yield
 
 
-def end(path: Path) -> bool:
-    """End the swarm that holds the file and wait for its end. Whether there was one."""
+def end(path: Path, number: signal.Signals) -> bool:
+    """Send a signal to the swarm that holds the file and wait for its end. Whether there was one."""
     try:
         file = path.open("r")
     except FileNotFoundError:
@@ -138,7 +168,7 @@ def end(path: Path) -> bool:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             with suppress(ProcessLookupError):
-                os.kill(int(file.read()), signal.SIGTERM)
+                os.kill(int(file.read()), number)
             fcntl.flock(file, fcntl.LOCK_EX)
             return True
     return False

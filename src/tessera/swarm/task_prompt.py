@@ -12,26 +12,39 @@ from tessera.swarm.repository import Worktree
 
 NOT_LANDED: Final = "not_landed"  # in the brief of a task whose branch could not be merged
 OUTPUT_CHARS_MAX: Final = 20_000  # of what an earlier task came to
-RULES: Final = """\
+FAILED: Final = "FAILED:"
+DONE: Final = "DONE"
+_PLACE: Final = """\
 You work alone, in a git worktree of your own: {path}, on the branch {branch}.
 Change files only there, and leave your changes in them: Tessera commits what is not committed when you end.
 Do not push, do not switch branches, do not use `git stash`.
 If git refuses a commit because of files that belong to another task, undo your changes to them.
+"""
+_TOOLS: Final = """\
 The tools of the MCP server `tessera` are for this task ({task_id}, fencing token {token}):
 - `note` tells others what they should know.
 - `ask` asks a person while you go on.
 - `park` ends your work until somebody has answered.
 - `split` makes smaller tasks of this one.
+"""
+_END: Final = """\
 When the task is done, say in a few sentences what you did. That is handed in as the result.
 If it cannot be done, say so in a last line that begins with `FAILED:` and the reason."""
+_LIVE_END: Final = """
+A person may talk to you here. The task is yours until you end a turn with `FAILED:`, or with your result and
+a last line that is only `DONE`. Any other last words are a question to a person."""
+FOR_COMMANDS: Final = _PLACE + _END
+FOR_AGENTS: Final = _PLACE + _TOOLS + _END
+FOR_LIVE_SESSIONS: Final = FOR_AGENTS + _LIVE_END
 
 
 def first(
-    lease: Lease, handover: Handover, worktree: Worktree, *, own: str = "", conflicts: Sequence[str] = (),
-    earlier: str = "",
+    lease: Lease, handover: Handover, worktree: Worktree, rules: str, *, own: str = "",
+    conflicts: Sequence[str] = (), earlier: str = "", begun: bool = False,
 ) -> str:  # fmt: skip
     """The prompt that a conversation begins with. `own` is the user's, for every task; `conflicts` are files
-    with a merge's marks; `earlier` is the branch of an attempt that failed.
+    with a merge's marks; `earlier` is the branch of an attempt that failed; `begun` says that the worktree
+    has work that was cut off.
     """
     brief, not_landed = parted(lease.brief)
     parts = [own, f"# Your task: {handover.title or lease.task_id}", _shown(brief)]
@@ -44,6 +57,10 @@ def first(
         parts.append(
             "A merge has begun in your worktree and has conflicts. Resolve them first, so that both sides"
             " keep their purpose, and remove the marks (<<<<<<<, =======, >>>>>>>) in:\n" + _list(conflicts)
+        )
+    if begun:
+        parts.append(
+            f"Your worktree has unfinished work on this task: `git diff {worktree.base[:12]}` shows it."
         )
     if earlier:
         parts.append(
@@ -60,7 +77,7 @@ def first(
         parts.append("# Questions that were answered\n\n" + _list(answers))
     parts += _outcomes("What the parts of this task came to", lease.children)
     parts += _outcomes("What the tasks before this one came to", lease.dependencies)
-    rules = RULES.format(
+    rules = rules.format(
         path=worktree.path, branch=worktree.branch, task_id=lease.task_id, token=lease.fencing_token
     )
     return "\n\n".join(part for part in [*parts, f"# How you work\n\n{rules}"] if part)
@@ -70,6 +87,11 @@ def again(lease: Lease, told: Sequence[str]) -> str:
     """The prompt by which a conversation goes on."""
     token = f"Your fencing token for the tools of `tessera` is {lease.fencing_token}."
     return "\n\n".join([*told, f"Go on with the task where you stopped. {token}"])
+
+
+def last_line(answer: str) -> str:
+    """The last line of an agent's words, without the marks of Markdown that models put before it."""
+    return answer.rstrip().rpartition("\n")[2].lstrip(" *`_#")
 
 
 def parted(brief: Any) -> tuple[Any, dict[str, Any]]:

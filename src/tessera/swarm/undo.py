@@ -5,38 +5,26 @@ from __future__ import annotations
 import shutil
 from collections.abc import Callable
 
-from tessera.library import Tessera
-from tessera.swarm import strays
-from tessera.swarm.repository import BRANCHES, Repository
+from tessera.swarm import leftovers, strays
+from tessera.swarm.repository import Repository
 from tessera.swarm.swarm_file import FILE
-from tessera.swarm.up import key_name
-
-
-def revoke_keys(store: Tessera, repository: Repository) -> None:
-    """Let the keys for the pages count no more."""
-    issued = store.keys()
-    for key in issued:
-        if key.name == key_name(repository) and key.revoked_at is None:
-            store.revoke_key(key.key_id)
+from tessera.swarm.worktrees import Worktrees
 
 
 def clear(repository: Repository, place: str, say: Callable[[str], object]) -> None:
     """Remove settings, worktrees and merged branches. What agents have written and nobody has merged stays on
     its branch. `say` is told of everything that stays.
     """
-    strays.end_of_dead_owners()
-    for worktree in repository.folder("worktrees").glob("*"):
-        repository.put_away(worktree, f"Unfinished: {worktree.name}")
-    if left := [str(path) for path in repository.folder("worktrees").glob("*")]:
-        say(f"git does not take these for clean worktrees, so they stay: {', '.join(left)}")
-    else:
+    strays.end_of_dead_owners(repository.folder())
+    worktrees = Worktrees(repository)
+    for path in worktrees.paths():
+        worktrees.put_away(path, f"Unfinished: {path.name}")
+    leftovers.drop_merged(repository, "HEAD")
+    for line in leftovers.report(repository, "HEAD"):
+        say(line)
+    if not worktrees.paths():
         shutil.rmtree(repository.folder())
         repository.git("worktree", "prune")
-    for branch in repository.git(
-        "for-each-ref", "--format=%(refname:short)", f"refs/heads/{BRANCHES}"
-    ).split():
-        if not repository.drop_branch(branch, landed_in="HEAD"):
-            say(f"not merged, so it stays: the branch {branch}")
     repository.ignore_no_more(place)
     settings = repository.root / FILE
     if settings.exists():

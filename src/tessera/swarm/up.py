@@ -1,142 +1,151 @@
-"""What `tessera up` makes ready, starts and tells."""
+"""What `tessera up` makes ready, keeps running, and clears away."""
 
 from __future__ import annotations
 
-import os
-import platform
-import socket
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
-from pathlib import Path
 from typing import Any, Final
 
 from tessera.core.clock_and_chance import Runtime
-from tessera.core.errors import InvalidRequest, TesseraError
-from tessera.core.limits import LABEL_CHARS_MAX, WORKER_CHARS_MAX
+from tessera.core.errors import InvalidRequest, Unavailable
+from tessera.core.limits import SECOND_US
 from tessera.core.names import EFFECT_CLASSES
-from tessera.core.settings import from_environ
 from tessera.library import Tessera
-from tessera.queue.models import QueueCounts
-from tessera.swarm import landing, strays, supervisor
-from tessera.swarm.agent_limits import Budget
-from tessera.swarm.repository import FOLDER, Repository
-from tessera.swarm.swarm_file import FILE, Agents, Swarm
+from tessera.swarm import landing, leftovers, pages_key, parts, supervisor
+from tessera.swarm.live import session
+from tessera.swarm.programs import program
+from tessera.swarm.repository import FOLDER, GitFailed, Repository
+from tessera.swarm.supervisor import Part, Signals
+from tessera.swarm.swarm_file import FILE, Swarm
 
-LOCK: Final = "up.lock"
-KEY: Final = "key"
 LEASE_SECONDS: Final = 3_600  # the longest there is: an agent stops and goes on at each lease's end
-SLOW_POLL_SECONDS: Final = 2  # between an idle agent's two looks for work
+HEARTBEAT_SECONDS: Final = 10  # a worker learns by a heartbeat that its task was cancelled
+MISS_LIMIT: Final = 10
+UPKEEP_SECONDS: Final = 300  # between two looks at the key, and for leftovers
 
 
-def make_ready(store: Tessera, swarm: Swarm, repository: Repository) -> None:
-    """Make the queues that are missing. Give back what agents of this repository held when they were killed:
-    their conversations go on.
-    """
-    there = {queue.name for queue in store.queues()}
-    for queue in swarm.queues:
-        if queue not in there:
-            store.define_queue(queue, lease_seconds=LEASE_SECONDS)
-        store.define_queue(landing.queue_for(queue))
-    strays.end_of_dead_owners()
-    ours = names(swarm, repository)
-    for worker in store.workers():
-        if worker.worker in ours:
-            for held in worker.tasks:
-                with suppress(TesseraError):  # it has lapsed or was cancelled meanwhile
-                    store.release(held.task_id, store.task(held.task_id).fencing_token)
+class RunningSwarm:
+    """The processes of one repository."""
+
+    def __init__(
+        self, swarm: Swarm, repository: Repository, store: Tessera, env: Mapping[str, str],
+        say: Callable[[str], object], runtime: Runtime,
+    ) -> None:  # fmt: skip
+        """Makes the queues that are missing. `env` names the store."""
+        self._swarm = swarm
+        self._repository = repository
+        self._store = store
+        self._say = say
+        self._runtime = runtime
+        self._into = swarm.landing.into or repository.current_branch()
+        repository.commit_of(self._into)
+
+        def processes(commands: parts.Commands) -> list[Part]:
+            return [Part(name, words, env, runtime) for name, words in commands.items()]
+
+        self._agents = processes(parts.agents(swarm, repository.root, self._into))
+        self._parts = [
+            *processes(parts.services(swarm, repository.root, env, runtime)), *self._agents,
+            *processes(parts.landers(swarm, repository.root, self._into)),
+        ]  # fmt: skip
+        self._ended = {part.name for part in self._parts}  # and not cleared up after; at first by a kill
+        self._upkeep_at_us = 0
+        self._is_finishing = False
+        self._landings = [landing.queue_for(queue) for queue in swarm.queues]
+        there = {queue.name for queue in store.queues()}
+        for queue in (*swarm.queues, *self._landings):
+            if queue not in there:
+                store.define_queue(
+                    queue,
+                    lease_seconds=LEASE_SECONDS,
+                    heartbeat_seconds=HEARTBEAT_SECONDS,
+                    miss_limit=MISS_LIMIT,
+                )
+
+    def run(self, signals: Signals, *, drain: bool) -> None:
+        """Keep all processes running until a signal; with `drain` until all tasks are done and have
+        landed.
+        """
+        try:
+            while not signals.stop.is_set():
+                try:
+                    if self._look(finish=signals.finish, drain=drain):
+                        break
+                except (Unavailable, GitFailed) as trouble:
+                    self._say(f"trying again: {trouble}")
+                signals.stop.wait(supervisor.LOOK_SECONDS)
+        finally:
+            supervisor.end_all(self._parts)
+        self._ended = {part.name for part in self._parts}
+        self._clear_up()
+        leftovers.drop_merged(self._repository, self._into)
+        for line in (*leftovers.report(self._repository, self._into), *self._summary()):
+            self._say(line)
+
+    def _look(self, *, finish: bool, drain: bool) -> bool:
+        """Clear up after what has ended, and start what is due. Whether it is over."""
+        if finish and not self._is_finishing:
+            self._is_finishing = True
+            for part in self._agents:
+                part.let_finish()
+            self._say("no further task begins: those at hand are finished, and land")
+        self._ended |= {part.name for part in self._parts if part.has_ended(self._say)}
+        if self._ended or self._runtime.elapsed_us() >= self._upkeep_at_us:
+            self._clear_up()
+            if pages_key.renew(self._store, self._repository, self._runtime.now_us()):
+                self._say(f"a key for the pages is in {FOLDER}/{pages_key.FILE}")
+            self._upkeep_at_us = self._runtime.elapsed_us() + UPKEEP_SECONDS * SECOND_US
+        if (drain and self._is_drained()) or (finish and self._has_finished()):
+            return True
+        for part in self._parts:
+            part.start_if_due()
+        return False
+
+    def _clear_up(self) -> None:
+        leftovers.collect(self._store, self._repository)
+        leftovers.give_back(self._store, self._ended)
+        self._ended.clear()
+
+    def _is_drained(self) -> bool:
+        """Whether no task is left to be done, answered or landed."""
+        counts = self._store.counts().queues
+        named = (counts[name] for name in (*self._swarm.queues, *self._landings))
+        return not any(one.ready or one.leased or one.waiting for one in named)
+
+    def _has_finished(self) -> bool:
+        """Whether the agents have ended, and their branches have landed."""
+        if any(part.is_running for part in self._agents):
+            return False
+        return not any(left.ready or left.leased for left in map(self._store.backlog, self._landings))
+
+    def _summary(self) -> list[str]:
+        counts, lines = self._store.counts().queues, []
+        for queue, landings in zip(self._swarm.queues, self._landings, strict=True):
+            has, dead = counts[queue], counts[queue].dead + counts[landings].dead
+            costs = self._store.costs(queue)
+            lines.append(
+                f"{queue}: {has.done} done, {has.ready + has.leased + has.waiting} to do, {dead} dead;"
+                f" {costs.total_usd:.2f} USD, {costs.tokens:,} tokens"
+                + (". Why they died: tessera tasks failures" if dead else "")
+            )
+        return lines
+
+
+def refuse_missing_programs(swarm: Swarm, say: Callable[[str], object]) -> None:
+    """Refuse with `invalid_request` what would be started again and again. Installs missing adapters."""
+    for one in swarm.agents:
+        if one.live:
+            session.check(one.runs)
+        elif one.program is not None:
+            program(one.program, say)
 
 
 def refuse_tasks_for_nobody(tasks: Sequence[Mapping[str, Any]], swarm: Swarm) -> None:
     """Refuse with `invalid_request` a task whose effect class no agent of its queue takes."""
     for task in tasks:
-        agents = [one for one in swarm.agents if one.queue == task["queue"]]
+        agents = [one for one in swarm.agents if task["queue"] in one.all_queues]
         effect = task.get("effect_class", "read")
         if not any(effect in (one.effect_classes or EFFECT_CLASSES) for one in agents):
             raise InvalidRequest(
                 f"no agent in {FILE} takes tasks of the effect class {effect!r}: {task['brief']['do']!r}."
                 " End the line with another one, such as effect=write-repo, or change effect_classes"
             )
-
-
-def names(swarm: Swarm, repository: Repository) -> set[str]:
-    """The names of the workers that this repository's swarm has on this machine."""
-    return {
-        *(name(one, number, repository) for number, one in enumerate(swarm.agents, start=1)),
-        *(_lander(queue, repository) for queue in swarm.queues),
-    }
-
-
-def name(agents: Agents, number: int, repository: Repository) -> str:
-    """How the log shows a worker: program, number, machine and repository."""
-    program = Path(agents.program.split()[0]).name
-    return f"{program}-{number}@{platform.node()}:{repository.root}"[:WORKER_CHARS_MAX]
-
-
-def parts(
-    swarm: Swarm, repository: Repository, env: Mapping[str, str], runtime: Runtime
-) -> list[supervisor.Part]:  # fmt: skip
-    """The processes: pages, agents, and for each queue one that lands branches."""
-    root, into = str(repository.root), swarm.landing.into or repository.current_branch()
-    port = _port(env) if swarm.port is None else swarm.port
-    found = [supervisor.Part("the pages", ["serve", "--port", str(port)], env, runtime)]
-    for number, one in enumerate(swarm.agents, start=1):
-        worker, budget = name(one, number, repository), swarm.budgets.get(one.queue, Budget())
-        words = [
-            "work", one.queue, "--worker", worker, "--agent", one.program, "--parallel", str(one.count),
-            "--repository", root, "--base", into, "--prompt", one.prompt, "--land",
-            "--poll", str(SLOW_POLL_SECONDS), *(word for rule in one.allow for word in ("--allow", rule)),
-            *(("--mode", one.mode) if one.mode else ()),
-            *(("--task-usd", str(one.task_usd)) if one.task_usd else ()),
-            *(("--day-usd", str(budget.day_usd)) if budget.day_usd else ()),
-            *(("--day-tokens", str(budget.day_tokens)) if budget.day_tokens else ()),
-            *(word for effect in one.effect_classes for word in ("--effect", effect)),
-            *(("--account", one.account) if one.account else ()),
-        ]  # fmt: skip
-        found.append(supervisor.Part(worker, words, env, runtime))
-    check = ("--check", swarm.landing.check) if swarm.landing.check else ()
-    for queue in swarm.queues:
-        worker = _lander(queue, repository)
-        words = ["land", queue, "--worker", worker, "--repository", root, "--into", into, *check]
-        found.append(supervisor.Part(worker, words, env, runtime))
-    return found
-
-
-def is_done(store: Tessera, swarm: Swarm) -> bool:
-    """Whether no task is left to be done, answered or landed."""
-    counts = store.counts().queues
-    named = [*swarm.queues, *map(landing.queue_for, swarm.queues)]
-    return not any(
-        one.ready or one.leased or one.waiting for one in (counts.get(name, QueueCounts()) for name in named)
-    )
-
-
-def key_file(store: Tessera, repository: Repository, say: Callable[[str], object]) -> Path:
-    """The file with the key for the pages. It is made at the first time, and again if it counts no more."""
-    path = repository.folder(KEY)
-    with suppress(OSError, TesseraError):
-        store.as_key(path.read_text()).queues()
-        return path
-    key = store.issue_key(name=key_name(repository), scopes=["admin"]).key
-    with open(path, "w", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
-        file.write(key)
-    say(f"a key for the pages is in {FOLDER}/{KEY}")
-    return path
-
-
-def key_name(repository: Repository) -> str:
-    """The label of a repository's keys for the pages."""
-    return f"tessera up in {repository.root}"[-LABEL_CHARS_MAX:]
-
-
-def _port(env: Mapping[str, str]) -> int:
-    """The service's usual port, or any free one if another repository's swarm has that."""
-    port = from_environ(env).port
-    try:
-        socket.create_server(("127.0.0.1", port)).close()
-    except OSError:
-        return 0
-    return port
-
-
-def _lander(queue: str, repository: Repository) -> str:
-    return f"landing-{queue}@{platform.node()}:{repository.root}"[:WORKER_CHARS_MAX]

@@ -33,6 +33,7 @@ LAST_CLAIM_SECONDS: Final = 1.0  # for a claim that waits for nothing, once the 
 CLEAR_SECONDS: Final = 4.0  # for looking whether a claim that was hung up got something all the same
 ANY: Final = "*"
 Answer = TypeVar("Answer")
+MayClaim = Callable[[], Awaitable[float | list[str]]]  # seconds to wait, or the queues to claim from
 
 
 class Settings(Struct, frozen=True):
@@ -55,19 +56,19 @@ class Shift:
     def __init__(
         self, settings: Settings, store: Tessera, async_store: AsyncTessera, waits: bool,
         handlers: Mapping[str, Handler], listener: Listener, runtime: Runtime,
-        seconds_to_wait: Callable[[], Awaitable[float]] | None = None,
+        may_claim: MayClaim | None = None,
     ) -> None:  # fmt: skip
         self._settings = settings
-        self._seconds_to_wait = seconds_to_wait
+        self._may_claim = may_claim
         self._store = store
         self._async_store = async_store
-        self._waits = waits and not (settings.drain or settings.one_look)
+        self._waits = waits and settings.wait_seconds > 0 and not (settings.drain or settings.one_look)
         self._handlers = handlers
         self._kinds = None if ANY in handlers else sorted(handlers)
         self._listener = listener
         self._runtime = runtime
         self._clock = StoreClock()
-        self._stopping = asyncio.Event()
+        self._stopping = asyncio.Event()  # nothing is claimed any more
         self._attempts: set[Attempt] = set()
         self._last: Report | None = None
 
@@ -87,6 +88,10 @@ class Shift:
         for slot in running:
             slot.result()
         return self._last
+
+    def finish(self) -> None:
+        """Claim nothing any more, and let the handlers come to their end."""
+        self._stopping.set()
 
     def stop(self, at_once: bool = False) -> None:
         """Claim nothing any more and tell the handlers; give back at once, or after the grace."""
@@ -132,15 +137,20 @@ class Shift:
         """The next lease, or in how many seconds to ask again, or None when it is time to end. The key makes
         asking again safe: a claim whose answer was lost gives the same lease.
         """
+        queues = self._settings.queues
         try:
-            if self._seconds_to_wait is not None:
-                seconds = await self._unless_stopped(asyncio.ensure_future(self._seconds_to_wait()))
-                if seconds is None or (seconds and self._settings.drain and await self._is_drained()):
+            if self._may_claim is not None:
+                said = await self._unless_stopped(asyncio.ensure_future(self._may_claim()))
+                if isinstance(said, list):
+                    queues = said
+                elif said is None or (said and self._settings.drain and await self._is_drained()):
                     return None
-                if seconds:
-                    return seconds
+                elif said:
+                    return said
             sent_us = self._runtime.elapsed_us()
-            claim = asyncio.ensure_future(self._claim(key, self._settings.wait_seconds if self._waits else 0))
+            claim = asyncio.ensure_future(
+                self._claim(queues, key, self._settings.wait_seconds if self._waits else 0)
+            )
             answer = await self._unless_stopped(claim, 0 if self._waits else LAST_CLAIM_SECONDS)
             if answer is None:
                 await self._clear(key)
@@ -161,10 +171,10 @@ class Shift:
         return max(0.0, answer.retry_after_seconds - waited)
 
     async def _claim(
-        self, key: str, wait_seconds: float, kinds: Sequence[str] | None = None
+        self, queues: list[str], key: str, wait_seconds: float, kinds: Sequence[str] | None = None
     ) -> Lease | Empty:  # fmt: skip
         return await self._async_store.claim_or_wait(
-            self._settings.queues, self._settings.name, self._kinds if kinds is None else list(kinds),
+            queues, self._settings.name, self._kinds if kinds is None else list(kinds),
             self._settings.effect_classes,
             idempotency_key=key, wait_seconds=wait_seconds,
         )  # fmt: skip
@@ -194,7 +204,7 @@ class Shift:
         """
         with suppress(TesseraError, TimeoutError):
             async with asyncio.timeout(CLEAR_SECONDS):
-                answer = await self._claim(key, 0, kinds=[])
+                answer = await self._claim(self._settings.queues, key, 0, kinds=[])
                 if isinstance(answer, Lease):
                     await self._async_store.release(answer.task_id, answer.fencing_token)
 

@@ -7,7 +7,7 @@ import os
 import platform
 import signal
 import threading
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext
 from typing import Any, Final, TypeVar
 
@@ -21,7 +21,7 @@ from tessera.core.store_urls import Where
 from tessera.library import Tessera
 from tessera.worker.attempt import Handler
 from tessera.worker.reports import Listener, Log, Report
-from tessera.worker.slots import ANY, Settings, Shift
+from tessera.worker.slots import ANY, MayClaim, Settings, Shift
 from tessera.worker.store_access import on_loop
 
 SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
@@ -59,7 +59,7 @@ class Worker:
         self._parallel = parallel
         self._shift: Shift | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._may_claim: Callable[[], Awaitable[float]] | None = None
+        self._may_claim: MayClaim | None = None
         self._settings = Settings(
             queues=[queues] if isinstance(queues, str) else list(queues),
             name=(name or f"{platform.node()}:{os.getpid()}")[:WORKER_CHARS_MAX],
@@ -81,9 +81,10 @@ class Worker:
 
         return register
 
-    def ask_before_claims(self, seconds_to_wait: Callable[[], Awaitable[float]]) -> None:
+    def ask_before_claims(self, seconds_to_wait: MayClaim) -> None:
         """Have this asked before each claim. If it answers with more than 0, nothing is claimed for so many
-        seconds; then it is asked again.
+        seconds; then it is asked again. If it answers with some of the worker's queues, the claim is from
+        these.
         """
         self._may_claim = seconds_to_wait
 
@@ -115,6 +116,16 @@ class Worker:
         shift, loop = self._shift, self._loop
         if shift is not None and loop is not None:
             loop.call_soon_threadsafe(shift.stop, at_once)
+
+    def finish(self) -> bool:
+        """Claim nothing any more, and end `run` or `serve` when the handlers have ended by themselves. From
+        any thread. False if the worker is not at work.
+        """
+        shift, loop = self._shift, self._loop
+        if shift is None or loop is None:
+            return False
+        loop.call_soon_threadsafe(shift.finish)
+        return True
 
     async def _run(self, **how: bool) -> None:
         in_main = threading.current_thread() is threading.main_thread()

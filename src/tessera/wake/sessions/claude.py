@@ -120,5 +120,9 @@ async def taken(session: Session, message_ids: Iterable[str]) -> set[str]:
 
 
 def _taken(session: Session, message_ids: set[str]) -> set[str]:
-    paths = Path(session.home, "projects").glob(f"*/{session.session_id}.jsonl")
-    return {one for path in paths for one in given(path)} & message_ids
+    return {one for path in transcripts(session) for one in given(path)} & message_ids
+
+
+def transcripts(session: Session) -> Iterable[Path]:
+    """The session's transcript, once somebody has sent something."""
+    return Path(session.home, "projects").glob(f"*/{session.session_id}.jsonl")

@@ -115,14 +115,14 @@ def _opened(home: Path, thread_id: str) -> float:
         return 0.0
 
 
-def _transcript(home: Path, thread_id: str) -> Path | None:
+def transcript(home: Path, thread_id: str) -> Path | None:
     """The conversation's transcript. There is one as soon as somebody has sent something."""
     return next((home / "sessions").glob(f"*/*/*/rollout-*-{thread_id}.jsonl"), None)
 
 
 def _first_line(home: Path, thread_id: str) -> dict[str, Any]:
     """What a transcript says of its conversation."""
-    path = _transcript(home, thread_id)
+    path = transcript(home, thread_id)
     with suppress(OSError, ValueError, LookupError, TypeError, AttributeError):
         if path is not None:
             with path.open("rb") as file:
@@ -139,7 +139,7 @@ async def deliver(session: Session, message_id: str, text: str) -> Result:
 def _queue(session: Session, text: str) -> Result:
     if started(session.pid) != session.started:
         return Result(states.LOST, "owner_ended")
-    if not session.address and _transcript(Path(session.home), session.session_id) is None:
+    if not session.address and transcript(Path(session.home), session.session_id) is None:
         return Result(states.NOT_READY, "no_first_message")
     command = [session.executable, "queue", f"--thread={session.session_id}", f"--message={text}"]
     try:
@@ -170,7 +170,7 @@ async def taken(session: Session, message_ids: Iterable[str]) -> set[str]:
 
 
 def _given(session: Session, message_ids: set[str]) -> set[str]:
-    path = _transcript(Path(session.home), session.session_id)
+    path = transcript(Path(session.home), session.session_id)
     return set() if path is None else message_ids.intersection(given(path))
 
 

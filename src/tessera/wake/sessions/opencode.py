@@ -30,7 +30,7 @@ from tessera.wake.sessions import running_programs
 from tessera.wake.sessions.session import Session, Status
 
 PROGRAM: Final = "opencode"
-_SERVER_KEY: Final = "OPENCODE_SERVER_PASSWORD"  # opencode's own variable, for servers and clients
+SERVER_KEY: Final = "OPENCODE_SERVER_PASSWORD"  # opencode's own variable, for servers and clients
 LAST_USED: Final = 5  # conversations in which a wake is looked for,
 MESSAGES: Final = 50  # and of each the last messages
 _CONTINUES: Final = frozenset({"-c", "--continue"})
@@ -84,6 +84,8 @@ class _Message(msgspec.Struct, frozen=True):
 
 class _State(msgspec.Struct, frozen=True):
     type: str
+    message: str = ""  # why it asks its model again
+    attempt: int = 0
 
 
 class _Where(msgspec.Struct, frozen=True):
@@ -203,6 +205,24 @@ def _taken(session: Session, message_ids: set[str]) -> set[str]:
     return found
 
 
+def last_messages(session: Session) -> tuple[Status, list[Any]]:
+    """What the terminal is doing, and the end of its conversation as the server tells it."""
+    try:
+        status, shown = _doing(session.address), _shown(session)
+        path = f"/session/{shown}/message?limit={MESSAGES}"
+        return status, [] if shown is None else _ask(session.address, path, list[Any])
+    except (_Unanswered, psutil.Error):
+        return _UNKNOWN, []
+
+
+def retried_error(session: Session, times: int) -> str:
+    """The error that the model has given so many times in the turn under way; empty if there is none."""
+    with suppress(_Unanswered):
+        turns = _ask(session.address, "/session/status", dict[str, _State]).values()
+        return next((turn.message for turn in turns if turn.attempt >= times), "")
+    return ""
+
+
 def _ask(
     address: str, path: str, kind: type[_T], body: Mapping[str, Any] | None = None,
     seconds: float = SOCKET_SECONDS_MAX,
@@ -210,7 +230,7 @@ def _ask(
     """What the server answers to a GET, or to a POST if there is a body."""
     port = urlsplit(address).port
     headers = {"content-type": "application/json"}
-    if password := os.environ.get(_SERVER_KEY):
+    if password := os.environ.get(SERVER_KEY):
         headers["authorization"] = "Basic " + b64encode(f"opencode:{password}".encode()).decode()
     with closing(HTTPConnection("127.0.0.1", port, timeout=seconds)) as connection:
         try:

@@ -1,16 +1,21 @@
-"""A unit by which systemd runs `tessera up`: after a crash, and from the start of the machine on."""
+"""Units by which systemd and launchd run `tessera up`: after a crash, and from the start of the
+machine on.
+"""
 
 from __future__ import annotations
 
+import plistlib
 import re
-import sys
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Final
 
+from tessera.swarm.programs import TESSERA
 from tessera.swarm.repository import Repository
 
 STOP_SECONDS: Final = 60  # for agents to give their tasks back
 _NOT_IN_A_NAME: Final = re.compile(r"[^A-Za-z0-9_.-]+")
+_PASSED_ON: Final = ("PATH", "LANG", "CLAUDE_CONFIG_DIR", "CODEX_HOME", "XDG_CONFIG_HOME", "XDG_DATA_HOME")
 _UNIT: Final = """\
 # {count} agents: {programs}
 # mkdir -p ~/.config/systemd/user && tessera up --unit > ~/.config/systemd/user/{name}.service
@@ -33,19 +38,43 @@ WantedBy=default.target
 """
 
 
-def unit(repository: Repository, place: str, programs: Sequence[str], env: Mapping[str, str]) -> str:
+def systemd(repository: Repository, place: str, programs: Sequence[str], env: Mapping[str, str]) -> str:
     """The unit's text. The agents find the same programs and the same store as this process."""
-    settings = {"TESSERA_STORE": place, "PATH": env.get("PATH", "")}
-    words = (sys.executable, "-m", "tessera.cli.main", "up")
+    settings, words = _environment(place, env), (*TESSERA, "up")
     return _UNIT.format(
         count=len(programs),
         programs=", ".join(dict.fromkeys(programs)),
-        name=f"agents-{_NOT_IN_A_NAME.sub('-', repository.root.name)}",
+        name=_name(repository),
         root=str(repository.root).replace("%", "%%"),
         environment="\n".join(f"Environment={_quoted(f'{key}={value}')}" for key, value in settings.items()),
         command=" ".join(_quoted(word).replace("$", "$$") for word in words),
         stop_seconds=STOP_SECONDS,
     )
+
+
+def launchd(repository: Repository, place: str, env: Mapping[str, str]) -> str:
+    """The same as a property list, for `~/Library/LaunchAgents`."""
+    log = str(Path.home() / "Library" / "Logs" / f"{_name(repository)}.log")
+    job = {
+        "Label": f"dev.tessera.{_name(repository)}",
+        "ProgramArguments": [*TESSERA, "up"],
+        "WorkingDirectory": str(repository.root),
+        "EnvironmentVariables": _environment(place, env),
+        "RunAtLoad": True,
+        "KeepAlive": {"SuccessfulExit": False},
+        "ExitTimeOut": STOP_SECONDS,
+        "StandardOutPath": log,
+        "StandardErrorPath": log,
+    }
+    return plistlib.dumps(job, sort_keys=False).decode()
+
+
+def _name(repository: Repository) -> str:
+    return f"agents-{_NOT_IN_A_NAME.sub('-', repository.root.name)}"
+
+
+def _environment(place: str, env: Mapping[str, str]) -> dict[str, str]:
+    return {"TESSERA_STORE": place} | {name: env[name] for name in _PASSED_ON if name in env}
 
 
 def _quoted(word: str) -> str:

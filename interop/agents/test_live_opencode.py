@@ -1,0 +1,9 @@
+"""A live session of opencode takes tasks."""
+
+from __future__ import annotations
+
+from agents.live_scenes import LiveScenes
+
+
+class TestOpencode(LiveScenes):
+    program = "opencode"
