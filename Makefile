@@ -1,7 +1,7 @@
 # Everything a developer or a newcomer runs. `make` alone lists it.
 .DEFAULT_GOAL := help
 .PHONY: help demo test tmux postgres browser pictures typescript agent-programs cloudflare agents mcp-conformance check format docs \
-	suite edge suite-stub lock-suite bench bench-postgres soak chaos clean
+	suite edge suite-stub lock-suite bench bench-peers bench-postgres soak chaos clean
 
 PYTHON ?= python3
 BIN := .venv/bin
@@ -21,6 +21,10 @@ THROUGH_THE_EDGE := $(addprefix conformance/,service/test_t11_mcp.py service/tes
 ON_D1 := $(addprefix conformance/,test_t05_fencing.py test_t08_split.py)
 # What `make check` runs, and `make test` with it, once.
 CHECKED := tests/test_tidy.py tests/test_docs.py
+# $(call needs,WHO,PROGRAMS): root gets the missing ones installed, others are told of them.
+needs = @for program in $(2); do command -v $$program > /dev/null \
+	|| { test "$$(id -u)" = 0 && apt-get update -qq && apt-get install -qq -y $$program > /dev/null; } \
+	|| { echo "$(1) need $$program: install it (apt-get install $$program, brew install $$program)"; exit 1; }; done
 
 help:  ## this list
 	@awk 'BEGIN {FS = ":.*## "} /^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -38,17 +42,14 @@ test: check tmux postgres browser typescript agent-programs cloudflare  ## every
 	$(MAKE) --no-print-directory suite BACKEND=d1 SUITE="$(ON_D1)"
 
 tmux:
-	@for program in tmux vim nano less; do command -v $$program > /dev/null \
-		|| { test "$$(id -u)" = 0 && apt-get update -qq && apt-get install -qq -y $$program > /dev/null; } \
-		|| { echo "the wake tests need $$program: install it (apt-get install $$program, brew install $$program)"; exit 1; }; done
+	$(call needs,the wake tests,tmux vim nano less)
 
 postgres:
 	@command -v initdb > /dev/null || ls /usr/lib/postgresql/*/bin/initdb > /dev/null 2>&1 || { test "$$(id -u)" = 0 && apt-get update -qq && apt-get install -qq -y postgresql > /dev/null; } \
 		|| { echo "the tests need a PostgreSQL server: install it (apt-get install postgresql, brew install postgresql)"; exit 1; }
 
 browser: .venv/dev .venv/axe
-	@command -v chromium > /dev/null || { test "$$(id -u)" = 0 && apt-get update -qq && apt-get install -qq -y chromium > /dev/null; } \
-		|| { echo "the tests of the pages need chromium: install it (apt-get install chromium, brew install chromium)"; exit 1; }
+	$(call needs,the tests of the pages,chromium)
 
 pictures: browser  ## take the pictures of the pages anew that the guide shows
 	PYTHONPATH=tests $(BIN)/python -m browser.pictures
@@ -93,13 +94,12 @@ agents: .venv/dev tmux agent-programs  ## scenes with agent programs, each TIMES
 mcp-conformance: .venv/dev .venv/mcp  ## the protocol's own suite and the inspector, on /mcp
 	$(BIN)/python -m pytest interop/mcp
 
-bench: .venv/dev tmux agent-programs  ## measure what docs/performance.md claims
+bench: bench-peers tmux agent-programs  ## measure what docs/performance.md claims
 	$(BIN)/python -m benchmarks.startup
 	$(BIN)/python -m benchmarks.scale
 	$(BIN)/python -m benchmarks.limits
 	$(BIN)/python -m benchmarks.queue
 	$(BIN)/python -m benchmarks.http
-	$(BIN)/python -m benchmarks.beanstalkd
 	$(BIN)/python -m benchmarks.admission
 	$(BIN)/python -m benchmarks.stalls
 	$(BIN)/python -m benchmarks.many_queues
@@ -111,6 +111,10 @@ bench: .venv/dev tmux agent-programs  ## measure what docs/performance.md claims
 	PYTHONPATH=tests $(BIN)/python -m benchmarks.idle_swarm
 	$(BIN)/python -m benchmarks.messages .
 	$(BIN)/python -m benchmarks.enqueue_files
+
+bench-peers: .venv/bench .venv/peers/installed postgres  ## Tessera beside seven other queues
+	$(call needs,the benchmarks,wrk beanstalkd nats-server redis-server)
+	$(BIN)/python -m benchmarks.peers
 
 bench-postgres: .venv/dev .venv/bench  ## measure what docs/guides/postgres.md claims, beside other queues on PostgreSQL
 	$(BIN)/python -m benchmarks.postgres
@@ -160,6 +164,12 @@ clean:  ## remove what was installed and made
 
 .venv/cloudflare/installed: tests/cloudflare/package.json
 	@command -v npm > /dev/null || { echo "the tests of the Cloudflare Workers need npm: install node"; exit 1; }
+	mkdir -p $(@D) && cp $^ $(@D)
+	npm install --silent --no-fund --no-audit --no-package-lock --prefix $(@D)
+	touch $@
+
+.venv/peers/installed: benchmarks/peers/package.json
+	@command -v npm > /dev/null || { echo "the benchmarks need npm, for BullMQ: install node"; exit 1; }
 	mkdir -p $(@D) && cp $^ $(@D)
 	npm install --silent --no-fund --no-audit --no-package-lock --prefix $(@D)
 	touch $@

@@ -1,4 +1,4 @@
-"""Two queues on PostgreSQL, one job at a time from eight workers: procrastinate and pgqueuer.
+"""Two queues on PostgreSQL, one job at a time from each worker: procrastinate and pgqueuer.
 
 Each is given jobs that do nothing, and is timed from the first to the last that it runs. (Extra: bench.)
 """
@@ -43,9 +43,9 @@ class Timer:
         return (self._done - 1) / (self._last - self._first)
 
 
-async def run_procrastinate(dsn: str, seconds: float) -> float:
-    """Its worker with eight jobs at once."""
-    connector = procrastinate.PsycopgConnector(conninfo=dsn, min_size=WORKERS, max_size=WORKERS + 4)
+async def run_procrastinate(dsn: str, seconds: float, workers: int) -> float:
+    """Its worker with so many jobs at once."""
+    connector = procrastinate.PsycopgConnector(conninfo=dsn, min_size=workers, max_size=workers + 4)
     app = procrastinate.App(connector=connector)
     timer = Timer(seconds)
 
@@ -57,7 +57,7 @@ async def run_procrastinate(dsn: str, seconds: float) -> float:
         await app.schema_manager.apply_schema_async()
         await nothing.batch_defer_async(*({"n": n} for n in range(JOBS)))
         worker = asyncio.create_task(
-            app.run_worker_async(concurrency=WORKERS, install_signal_handlers=False, wait=True)
+            app.run_worker_async(concurrency=workers, install_signal_handlers=False, wait=True)
         )
         await asyncio.wait_for(timer.enough.wait(), 60)
         worker.cancel()
@@ -65,9 +65,9 @@ async def run_procrastinate(dsn: str, seconds: float) -> float:
     return timer.rate()
 
 
-async def run_pgqueuer(dsn: str, seconds: float) -> float:
-    """Eight of its managers, each taking one job at a time."""
-    pool = await asyncpg.create_pool(dsn, min_size=WORKERS, max_size=3 * WORKERS)
+async def run_pgqueuer(dsn: str, seconds: float, workers: int) -> float:
+    """So many of its managers, each taking one job at a time."""
+    pool = await asyncpg.create_pool(dsn, min_size=workers + 16, max_size=workers + 16)
     queries = Queries(AsyncpgPoolDriver(pool))
     await queries.install()
     await queries.enqueue(["nothing"] * JOBS, [b"{}"] * JOBS, [0] * JOBS)
@@ -82,7 +82,7 @@ async def run_pgqueuer(dsn: str, seconds: float) -> float:
 
         return made
 
-    managers = [manager() for _ in range(WORKERS)]
+    managers = [manager() for _ in range(workers)]
     running = [
         asyncio.create_task(one.run(batch_size=1, dequeue_timeout=timedelta(seconds=5))) for one in managers
     ]
@@ -94,12 +94,17 @@ async def run_pgqueuer(dsn: str, seconds: float) -> float:
     return timer.rate()
 
 
+PEERS = {"procrastinate": run_procrastinate, "pgqueuer": run_pgqueuer}
+
+
+def measure_one(name: str, dsn: str, seconds: float, workers: int) -> float:
+    """Jobs a second of one, in a database of its own on a server."""
+    with psycopg.connect(dsn, autocommit=True) as connection:
+        connection.execute(f"drop database if exists {name} with (force)")
+        connection.execute(f"create database {name}")
+    return asyncio.run(PEERS[name](on_database(dsn, name), seconds, workers))
+
+
 def measure(dsn: str, seconds: float) -> dict[str, float]:
-    """Jobs a second of each, in databases of their own on a server."""
-    rates = {}
-    for name, run in (("procrastinate", run_procrastinate), ("pgqueuer", run_pgqueuer)):
-        with psycopg.connect(dsn, autocommit=True) as connection:
-            connection.execute(f"drop database if exists {name} with (force)")
-            connection.execute(f"create database {name}")
-        rates[name] = asyncio.run(run(on_database(dsn, name), seconds))
-    return rates
+    """Jobs a second of each, with eight workers."""
+    return {name: measure_one(name, dsn, seconds, WORKERS) for name in PEERS}

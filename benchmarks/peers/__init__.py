@@ -1,0 +1,1 @@
+"""Tessera beside other queues: `python -m benchmarks.peers`."""

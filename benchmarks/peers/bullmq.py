@@ -1,0 +1,44 @@
+"""BullMQ on Redis with every write synced. Its own worker hands in a result and takes the next job in one
+call.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from benchmarks import plain
+from benchmarks.peers.servers import HOST, JOBS, SECONDS, Measured, measured, server, version
+
+MODULES = Path(sys.prefix, "peers", "node_modules")
+
+
+def about() -> str:
+    """Its version and settings."""
+    own = json.loads((MODULES / "bullmq" / "package.json").read_text())["version"]
+    return f"{own} on Redis {version('redis-server', '-v')}, appendfsync always"
+
+
+def measure(folder: Path, clients: int) -> Measured:
+    """One worker with so many jobs at once."""
+    syncs = (
+        "--appendonly",
+        "yes",
+        "--appendfsync",
+        "always",
+        "--auto-aof-rewrite-percentage",
+        0,
+        "--save",
+        "",
+    )
+    with server("redis-server", "--bind", HOST, "--port", "PORT", "--dir", folder, *syncs) as port:
+        _node(port, "fill", JOBS, plain.BRIEF)
+        return measured(lambda: float(_node(port, "work", clients, plain.OUTPUT, SECONDS)))
+
+
+def _node(*words: object) -> str:
+    command = ["node", Path(__file__).with_suffix(".cjs"), *map(str, words)]
+    return subprocess.check_output(command, env={**os.environ, "NODE_PATH": str(MODULES)}, text=True)
