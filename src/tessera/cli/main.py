@@ -5,6 +5,7 @@ A command's module is imported when that command runs, so `tessera --help` costs
 
 from __future__ import annotations
 
+import atexit
 import errno
 import gc
 import os
@@ -134,6 +135,7 @@ class Commands(Table):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Find the command, once the environment that its options are read from is in order."""
         gc.set_threshold(_OBJECTS_PER_COLLECTION)
+        atexit.register(gc.freeze)  # the last search for garbage would take a tenth of a command's time
         environment.clean(os.environ)
         if args[:2] != ["wake", "hook"]:  # an agent shows its user whatever a hook prints
             for name, meant in environment.misspelt(os.environ):

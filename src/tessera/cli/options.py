@@ -23,7 +23,6 @@ from tessera.core.limits import (
 )
 from tessera.core.names import EFFECT_CLASSES, SCOPES
 from tessera.core.text_decoding import NotText, TextReader, read
-from tessera.core.typed_times import milliseconds_since_1970, seconds
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -230,6 +229,8 @@ class Seconds(Amount):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         """Its seconds, within the range."""
         if isinstance(value, str):
+            from tessera.core.typed_times import seconds
+
             try:
                 value = seconds(value)
             except ValueError as error:
@@ -256,6 +257,7 @@ class Instant(click.ParamType[int]):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         """The instant that a text names."""
         from tessera.core.clock_and_chance import real_runtime
+        from tessera.core.typed_times import milliseconds_since_1970
 
         try:
             return milliseconds_since_1970(str(value), real_runtime().now_us() // 1_000)

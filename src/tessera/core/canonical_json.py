@@ -51,7 +51,7 @@ _KEPT = b',:[]{}"'  # in a string or around it they stay in the text, but where 
 _DIGITS_AS_ZERO = bytes(0x30 if 0x30 <= byte <= 0x39 else 0x20 for byte in range(256))
 _SIXTEEN_DIGITS = b"0" * 16
 _UNPRINTABLE = 10**4300  # Python refuses to print more digits
-_SURROGATE = re.compile("[\ud800-\udfff]")
+_SURROGATE = "[\ud800-\udfff]"  # compiled when it is needed, which is seldom
 _LEADS_BEFORE_SURROGATES = (b"\xee", b"\xef")  # of U+E000 to U+FFFF in UTF-8
 _LEADS_OF_PAIRS = (b"\xf0", b"\xf1", b"\xf2", b"\xf3", b"\xf4")  # of what UTF-16 writes as two units
 
@@ -160,7 +160,7 @@ def receipt_hash(task_id: str, fencing_token: int, ok: bool, output: str, error:
     try:
         return sha256(_encode(document)).hexdigest()
     except UnicodeEncodeError as cause:
-        name = "error" if error is not None and _SURROGATE.search(error) else "task_id"
+        name = "error" if error is not None and re.search(_SURROGATE, error) else "task_id"
         raise InvalidRequest(f"{name}: {_LONE}") from cause
 
 
@@ -300,7 +300,7 @@ def _leaf_fault(value: object) -> str | None:
     if value is None:
         return None
     if isinstance(value, str):
-        return _LONE if _SURROGATE.search(value) else None
+        return _LONE if re.search(_SURROGATE, value) else None
     if isinstance(value, float):
         return None if isfinite(value) else _ENDLESS
     if isinstance(value, int):

@@ -9,7 +9,6 @@ from typing import Any, BinaryIO
 from tessera import models
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidRequest
-from tessera.files import byte_ranges
 
 
 class BlobVerbs:
@@ -109,6 +108,8 @@ class BlobVerbs:
 
 
 def _range(start: int | None, stop: int | None) -> str | None:
+    from tessera.files import byte_ranges  # here, for most programs ask for no bytes
+
     try:
         return byte_ranges.header_for(start, stop)
     except ValueError as error:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from functools import cache
-from typing import Any, get_args, get_type_hints
+from inspect import get_annotations
+from typing import Any, Final
 
 import msgspec
 from msgspec import Raw
@@ -12,6 +12,8 @@ from msgspec.structs import replace
 
 from tessera import models
 from tessera.core.canonical_json import on_new_stack
+
+_FLAT: Final = frozenset(("str", "int", "float", "bool", "None", "UnsetType", "list[str]"))
 
 
 def with_values(answer: Any) -> Any:
@@ -23,27 +25,18 @@ def with_values(answer: Any) -> Any:
             return on_new_stack(msgspec.json.decode, answer)
     if isinstance(answer, list):
         return [with_values(item) for item in answer]
-    if isinstance(answer, models.Model) and (names := _with_documents(type(answer))):
+    if isinstance(answer, models.Model) and (names := _nested(type(answer))):
         held = {name: with_values(value) for name in names if (value := getattr(answer, name))}
         return replace(answer, **held) if held else answer
     return answer
 
 
 @cache
-def _with_documents(model: type) -> tuple[str, ...]:
-    """The fields of a model that are documents, or hold models that have some."""
-    hints = get_type_hints(model)
-    return tuple(name for name, hint in hints.items() if any(map(_is_document, _parts(hint))))
-
-
-def _is_document(part: Any) -> bool:
-    return part is Raw or (
-        isinstance(part, type) and issubclass(part, models.Model) and bool(_with_documents(part))
-    )
-
-
-def _parts(hint: Any) -> Iterator[Any]:
-    """A type and the types that it is made of."""
-    yield hint
-    for part in get_args(hint):
-        yield from _parts(part)
+def _nested(model: type[models.Model]) -> tuple[str, ...]:
+    """The fields that may be documents or hold some. Annotations are read as they are written: to evaluate
+    them would cost a command more than its request.
+    """
+    written = {
+        name: str(hint) for one in reversed(model.__mro__) for name, hint in get_annotations(one).items()
+    }
+    return tuple(name for name in model.__struct_fields__ if not _FLAT.issuperset(written[name].split(" | ")))
