@@ -26,7 +26,10 @@ def test_opencode_that_nobody_has_touched(terminal: Terminals, home: Home, model
     screen.until(READY["opencode"])
     screen.type("half a thought")
     screen.until("half a thought")
-    [session] = until(lambda: opencode.find([opencode.home_of(home.env)]), "the session")
+    homes = [opencode.home_of(home.env)]
+    [session] = until(
+        lambda: [one for one in opencode.find(homes) if one.status != "unknown"], "its server to answer"
+    )
     assert (session.folder, session.status, session.trouble) == (str(home.project), "idle", "")
     text = frame(MESSAGE_ID, "web", "The task pr-7 is ready.")
     assert asyncio.run(opencode.deliver(session, MESSAGE_ID, text)) == Result(states.WRITTEN)

@@ -176,3 +176,4 @@ class LiveScenes:
         swarm.until(lambda: swarm.store.task("four").not_before, "the task to be given back")
         assert swarm.store.task("four").last_error is None
         assert re.search(rf"{swarm.program} +at its account's limit", swarm.home.run("tessera", "top"))
+        swarm.store.pause_starts("agent-limits", 0, resource=f"account:{swarm.program}")

@@ -65,10 +65,6 @@ def test_a_turn_without_an_end(
         home.run(*work)
         assert store.task(program).park_reason == f"May the agent spend more than {shown} on this task?"
 
-        screen = terminal()
-        screen.enter(f"tessera open {program}")
-        screen.until("That is handed in as the result|sleep 0.1")
-
         store.resume(program, "allow")
         model.script = short
         home.run(*work)
@@ -81,3 +77,8 @@ def test_a_turn_without_an_end(
         else:
             assert costs.tokens == pytest.approx(requests * 15, abs=30)  # a request may have been cut off
             assert [one.name for one in costs.models] == ["scripted"]
+
+    screen = terminal()
+    screen.enter(f"tessera open {program}")
+    screen.until("Finished")
+    assert any("/worktrees/opened." in one.cwd() for one in screen.started()[:3])

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import re
 import threading
+from contextlib import suppress
 from pathlib import Path
+from subprocess import TimeoutExpired
 
 import psutil
 
@@ -14,6 +16,7 @@ from agents.model import Model
 from agents.scripts import Call, Say, Script, Steps
 from agents.waiting import until
 from agents.wire import Request
+from tessera.swarm.repository import Repository
 
 TASKS = """\
 # For tonight
@@ -60,8 +63,9 @@ def script_for(request: Request) -> Script:
         if task.startswith("Crash") and not _CRASHED.is_set():
             _CRASHED.set()
             for process in psutil.process_iter():
-                if process.status() != psutil.STATUS_ZOMBIE and process.cwd() == folder:
-                    process.kill()
+                with suppress(psutil.Error):  # it has ended, or is another user's
+                    if process.cwd() == folder:
+                        process.kill()
         if task.startswith("Paint"):
             text = "red and blue" if came_back else task.split()[-1]
         if task.startswith("Forget") and not came_back:
@@ -84,7 +88,10 @@ def test_ten_tasks_become_ten_branches(home: Home, model: Model) -> None:
         (question,) = until(lambda: store.questions(open=True).questions, "the question")
         assert "seven.txt" in question.question
         store.answer(question.question_id, "allow")
-        assert swarm.wait(300) == 0, (home.path / "log").read_text()
+        with suppress(TimeoutExpired):
+            swarm.wait(400)
+        assert swarm.returncode == 0, (home.path / "log").read_text()
+        assert [task.brief["do"][:5] for task in store.tasks("tasks").tasks if task.failures] == ["Crash"]
         landed = [task.task_id for task in store.tasks("tasks.landing", "done").tasks]
         results = [store.results(task)[0].output for task in landed]
         assert sum(result["landed"] is not None for result in results) == 10
@@ -93,3 +100,15 @@ def test_ten_tasks_become_ten_branches(home: Home, model: Model) -> None:
     numbers = ("one", "two", "three", "four", "five", "six", "seven", "broken")
     assert files == {f"{name}.txt": "fine" for name in numbers} | {"colour.txt": "red and blue"}
     assert home.run("git", "branch", "--list", "tessera/*", "--no-merged").split() == []
+
+
+def test_claude_as_a_plain_command(home: Home, model: Model) -> None:
+    """The example of the guide. Claude Code refuses to write into folders of some names."""
+    model.script_for = script_for
+    Repository(home.project, begin=True)
+    with tessera.open(str(home.project / "tessera.db")) as store:
+        store.define_queue("plain")
+        task_id = store.enqueue(queue="plain", kind="code", brief={"do": "Write plain.txt"})
+        work = ("tessera", "work", "plain", "--worker", "w", "--once", "--worktree", "--")
+        home.run(*work, "claude", "-p", "--permission-mode", "acceptEdits")
+        assert store.results(task_id)[0].output["files"] == ["plain.txt"]

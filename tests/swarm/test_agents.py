@@ -162,14 +162,14 @@ def test_what_ends_with_a_task(project: Project) -> None:
     folder = project.path / ".tessera" / "worktrees"
 
     with project.start(*WORK) as worker:
-        until(lambda: (folder / "stuck~1" / "began").exists(), "the agent to be at work")
+        until(lambda: (folder / "stuck+1" / "began").exists(), "the agent to be at work")
         assert len(project.running()) == 2
         project.store.cancel("stuck", "It is not wanted any more.")
         until(lambda: not project.running(), "the agent's processes to end")
         until(lambda: project.holds("tessera/stuck/1:a.txt"), "its work to be saved")
 
         project.task("killed", "write b.txt one", "leave 600", "hang began")
-        until(lambda: (folder / "killed~1" / "began").exists(), "the next one to be at work")
+        until(lambda: (folder / "killed+1" / "began").exists(), "the next one to be at work")
         worker.kill()
     project.store.enqueue(queue="fixes", kind="after", brief={"script": "> say Done."})
     until(

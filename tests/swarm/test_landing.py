@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import subprocess
 from pathlib import Path
 
+import pytest
 from agents.waiting import until
 from swarm.project import AGENT, Project
 
+from tessera.swarm.repository import GitFailed, Repository
+from tessera.swarm.target_branch import TargetBranch
+
 WORK = ("work", "fixes", "--worker", "w", "--agent", AGENT, "--poll", "0.05", "--land")
+LAND = ("land", "fixes", "--worker", "l", "--into", "main", "--once")
 
 
 def test_branches_land(project: Project) -> None:
@@ -80,3 +86,55 @@ def test_pushes(project: Project, tmp_path: Path) -> None:
     project.run(*land, "--push", "origin", "--force")
     assert project.git("-C", remote, "rev-parse", "main") == project.outputs("land:b")[-1]["landed"]
     assert len(project.git("log", "--merges", "--oneline").splitlines()) == 2
+
+    colleagues = project.git("commit-tree", "-p", "main", "-m", "Fetched, never merged", "main^{tree}")
+    project.git("push", "--quiet", "origin", f"{colleagues}:main")
+    with pytest.raises(GitFailed, match="rejected"):
+        TargetBranch(Repository(project.path), "main").push("origin", force=True)
+
+
+@pytest.mark.parametrize(
+    ("obstacle", "said", "mended"),
+    [
+        ("git rebase --root --exec false", "a rebase or a bisection of main", "git rebase --abort"),
+        ("echo a.txt > .git/info/exclude; echo mine > a.txt", "it would overwrite a.txt", "rm a.txt"),
+        ("mv ../check ../away", "cannot run, with the branch or without", "mv ../away ../check"),
+    ],
+    ids=["rebase", "ignored file", "no check"],
+)
+def test_what_is_in_the_way(project: Project, tmp_path: Path, obstacle: str, said: str, mended: str) -> None:
+    """The branch waits and a person is told. No agent is troubled, and it lands once the way is free."""
+    (tmp_path / "check").touch(0o700)
+    finished(project)
+    before, land = project.git("rev-parse", "main"), (*LAND, "--check", str(tmp_path / "check"))
+    subprocess.run(obstacle, shell=True, cwd=project.path, env=project.env, capture_output=True, check=False)
+    project.run(*land)
+    (question,) = project.store.questions(open=True).questions
+    assert said in question.question
+    assert project.git("rev-parse", "main") == before
+
+    subprocess.run(mended, shell=True, cwd=project.path, env=project.env, check=True)
+    project.run("tasks", "edit", "land:a", "--delay", "0")
+    project.run(*land)
+    assert project.holds("main:a.txt")
+    assert project.store.question(question.question_id).answered_at is not None
+
+
+@pytest.mark.parametrize("answer", ["allow", "refuse"])
+def test_work_that_began_on_another_branch(project: Project, answer: str) -> None:
+    """The commits of that branch would land with it, so a person is asked."""
+    project.git("switch", "--quiet", "--create", "feature")
+    project.commit("unfinished", "Not for main.")
+    finished(project)
+    project.git("switch", "--quiet", "main")
+    assert "Change unfinished" in project.run(*LAND)
+    project.store.resume("land:a", answer)
+    project.run(*LAND)
+    assert project.holds("main:unfinished") == (answer == "allow")
+    assert project.holds("tessera/a/1") == (answer == "refuse")
+
+
+def finished(project: Project) -> None:
+    """A task `a` whose branch waits to land."""
+    project.task("a")
+    project.run("work", "fixes", "--worker", "w", "--land", "--once", "--worktree", "--", "touch", "a.txt")

@@ -97,7 +97,7 @@ def test_locks(project: Project) -> None:
     (folder / "a.txt").write_text("one\n")
     users = project.path / ".git/index.lock"
     users.touch()
-    with (project.path / ".git/worktrees/task-1/index.lock").open("w"), pytest.raises(GitFailed):
+    with (project.path / ".git/worktrees/task+1/index.lock").open("w"), pytest.raises(GitFailed):
         worktrees.put_away(folder, "Unfinished")
     assert (folder / "a.txt").exists()
 
@@ -124,6 +124,6 @@ def test_leftovers(project: Project) -> None:
     leftovers.drop_merged(repository, "main")
     saved, unknown, waits = leftovers.report(repository, "main")
     assert project.git("show", f"{saved.split()[-1]}:a.txt") == "one"
-    assert "unknown~1 (0.0 MB)" in unknown
-    assert "waits~2" in waits
+    assert "unknown+1 (0.0 MB)" in unknown
+    assert "waits+2" in waits
     assert repository.branches()[1:] == ["tessera/unknown/1", "tessera/waits/2"]

@@ -34,11 +34,12 @@ def test_up_again_after_kills(project: Project) -> None:
         until(lambda: "tasks" in project.store.counts().queues, "the queue")
         project.task("long", "write b.txt two", "leave 600", "think", "write c.txt three", queue="tasks")
         until(lambda: project.git("ls-tree", "--name-only", "main") == "README\na.txt", "a branch to land")
-        until(lambda: (project.path / ".tessera/worktrees/long~1/b.txt").exists(), "the other to be at work")
+        until(lambda: (project.path / ".tessera/worktrees/long+1/b.txt").exists(), "the other to be at work")
         assert "are up already" in project.run("up", code=1)
         first.kill()
     until(lambda: len(project.running()) <= 1, "the agents to end with the swarm")  # but for what was left
 
+    assert "`tessera up` was killed" in project.run("top")
     project.run("up", "tasks.txt", "--drain")
     assert project.git("ls-tree", "--name-only", "main") == "README\na.txt\nb.txt\nc.txt"
     merges = project.git("log", "--merges", "--format=%s", "main").splitlines()
@@ -79,6 +80,23 @@ def test_agents_finish(project: Project) -> None:
         "--Be brief.\n\n# Your task: Do first\n\n> the first"
     )
     assert project.store.task("second").attempts == 0
+
+
+def test_from_another_folder(project: Project) -> None:
+    """The store is the repository's. A task that dies shows in the exit code, and its second attempt was told
+    why the first had failed.
+    """
+    command = "cat > $SCRIPTED_SESSIONS/prompt; git init -q app; git -C app commit -q --allow-empty -m One"
+    root, project.path = project.path, project.path / "src"
+    project.path.mkdir()
+    del project.env["TESSERA_STORE"]
+    (root / "swarm.toml").write_text(f'[[agents]]\ncommand = "{command}"\n')
+    project.run("queues", "define", "tasks", "--max-attempts", "2", "--backoff-base-seconds", "0")
+    assert "1 dead" in project.run("up", "../README", "--drain", code=1)
+    assert list(root.rglob("tessera.db")) == [root / "tessera.db"]
+    assert (
+        "app is a git repository of its own" in Path(project.env["SCRIPTED_SESSIONS"], "prompt").read_text()
+    )
 
 
 def test_the_key_is_renewed(project: Project, store: tessera.Tessera, world: World) -> None:

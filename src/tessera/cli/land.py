@@ -24,7 +24,7 @@ if TYPE_CHECKING:
               type=click.Path(exists=True, file_okay=False, path_type=Path),
               help="The git repository.")  # fmt: skip
 @click.option("--push", metavar="REMOTE", help="Push the target branch there after each landing.")
-@click.option("--force", is_flag=True, help="Push with --force-with-lease.")
+@click.option("--force", is_flag=True, help="Push also if the branch was rewritten here.")
 @options.worker
 @click.option("--once", is_flag=True, help="Wait for a branch, land it, then end.")
 @click.option("--drain", is_flag=True, help="End when no branch of the queue is left to land.")

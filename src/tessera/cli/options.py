@@ -115,9 +115,22 @@ def takes_url(body: Body) -> Body:
     )  # fmt: skip
     @functools.wraps(body)
     def command(*args: Any, url: str, **options: Any) -> None:
+        ctx = click.get_current_context()
+        if ctx.get_parameter_source("url") is click.core.ParameterSource.DEFAULT:
+            url = ctx.params["url"] = _of_swarm(url)
         body(url, *args, **options)
 
     return command
+
+
+def _of_swarm(path: str) -> str:
+    """In any folder of a repository with a `swarm.toml`, the usual store is the one beside that file."""
+    here = folder = os.getcwd()
+    while not os.path.exists(path) and folder != os.path.dirname(folder):
+        if all(os.path.exists(os.path.join(folder, name)) for name in ("swarm.toml", ".git")):
+            return path if folder == here else os.path.normpath(os.path.join(folder, path))
+        folder = os.path.dirname(folder)
+    return path
 
 
 def prints(body: Body) -> Body:

@@ -46,6 +46,9 @@ def init(agents: tuple[str, ...], count: int, check: str | None, live: bool) -> 
     found = agents or [name for name in ("claude", "codex", "opencode") if shutil.which(name)]
     if not found:
         raise InvalidRequest("no agent program is installed here that Tessera knows: name one with --agent")
+    for agent in found:
+        if not any(map(shutil.which, agent.split()[:1])):
+            click.echo(f"warning: {agent} is not installed, or not in the PATH", err=True)
     check = check or swarm_file.command_for_tests(repository.root)
     path.write_text(swarm_file.written(found, count, check, live=live))
     click.echo(f"{path}: {', '.join(found)}, {count} of each. Branches land after: {check or 'no check'}")
@@ -54,7 +57,7 @@ def init(agents: tuple[str, ...], count: int, check: str | None, live: bool) -> 
 
 @click.command()
 @click.argument("tasks", required=False, type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@click.option("--drain", is_flag=True, help="End when all tasks are done and all branches have landed.")
+@click.option("--drain", is_flag=True, help="End when all has landed. Exit code 1 if a task has died.")
 @click.option("--unit", is_flag=True, help="Start nothing: print a unit by which systemd runs this.")
 @click.option("--launchd", is_flag=True, help="The same for launchd: put it into ~/Library/LaunchAgents.")
 @options.takes_url
@@ -114,7 +117,8 @@ def up(url: str, tasks: Path | None, drain: bool, unit: bool, launchd: bool) -> 
                 store.enqueue_batch(listed[first : first + TASKS_PER_BATCH_MAX])
             say(f"tasks from {tasks}: {len(listed)}, on the queue {swarm.queues[0]}")
         say("tessera top   shows who does what, and what agents ask you")
-        running.run(signals, drain=drain)
+        if not running.run(signals, drain=drain) and drain:
+            raise click.exceptions.Exit(1)
 
 
 def _place(url: str) -> str:
@@ -176,7 +180,8 @@ def open(store: Tessera, name: str) -> None:
     """Sit down at a live session, or open the conversation of a task's agent.
 
     F12 leaves a live session, which goes on. Of any other agent you get a copy of the conversation, in the
-    agent's own program: what you say there does not reach the task.
+    agent's own program: what you say there does not reach the task, but what you change in the worktree of an
+    unfinished task does.
 
     \b
     Example:

@@ -14,8 +14,9 @@ from tessera.cli.safe_text import shortened
 from tessera.cli.text_layout import Group, Shown, Table, Text
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.timestamps import instant_us, rfc3339
-from tessera.swarm import agent_limits
+from tessera.swarm import agent_limits, supervisor
 from tessera.swarm.live import listing
+from tessera.swarm.repository import FOLDER
 
 if TYPE_CHECKING:
     from tessera import models
@@ -84,6 +85,8 @@ def picture(store: Tessera, root: Path | None = None) -> Picture:
     idle = [entry for entry in listing.entries(root) if entry.worker not in busy] if root else []
     waiting = [*_questions(questions, now_us), *_sessions(idle, waiting=True), *_dead(dead, now_us)]
     working = [*islice(_working(store, workers, now_us), LINES_MAX), *_sessions(idle, waiting=False)]
+    if root is not None and supervisor.was_killed(root / FOLDER / supervisor.LOCK):
+        waiting.insert(0, Line("killed", ("dead", "`tessera up` was killed: run it again", "", "", "")))
     if agent_limits.QUEUE in counts.queues:
         working += _paused_accounts(store, now_us)
     more = "" if questions.next is dead.next is None else " or more"

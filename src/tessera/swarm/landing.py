@@ -9,33 +9,33 @@ from __future__ import annotations
 import asyncio
 import fcntl
 import hashlib
-import os
 import shutil
-import signal
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from tessera.core.errors import Forbidden, ScopeDenied
+from tessera.core.errors import Forbidden, ScopeDenied, TesseraError
 from tessera.core.limits import TITLE_CHARS_MAX
-from tessera.core.process_group import Leash
 from tessera.library import Tessera
 from tessera.queue.models import Lease, TaskView
-from tessera.swarm import strays
+from tessera.swarm import landing_check, strays
+from tessera.swarm.permissions import ALLOW, ANSWER_SCHEMA
 from tessera.swarm.repository import GitFailed, GitKilled, Repository
 from tessera.swarm.target_branch import TargetBranch
 from tessera.swarm.task_prompt import NOT_LANDED, parted
 from tessera.swarm.worktrees import Worktrees
-from tessera.worker import Context, Failed, Release
+from tessera.worker import Context, Failed, Park, Release
 
 KIND: Final = "land"
 TITLE_BEGIN: Final = "Land: "
 QUEUE_ENDING: Final = ".landing"
 SENT_BACK_MAX: Final = 5  # how often a task comes back before somebody has to look
-OUTPUT_BYTES_MAX: Final = 20_000  # of a command that failed: the end
+LINE_CHARS_MAX: Final = 200
+QUESTION_CHARS_MAX: Final = 1_500
 MOVED_MAX: Final = 10  # how often in a row the branch may get other commits meanwhile
-IN_THE_WAY_SECONDS: Final = 30.0  # before the next look whether the user's own changes still are
+IN_THE_WAY_SECONDS: Final = 15.0  # before the next look whether the user's own changes still are
 TASK_ID_CHARS_MAX: Final = 128
 
 
@@ -62,6 +62,10 @@ def hand_over(store: Tessera, queue: str, task_id: str, title: str, alone: Seque
         task_id=_derived("land", task_id),
         depends_on=[task_id], title=f"{TITLE_BEGIN}{title}"[:TITLE_CHARS_MAX],
     )  # fmt: skip
+
+
+class _InTheWay(Exception):
+    """Something of the user's keeps a branch from landing."""
 
 
 class LandingHandler:
@@ -93,8 +97,11 @@ class LandingHandler:
             return Release(1)
         except GitFailed as error:
             raise Failed(f"git: {error}") from error
+        if isinstance(outcome, dict):
+            await asyncio.to_thread(_close_questions, context)
         if isinstance(outcome, dict) and "sent_back_as" in outcome:
-            why = outcome["why"].partition("\n")[0].rstrip(":.")
+            why, *more = filter(None, outcome["why"].splitlines())
+            why = f"{why} {' '.join(more[-2:])[-LINE_CHARS_MAX:]}" if why.endswith(":") else why.rstrip(".")
             self._say(
                 f"{outcome['branch']} has not landed: {why}. It goes back as {outcome['sent_back_as']}."
                 f" {self._into} is unchanged, and no merge is left to resolve"
@@ -110,33 +117,71 @@ class LandingHandler:
         if not isinstance(done, dict) or not done.get("commit"):
             return {"landed": None, "why": "the task's result names no commit"}
         branch, commit = done["branch"], done["commit"]
+        if foreign := self._foreign_commits(done.get("base")):
+            if not lease.inputs:
+                question = (
+                    f"May {branch} land in {into}? It began from commits that would come with it:\n{foreign}"
+                )
+                self._say(f"{lease.task_id} waits for an answer (`tessera questions`): {question}")
+                return Park(question[:QUESTION_CHARS_MAX], input_schema=ANSWER_SCHEMA)
+            if lease.inputs[-1].input != ALLOW:
+                return {"landed": None, "branch": branch, "why": "a person has refused it"}
         for _ in range(MOVED_MAX):
             before = repository.commit_of(into)
             if repository.has_commit(commit, in_branch=into):
                 return await asyncio.to_thread(self._landed, task, branch, commit)
-            folder = await asyncio.to_thread(self._worktree, before)
-            message = f"Merge {branch}\n\n{context.handover.title}\nTask: {task.task_id}"
             context.progress(f"merging {branch}")
-            conflicts = await asyncio.to_thread(repository.merge, commit, cwd=folder, message=message)
-            if conflicts:
-                why = repository.both_sides(before, commit, conflicts)
-                repository.git("merge", "--abort", cwd=folder)
-                return await asyncio.to_thread(_send_back, context, lease, task, branch, commit, why)
-            if self._check is not None:
-                context.progress(f"running {self._check}")
-                printed = await self._failure_of(self._check, folder, context)
-                if printed is not None:
-                    why = f"`{self._check}` fails on the merged state:\n\n{printed}"
+            message = f"Merge {branch}\n\n{context.handover.title}\nTask: {task.task_id}"
+            try:
+                if why := await self._merge(before, commit, message, context):
                     return await asyncio.to_thread(_send_back, context, lease, task, branch, commit, why)
-            merged = repository.git("rev-parse", "HEAD", cwd=folder)
-            if (trouble := self._target.forward(before, merged)) is not None:
-                if repository.commit_of(into) != before:
-                    continue  # somebody has committed meanwhile: merge and check again
-                self._say(
-                    f"{branch} waits, and {into} is unchanged. Commit or undo what is in its way: {trouble}"
-                )
-                return Release(IN_THE_WAY_SECONDS)
+            except _InTheWay as obstacle:
+                if repository.commit_of(into) == before:  # else somebody has committed: merge and check again
+                    return await asyncio.to_thread(self._wait, context, branch, str(obstacle))
         raise Failed(f"{into} got new commits during each of {MOVED_MAX} checks")
+
+    def _foreign_commits(self, base: str | None) -> str:
+        """What the work began from and the target does not have: it is another branch, or was rewritten."""
+        if base is None:
+            return ""
+        return self._repository.git("log", "--format=%h %s", "--max-count=5", f"{self._into}..{base}", "--")
+
+    async def _merge(self, before: str, commit: str, message: str, context: Context) -> str | None:
+        """Merge, check, and move the target. Says what is wrong with the branch if it cannot land. Raises
+        `_InTheWay` for what is not the branch's fault.
+        """
+        repository = self._repository
+        folder = await asyncio.to_thread(self._worktree, before)
+        if conflicts := await asyncio.to_thread(repository.merge, commit, cwd=folder, message=message):
+            repository.git("merge", "--abort", cwd=folder)
+            return repository.both_sides(before, commit, conflicts)
+        merged = repository.git("rev-parse", "HEAD", cwd=folder)
+        if self._check is not None:
+            if obstacle := await asyncio.to_thread(self._target.obstacle, before, merged):
+                raise _InTheWay(obstacle)
+            context.progress(f"running {self._check}"[:LINE_CHARS_MAX])
+            check = partial(landing_check.run, self._check, folder, repository.folder("landing.log"), context)
+            code, printed = await check()
+            if code in landing_check.CANNOT_RUN:
+                await asyncio.to_thread(self._worktree, before)
+                if (await check())[0] == code:
+                    raise _InTheWay(
+                        f"the check `{self._check}` cannot run, with the branch or without: {printed}"
+                    )
+            if code:
+                return f"`{self._check}` fails on the merged state:\n\n{printed}\n(exit code {code})"
+        if obstacle := self._target.forward(before, merged):
+            raise _InTheWay(obstacle)
+        return None
+
+    def _wait(self, context: Context, branch: str, obstacle: str) -> Release:
+        """Tell a person, once, and look again later."""
+        told = f"{branch} cannot land: {obstacle[:QUESTION_CHARS_MAX]}\n{self._into} is unchanged."
+        told += " Can you mend that? Then it lands by itself."
+        if not any(one.answered_at is None or one.question == told for one in context.handover.questions):
+            context.ask(told)
+            self._say(told)
+        return Release(IN_THE_WAY_SECONDS)
 
     def _landed(self, task: TaskView, branch: str, commit: str) -> dict[str, Any]:
         """Remove the task's branches that are merged by now, push, and tell which commit the work became."""
@@ -169,49 +214,12 @@ class LandingHandler:
         self._worktrees.add(path, commit, "--detach")
         return path
 
-    async def _failure_of(self, check: str, folder: Path, context: Context) -> str | None:
-        """What the command printed at its end if it failed. It ends with this process, or when the lease is
-        lost.
-        """
-        log = self._repository.folder("landing.log")
-        env = os.environ | strays.marks(folder)
-        leash = Leash()
-        try:
-            with log.open("wb") as file:
-                process = await asyncio.create_subprocess_shell(
-                    check, cwd=folder, env=env, stdin=asyncio.subprocess.DEVNULL, stdout=file, stderr=file,
-                    start_new_session=True,
-                )  # fmt: skip
-            try:
-                leash.hold(process.pid)
-                context.shows_life(_has_grown(log))
-                code = await process.wait()
-            finally:
-                with suppress(ProcessLookupError, PermissionError):
-                    os.killpg(process.pid, signal.SIGKILL)
-                await process.wait()
-        finally:
-            leash.let_go()
-        await asyncio.to_thread(strays.end_of_worktree, str(folder))
-        if code == 0:
-            return None
-        if code in (-signal.SIGKILL, 128 + signal.SIGKILL):  # the second is how a shell tells it
-            raise Failed(f"`{check}` was killed, which says nothing about the branch. Is memory short?")
-        with log.open("rb") as file:
-            file.seek(max(0, log.stat().st_size - OUTPUT_BYTES_MAX))
-            return f"{file.read().decode(errors='replace').strip()}\n(exit code {code})"
 
-
-def _has_grown(log: Path) -> Callable[[], bool]:
-    """Tells whether a file has grown since it was asked last."""
-    size = 0
-
-    def look() -> bool:
-        nonlocal size
-        before, size = size, log.stat().st_size
-        return size > before
-
-    return look
+def _close_questions(context: Context) -> None:
+    for asked in context.handover.questions:
+        if asked.answered_at is None:
+            with suppress(TesseraError):  # a person was quicker, or this key may not answer
+                context.store.answer(asked.question_id, "It is mended.", worker=context.lease.worker)
 
 
 def _send_back(context: Context, lease: Lease, task: TaskView, branch: str, commit: str, why: str) -> Any:

@@ -18,7 +18,8 @@ from tessera.swarm import strays
 from tessera.swarm.live import listing
 from tessera.swarm.repository import GitFailed, Repository
 from tessera.swarm.worktree_handler import FOLDERS
-from tessera.swarm.worktrees import ATTEMPT, Worktrees
+from tessera.swarm.worktrees import Worktrees
+from tessera.wake.processes import started
 
 
 def collect(store: Tessera, repository: Repository) -> None:
@@ -33,8 +34,10 @@ def collect(store: Tessera, repository: Repository) -> None:
     live = {listing.WORKTREE + entry.name for entry in listing.entries(repository.root)}
     for path in paths:
         with suppress(NotFound, GitFailed):  # it is another store's, or damaged: it stays, and is listed
-            if ATTEMPT in path.name:
-                is_over = store.task(worktrees.task_of(path)).state in ("done", "dead", "cancelled")
+            if task_id := worktrees.task_of(path):
+                is_over = store.task(task_id).state in ("done", "dead", "cancelled")
+            elif path.stem == "opened" and path.suffix[1:].isdigit():  # by the process of that number
+                is_over = started(int(path.suffix[1:])) is None
             else:
                 is_over = path.name.startswith(listing.WORKTREE) and path.name not in live
             if is_over:
@@ -66,7 +69,9 @@ def give_back(store: Tessera, workers: Collection[str]) -> None:
 def report(repository: Repository, into: str) -> list[str]:
     """A line for each branch that has not landed and each worktree, with its size and how to get at it."""
     lines = []
-    for branch in repository.branches("", f"--no-merged={into}"):
+    left = {repository.commit_of(name): name for name in repository.branches("", f"--no-merged={into}")}
+    newest = repository.git("merge-base", "--independent", *left).split() if left else []
+    for branch in sorted(left[commit] for commit in newest):  # the others are part of these
         size = "no common history"
         with suppress(GitFailed):
             size = repository.git("diff", "--shortstat", f"{into}...{branch}").strip() or "no change"

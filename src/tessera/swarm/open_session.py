@@ -8,22 +8,24 @@ import os
 import re
 import shutil
 import subprocess
-from contextlib import suppress
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from tessera.core.errors import InvalidRequest, NotFound
-from tessera.swarm import checkpoint
+from tessera.swarm import checkpoint, worktrees
 from tessera.swarm.live import listing
 from tessera.swarm.live.terminal import outside_of_tmux
-from tessera.swarm.repository import FOLDER
+from tessera.swarm.repository import FOLDER, Repository, Worktree
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
 # A copy, for the agent may be at work in the conversation itself, or go on with it at any moment.
 _COPIES: Final = {
-    "claude": ("claude", "--fork-session", "--resume"), "codex": ("codex", "fork"),
+    "claude": ("claude", "--fork-session", "--resume"), "codex": ("codex", "fork", "--cd", "."),
     "opencode": ("opencode", "--fork", "--session"),
 }  # fmt: skip
 _SESSION_ID: Final = re.compile(r"\w[\w-]*")  # it comes from the store, where others write too
@@ -40,16 +42,50 @@ def sit_down(store: Tessera, root: Path | None, name: str) -> None:
     """
     if root is None:
         raise NotFound("no agents have worked here: run this in their repository")
-    command, folder = _command(store, root, name)
+    if (live := _live_session(store, root, name)) is not None:
+        code = _run(["tmux", "-u", "-N", "-S", live.socket, "attach-session"], root)
+        if code and not sys.stdin.isatty():  # else the session has ended under the person
+            raise InvalidRequest("a session can be opened only from a terminal")
+        return
+    saved = checkpoint.read(store.handover(name).checkpoint)
+    if saved is None or saved.program not in _COPIES or not _SESSION_ID.fullmatch(saved.session):
+        raise NotFound(
+            f"{name} has no conversation to open: no agent has begun it, or a live session or a command did"
+        )
+    if not Path(saved.worktree.path).resolve().is_relative_to(root / FOLDER):
+        raise NotFound(f"the conversation of {name} is in another repository, or on another machine")
+    with _files_of(saved.worktree, Repository(root)) as folder:
+        if code := _run([*_COPIES[saved.program], saved.session], folder):
+            raise InvalidRequest(f"{saved.program} has ended with exit code {code}")
+
+
+def _run(command: list[str], folder: Path) -> int:
     if shutil.which(command[0]) is None:
         raise InvalidRequest(f"{command[0]} is not installed, or not in the PATH")
     with suppress(KeyboardInterrupt):
-        ran = subprocess.run(command, cwd=folder, env=outside_of_tmux(os.environ), check=False)  # noqa: S603
-        if ran.returncode:
-            raise InvalidRequest(f"{command[0]} has ended with exit code {ran.returncode}")
+        return subprocess.call(command, cwd=folder, env=outside_of_tmux(os.environ))  # noqa: S603
+    return 0
 
 
-def _command(store: Tessera, root: Path, name: str) -> tuple[list[str], Path]:
+@contextmanager
+def _files_of(worktree: Worktree, repository: Repository) -> Iterator[Path]:
+    """The attempt's worktree. If it is gone, a new one with its branch: never the user's own folder."""
+    if Path(worktree.path).exists():
+        yield Path(worktree.path)
+        return
+    own, folder = (
+        worktrees.Worktrees(repository),
+        repository.folder(worktrees.FOLDER, f"opened.{os.getpid()}"),
+    )
+    own.add(folder, worktree.branch if worktree.branch in repository.branches() else "HEAD", "--detach")
+    try:
+        yield folder
+    finally:
+        own.put_away(folder, "Work in an opened conversation")
+
+
+def _live_session(store: Tessera, root: Path, name: str) -> listing.Entry | None:
+    """The one of that name, or the one that holds that task."""
     entries = listing.entries(root)
     live = next((entry for entry in entries if entry.name == name), None)
     if live is None:
@@ -59,12 +95,4 @@ def _command(store: Tessera, root: Path, name: str) -> tuple[list[str], Path]:
             names = ", ".join(entry.name for entry in entries) or "none"
             raise NotFound(f"{name!r} is no task and no live session (running here: {names})") from None
         live = next((entry for entry in entries if entry.worker == holder), None)
-    if live is not None:
-        return ["tmux", "-u", "-N", "-S", live.socket, "attach-session"], root
-    saved = checkpoint.read(store.handover(name).checkpoint)
-    if saved is None or saved.program not in _COPIES or not _SESSION_ID.fullmatch(saved.session):
-        raise NotFound(f"{name} has no conversation of its own with one of {', '.join(_COPIES)}")
-    folder = Path(saved.worktree.path).resolve()
-    if not folder.is_relative_to(root / FOLDER):
-        raise NotFound(f"the conversation of {name} is in another repository, or on another machine")
-    return [*_COPIES[saved.program], saved.session], folder if folder.exists() else root
+    return live

@@ -260,6 +260,12 @@ class Repository:
         named = self.git("diff", "--cached", "--name-only", "--no-renames", "-z", cwd=path)
         return [name for name in named.split("\0") if name]
 
+    def repositories_in(self, path: str | Path) -> list[str]:
+        """The other repositories that are checked out there. Their files are on none of our branches."""
+        entries = self.git("ls-files", "--stage", "-z", cwd=path).split("\0")
+        links = [entry.partition("\t")[2] for entry in entries if entry.startswith("160000 ")]
+        return [link for link in links if Path(path, link, ".git").exists()]
+
     def work_in(self, worktree: Worktree, commit: str) -> Work | None:
         """What an attempt has committed, up to that commit; None if nothing."""
         if commit == worktree.base:

@@ -17,6 +17,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.process_group import Leash
 from tessera.swarm.programs import TESSERA
+from tessera.wake.processes import started
 
 LOCK: Final = "up.lock"
 FINISH: Final = signal.SIGUSR1  # claim nothing more, and end when the tasks at hand are done
@@ -123,7 +124,9 @@ class Signals:
         self.finish = False
 
     def __enter__(self) -> Signals:
-        numbers = (signal.SIGTERM, signal.SIGINT, FINISH)
+        numbers = [signal.SIGTERM, signal.SIGINT, FINISH]
+        if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # under nohup it stays ignored
+            numbers.append(signal.SIGHUP)
         self._former = {number: signal.signal(number, self._heed) for number in numbers}
         return self
 
@@ -136,7 +139,8 @@ class Signals:
             self.finish = True
         else:
             self.stop.set()
-            signal.signal(number, signal.SIG_DFL)
+            if number != signal.SIGHUP:  # a terminal that is closed may send two
+                signal.signal(number, signal.SIG_DFL)
 
 
 @contextmanager
@@ -154,7 +158,17 @@ def only_one(path: Path) -> Iterator[None]:
         file.truncate(0)
         file.write(str(os.getpid()))
         file.flush()
-        yield
+        try:
+            yield
+        finally:
+            file.truncate(0)
+
+
+def was_killed(path: Path) -> bool:
+    """Whether the last swarm has ended without clearing up, and none has started since."""
+    with suppress(OSError, ValueError):
+        return started(int(path.read_text())) is None
+    return False
 
 
 def end(path: Path, number: signal.Signals) -> bool:
@@ -167,7 +181,7 @@ def end(path: Path, number: signal.Signals) -> bool:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            with suppress(ProcessLookupError):
+            with suppress(ProcessLookupError, ValueError):  # it is ending
                 os.kill(int(file.read()), number)
             fcntl.flock(file, fcntl.LOCK_EX)
             return True

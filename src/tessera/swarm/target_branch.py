@@ -6,6 +6,7 @@ Why: docs/decisions/swarm.md#git-may-be-killed-too
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -32,25 +33,33 @@ class TargetBranch:
         self._repository = repository
         self._journal = repository.folder("landing.move")
 
-    def forward(self, before: str, after: str) -> str | None:
-        """Move the branch forward from one commit to another, with the files where it is checked out. What
-        git says if it cannot; then nothing has changed.
-        """
+    def obstacle(self, before: str, after: str) -> str | None:
+        """What of the user's keeps the branch from moving from one commit to another; None if nothing."""
         git, folder = self._repository.git, self._checked_out_in()
-        trouble = None
-        self._note(Move(self.name, folder, before, before))
-        try:
-            if folder is None:
-                git("update-ref", f"refs/heads/{self.name}", after, before)
-            else:
-                git("update-index", "-q", "--refresh", cwd=folder, also_fine=[1])
-                git("read-tree", "--dry-run", "-m", "-u", before, after, cwd=folder)
-                self._note(Move(self.name, folder, before, after))  # no change of the user's is in the way
-                git("merge", "--quiet", "--ff-only", "--no-autostash", after, cwd=folder)
-        except GitFailed as error:
-            trouble = str(error)
-        self._journal.unlink()
-        return trouble
+        if self._is_being_rewritten():
+            return f"a rebase or a bisection of {self.name} is under way"
+        if folder is None:
+            return None
+        added = git("diff", "--name-only", "--diff-filter=A", "--no-renames", "-z", before, after).split("\0")
+        if there := [name for name in added if Path(folder, name).is_file()]:  # git overwrites ignored ones
+            return f"it would overwrite {', '.join(there)}"
+        return self._trouble_of(
+            Move(self.name, folder, before, before), ("update-index", "-q", "--unmerged", "--refresh"),
+            ("read-tree", "--dry-run", "-m", "-u", before, after),
+        )  # fmt: skip
+
+    def forward(self, before: str, after: str) -> str | None:
+        """Move the branch forward, with the files where it is checked out. Says why if it cannot; then
+        nothing has changed.
+        """
+        if obstacle := self.obstacle(before, after):
+            return obstacle
+        move = Move(self.name, self._checked_out_in(), before, after)
+        if move.folder is None:
+            return self._trouble_of(move, ("update-ref", f"refs/heads/{self.name}", after, before))
+        return self._trouble_of(
+            move, ("merge", "--quiet", "--ff-only", "--no-autostash", "--no-overwrite-ignore", after)
+        )
 
     def mend(self) -> bool:
         """Take back a move that was cut off: its locks, and the files that it had written. False if a git may
@@ -72,9 +81,9 @@ class TargetBranch:
         return True
 
     def push(self, remote: str, *, force: bool) -> None:
-        """Push the branch. Even with `force`, commits that were never fetched are not overwritten."""
+        """Push the branch. Even with `force`, commits that it has never had are not overwritten."""
         ref = f"refs/heads/{self.name}"
-        options = ["--force-with-lease"] if force else []
+        options = ["--force-with-lease", "--force-if-includes"] if force else []
         self._repository.git("push", "--quiet", *options, "--", remote, f"{ref}:{ref}")
 
     def _restore(self, move: Move) -> None:
@@ -99,10 +108,28 @@ class TargetBranch:
         written = os.fsencode(file.readlink()) if file.is_symlink() else file.read_bytes()
         return self._repository.output("cat-file", "--filters", blob).startswith(written)
 
-    def _note(self, move: Move) -> None:
-        new = self._journal.with_suffix(".new")
+    def _trouble_of(self, move: Move, *commands: tuple[str, ...]) -> str | None:
+        """What git says if it refuses one of these commands. The journal stays if they are cut off."""
+        new, trouble = self._journal.with_suffix(".new"), None
         new.write_bytes(msgspec.json.encode(move))
         new.replace(self._journal)
+        try:
+            for command in commands:
+                self._repository.git(*command, cwd=move.folder)
+        except GitFailed as error:
+            trouble = str(error)
+        self._journal.unlink()
+        return trouble
+
+    def _is_being_rewritten(self) -> bool:
+        """Meanwhile the branch is checked out nowhere, and `git rebase --abort` would take a landing back."""
+        shared = self._repository.git_folder
+        for own in (shared, *shared.glob("worktrees/*")):
+            for name in ("rebase-merge/head-name", "rebase-apply/head-name", "BISECT_START"):
+                with suppress(FileNotFoundError):
+                    if (own / name).read_text().strip().removeprefix("refs/heads/") == self.name:
+                        return True
+        return False
 
     def _checked_out_in(self) -> str | None:
         ref = f"refs/heads/{self.name}"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import textwrap
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
@@ -40,7 +41,7 @@ FOR_LIVE_SESSIONS: Final = FOR_AGENTS + _LIVE_END
 
 def first(
     lease: Lease, handover: Handover, worktree: Worktree, rules: str, *, own: str = "",
-    conflicts: Sequence[str] = (), earlier: str = "", begun: bool = False,
+    conflicts: Sequence[str] = (), earlier: str = "", begun: bool = False, error: str | None = None,
 ) -> str:  # fmt: skip
     """The prompt that a conversation begins with. `own` is the user's, for every task; `conflicts` are files
     with a merge's marks; `earlier` is the branch of an attempt that failed; `begun` says that the worktree
@@ -67,6 +68,8 @@ def first(
             f"An earlier attempt has failed. What it had written is on the branch {earlier}:"
             " `git log` and `git diff` show it."
         )
+    if error:
+        parts.append(f"The last attempt has failed with:\n\n{textwrap.indent(error, '    ')}")
     parts += [f"# Instructions\n\n{told.text}" for told in handover.instructions if told.text]
     if notes := [note.text for note in handover.notes]:
         parts.append("# Notes of others\n\n" + _list(notes))

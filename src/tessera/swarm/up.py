@@ -13,7 +13,7 @@ from tessera.library import Tessera
 from tessera.swarm import landing, leftovers, pages_key, parts, supervisor
 from tessera.swarm.live import session
 from tessera.swarm.programs import program
-from tessera.swarm.repository import FOLDER, GitFailed, Repository
+from tessera.swarm.repository import BRANCHES, FOLDER, GitFailed, Repository
 from tessera.swarm.supervisor import Part, Signals
 from tessera.swarm.swarm_file import FILE, Swarm
 
@@ -37,7 +37,10 @@ class RunningSwarm:
         self._say = say
         self._runtime = runtime
         self._into = swarm.landing.into or repository.current_branch()
-        repository.commit_of(self._into)
+        self._first_commit = repository.commit_of(self._into)
+        remote = swarm.landing.push
+        if remote and not {":", "/"} & {*remote} and remote not in repository.git("remote").split():
+            raise InvalidRequest(f"{FILE}: push: this repository has no remote {remote!r}")
 
         def processes(commands: parts.Commands) -> list[Part]:
             return [Part(name, words, env, runtime) for name, words in commands.items()]
@@ -61,10 +64,12 @@ class RunningSwarm:
                     miss_limit=MISS_LIMIT,
                 )
 
-    def run(self, signals: Signals, *, drain: bool) -> None:
+    def run(self, signals: Signals, *, drain: bool) -> bool:
         """Keep all processes running until a signal; with `drain` until all tasks are done and have
-        landed.
+        landed. Whether no task has died meanwhile.
         """
+        self._say(f"branches land in {self._into}, after: {self._swarm.landing.check or 'no check'}")
+        dead = self._dead()
         try:
             while not signals.stop.is_set():
                 try:
@@ -80,6 +85,11 @@ class RunningSwarm:
         leftovers.drop_merged(self._repository, self._into)
         for line in (*leftovers.report(self._repository, self._into), *self._summary()):
             self._say(line)
+        return self._dead() <= dead
+
+    def _dead(self) -> int:
+        counts = self._store.counts().queues
+        return sum(counts[name].dead for name in (*self._swarm.queues, *self._landings))
 
     def _look(self, *, finish: bool, drain: bool) -> bool:
         """Clear up after what has ended, and start what is due. Whether it is over."""
@@ -118,7 +128,11 @@ class RunningSwarm:
         return not any(left.ready or left.leased for left in map(self._store.backlog, self._landings))
 
     def _summary(self) -> list[str]:
-        counts, lines = self._store.counts().queues, []
+        since = f"{self._first_commit}..{self._into}"
+        landed = self._repository.git(
+            "rev-list", "--count", "--first-parent", f"--grep=^Merge {BRANCHES}", since
+        )
+        counts, lines = self._store.counts().queues, [f"branches that have landed in {self._into}: {landed}"]
         for queue, landings in zip(self._swarm.queues, self._landings, strict=True):
             has, dead = counts[queue], counts[queue].dead + counts[landings].dead
             costs = self._store.costs(queue)

@@ -6,6 +6,7 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, ClassVar, Final
 
 import msgspec
@@ -164,6 +165,7 @@ class WorktreeHandler(ABC):
         prompt = task_prompt.first(
             lease, context.handover, worktree, self.rules, own=settings.prompt, conflicts=conflicts,
             begun=bool(own), earlier=earlier[-1] if earlier and lease.failures and not own else "",
+            error=context.store.task(lease.task_id).last_error if lease.failures else None,
         )  # fmt: skip
         saved = Checkpoint(
             settings.name, "", worktree, lease.failures, lease.parks, children=len(lease.children),
@@ -209,6 +211,12 @@ class WorktreeHandler(ABC):
         if last.startswith(task_prompt.FAILED):
             raise Failed(last.removeprefix(task_prompt.FAILED).strip(" *") or answer)
         repository.git("add", "--all", cwd=worktree.path)
+        modules = Path(worktree.path, ".gitmodules")
+        for folder in repository.repositories_in(worktree.path):
+            if not modules.exists() or folder not in modules.read_text(errors="replace"):
+                raise Failed(
+                    f"{folder} is a git repository of its own, so its files cannot land: it may have no .git"
+                )
         files = repository.staged(worktree.path)
         if why := commit_check.refusal(context.store, lease.queue, lease.task_id, files, at_end=True):
             raise Failed(f"the agent has changed what it may not: {why}")

@@ -17,7 +17,8 @@ from typing import Final
 from tessera.swarm.repository import BRANCHES, GitFailed, Repository, Worktree
 
 FOLDER: Final = "worktrees"
-ATTEMPT: Final = "~"  # in a folder's name, between the task and the number of the attempt
+# An attempt's folder is TASK+NUMBER. Older ones are TASK~NUMBER, which Claude Code distrusts as a path.
+_ATTEMPT: Final = re.compile(r"(.+)[+~]\d+")
 _TASK_FILE: Final = "tessera-task"  # in git's own folder for a worktree
 _NOT_IN_A_NAME: Final = re.compile(r"[^A-Za-z0-9_-]+")
 
@@ -49,7 +50,7 @@ class Worktrees:
             attempt += 1
         commit = repository.commit_of(base)
         if folder is None:
-            folder = repository.folder(FOLDER, f"{name}{ATTEMPT}{attempt}")
+            folder = repository.folder(FOLDER, f"{name}+{attempt}")
             self.add(folder, commit, "-b", branch)
             self._task_file(folder).write_text(task_id)
         else:
@@ -57,12 +58,15 @@ class Worktrees:
             repository.git("switch", "--quiet", "--create", branch, commit, cwd=folder)
         return Worktree(str(folder), branch, commit)
 
-    def task_of(self, path: Path) -> str:
-        """The task that an attempt's worktree was made for."""
+    def task_of(self, path: Path) -> str | None:
+        """The task that a worktree was made for; None if it is no attempt's."""
+        named = _ATTEMPT.fullmatch(path.name)
+        if named is None:
+            return None
         with suppress(OSError, GitFailed):
             if task_id := self._task_file(path).read_text():
                 return task_id
-        return path.name.rpartition(ATTEMPT)[0]
+        return named[1]
 
     def branches_of(self, task_id: str) -> list[str]:
         """The branches of earlier attempts at a task, oldest first."""
@@ -92,13 +96,13 @@ class Worktrees:
             if Path(repository.git("rev-parse", "--show-toplevel", cwd=path)) != Path(path).resolve():
                 return  # an ordinary folder: git looks at the repository around it
             self._save(path, message)
-            if not self._has_repositories(path):
+            if not repository.repositories_in(path):
                 with suppress(GitFailed):
                     self._change(lock, Path(path), "remove", str(path))
 
     def put_away_all(self, task_id: str) -> None:
         """The same for the worktrees of all attempts at a task."""
-        for path in self.paths(f"{name_of(task_id)}{ATTEMPT}*"):
+        for path in self.paths(f"{name_of(task_id)}[+~]*"):
             self.put_away(path, f"Unfinished work on {task_id}")
 
     def _save(self, path: str | Path, message: str) -> None:
@@ -108,12 +112,6 @@ class Worktrees:
         commit = repository.git("rev-parse", "HEAD", cwd=path)
         if not repository.git("for-each-ref", "--count=1", "--contains", commit, "refs/heads"):
             repository.git("branch", f"{BRANCHES}saved.{commit[:8]}", commit)
-
-    def _has_repositories(self, path: str | Path) -> bool:
-        """Whether other repositories are checked out in it. Their work is on none of our branches."""
-        entries = self._repository.git("ls-files", "--stage", "-z", cwd=path).split("\0")
-        links = [entry.partition("\t")[2] for entry in entries if entry.startswith("160000 ")]
-        return any(Path(path, link, ".git").exists() for link in links)
 
     def _task_file(self, path: Path) -> Path:
         return Path(self._repository.git("rev-parse", "--absolute-git-dir", cwd=path), _TASK_FILE)
@@ -154,7 +152,7 @@ class Worktrees:
         path = self._changing.readlink()
         if path.is_relative_to(self._repository.folder()):
             shutil.rmtree(path, ignore_errors=True)
-        for own in self._repository.git_folder.glob(f"worktrees/{path.name.replace(ATTEMPT, '-')}*"):
+        for own in self._repository.git_folder.glob(f"worktrees/{path.name.replace('~', '-')}*"):
             named = (own / "gitdir").read_text().strip() if (own / "gitdir").exists() else ""
             if named in ("", str(path / ".git")):
                 shutil.rmtree(own, ignore_errors=True)

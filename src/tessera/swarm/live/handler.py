@@ -17,7 +17,7 @@ from tessera.swarm.live.task import LOOK_SECONDS, PATIENCE_SECONDS, SCREEN_LINES
 from tessera.swarm.permissions import Request
 from tessera.swarm.repository import Worktree
 from tessera.swarm.task_costs import Used
-from tessera.swarm.worktree_handler import Settings, WorktreeHandler
+from tessera.swarm.worktree_handler import Settings, Trouble, WorktreeHandler
 from tessera.worker import Context
 
 CLAIM_SECONDS: Final = 60  # between two claims while nothing is ready: they settle what is overdue
@@ -97,6 +97,10 @@ class LiveHandler(WorktreeHandler):
                 if over is not None and session.activity.status == "busy":
                     return over
             return None
+        except Trouble:
+            if session.terminal.has_quit():
+                return None
+            raise
         finally:
             await asyncio.to_thread(task.end, is_over=said is not None)
 

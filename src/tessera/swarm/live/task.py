@@ -21,7 +21,7 @@ from tessera.worker import Context
 LOOK_SECONDS: Final = 0.5  # at a session that starts, or has a task
 STILL_LOOKS: Final = 3  # without a change, before a turn counts as over: a program writes its record late
 BLOCKED_LOOKS: Final = 8  # before a person is told of a dialog: a hook may answer it
-PATIENCE_SECONDS: Final = 45  # for a program to come to its prompt, or to take a wake up
+PATIENCE_SECONDS: Final = 30  # for a program to come to its prompt, or to take a wake up
 QUESTION_CHARS_MAX: Final = 1_500
 WAKE_CHARS_MAX: Final = 24_000  # Codex takes a wake as an argument of a command
 SCREEN_LINES: Final = 8
@@ -36,6 +36,8 @@ class LiveTask:
         self._settings = settings
         self._job = ModelJob(context)
         self._tokens_before, self._usd_before = Counter(session.activity.tokens), session.activity.usd or 0
+        self._prompt = ""
+        self._told_in = session.conversation  # the one that has got the prompt
         self._wake: str | None = None
         self._seen: tuple[Any, ...] = ()
         self._same_looks = 0
@@ -62,7 +64,8 @@ class LiveTask:
         renewed(self._context.lease)
         self._context.when_renewed(renewed)
         self._context.shows_life(lambda: self._waits)
-        return await self._say(f"{prompt}\nAfter an hour the fencing token changes: the file {token} has it.")
+        self._prompt = f"{prompt}\nAfter an hour the fencing token changes: the file {token} has it."
+        return await self._say(self._prompt)
 
     async def last_words(self) -> str | None:
         """Look at the session. Returns its last words once the task is over. Raises `Trouble`."""
@@ -88,12 +91,17 @@ class LiveTask:
         self._close_question("The session has let go of the task.")
 
     async def _say(self, text: str) -> bool:
+        """Wake the session. If a person has begun a new conversation in it, that is told the task first."""
+        await asyncio.to_thread(self._session.look, anew=True)
+        if self._session.conversation != self._told_in and text != self._prompt:
+            text = f"{self._prompt}\n\nYour worktree may have unfinished work on this task.\n\n{text}"
         if len(text) > WAKE_CHARS_MAX or "\0" in text:
             file = self._session.scratch / "message.md"
             file.write_text(text)
             text = f"Read all of {file}, and do what it says."
         wake = await self._session.wake(text)
-        self._wake = wake or self._wake
+        if wake is not None:
+            self._wake, self._told_in = wake, self._session.conversation
         return wake is not None
 
     def _look(self) -> str | None:

@@ -34,16 +34,20 @@ class Terminal:
         """`folder` is private, and takes the socket."""
         self.socket = folder / "tmux"
         self._folder = folder
+        self._quit = folder / "quit"
         self._runtime = runtime
         self._running: tuple[subprocess.Popen[bytes], Leash] | None = None
-        self.pid = 0  # of the program
+        self.pid = 0  # of the shell that waits for the program
         self._started: str | None = None
 
     def start(self, name: str, command: Sequence[str], cwd: Path, env: Mapping[str, str]) -> None:
         """Start the server, and the program in it. Refuses with `invalid_request` if tmux does not work."""
         settings, script = self._folder / "tmux.conf", self._folder / "start"
         settings.write_text(_SETTINGS)
-        script.write_text(f"cd {shlex.quote(str(cwd))} && exec {shlex.join(command)}\n")
+        script.write_text(
+            f"cd {shlex.quote(str(cwd))} && {shlex.join(command)} && : > {shlex.quote(str(self._quit))}\n"
+        )
+        self._quit.unlink(missing_ok=True)
         self.socket.unlink(missing_ok=True)
         leash = Leash()
         server = subprocess.Popen(  # noqa: S603
@@ -70,6 +74,10 @@ class Terminal:
         if self._running is None or self._running[0].poll() is not None:
             return False
         return self._started is not None and started(self.pid) == self._started
+
+    def has_quit(self) -> bool:
+        """Whether the program has ended with exit code 0, as when a person has ended it."""
+        return self._quit.exists()
 
     def title(self) -> str:
         """The title that the program has given its terminal."""
