@@ -310,12 +310,19 @@ def test_a_head_is_parsed_once(tmp_path: Path) -> None:
                    (b"idempotency-key", b"first"), (b"content-length", b"33")]  # fmt: skip
         first = fast_path.passage(b"/v1/tasks/submit", headers, None)
         assert first is not None
+        assert first.heard(b'{"task_id":"t","fencing_token":1}')
         heads.learn(first)
 
         second = heads.request(submit(b'{"task_id":"t","fencing_token":12}', "second"), None)
 
         assert second is not None
         assert second.ask == Submit(task_id="t", fencing_token=12, idempotency_key="second")
+        whole = submit(b'{"task_id":"t","fencing_token":12}', "again")  # the same body is decoded once
+        assert heads.request(whole, None).ask.idempotency_key == "again"
+        for other in (whole + whole, *(whole[:size] for size in range(len(whole)))):
+            assert heads.request(other, None) is None
+        for key in ("", "a\nx: y", "a\r\n b", "a\r\nx: y", "\u00e9", "k" * 256):
+            assert heads.request(whole.replace(b"again", key.encode()), None) is None
         keys.forget()  # as when a key has been revoked
         assert heads.request(submit(b'{"task_id":"t","fencing_token":12}', "third"), None) is None
         engine.close()

@@ -148,7 +148,7 @@ def json_text(value: object) -> str:
 
 def receipt_hash(task_id: str, fencing_token: int, ok: bool, output: str, error: str | None) -> str:
     """SHA-256 in hex over the canonical document of one outcome; `output` is canonical text already."""
-    from hashlib import sha256  # here, for a client computes none
+    import hashlib  # here, for a client computes none
 
     document = {
         "task_id": task_id,
@@ -158,7 +158,7 @@ def receipt_hash(task_id: str, fencing_token: int, ok: bool, output: str, error:
         "error": error,
     }
     try:
-        return sha256(_encode(document)).hexdigest()
+        return hashlib.sha256(_encode(document)).hexdigest()
     except UnicodeEncodeError as cause:
         name = "error" if error is not None and re.search(_SURROGATE, error) else "task_id"
         raise InvalidRequest(f"{name}: {_LONE}") from cause
@@ -206,7 +206,7 @@ def _sort_by_utf16(value: object) -> None:
 
 def _may_be_long_or_deep(document: bytes) -> bool:
     """Whether the text could hold an integer beyond 2^53 - 1, or more than the allowed levels."""
-    return _SIXTEEN_DIGITS in document.translate(_DIGITS_AS_ZERO) or (
+    return document.translate(_DIGITS_AS_ZERO).find(_SIXTEEN_DIGITS) >= 0 or (
         len(document) > 2 * LEVELS_MAX and document.count(b"[") + document.count(b"{") > LEVELS_MAX
     )
 

@@ -21,7 +21,7 @@ def rfc3339(instant_us: int) -> str:
 def rfc3339_once(instant_us: int) -> str:
     """The same for an instant that is written once."""
     seconds, micros = divmod(instant_us, SECOND_US)
-    return f"{_second(seconds)}.{micros:06d}Z"
+    return f"{_second(seconds)}.{str(micros).zfill(6)}Z"
 
 
 def rfc3339_or_none(instant_us: int | None) -> str | None:

@@ -36,6 +36,7 @@ from tessera.schedules import slot_clock
 from tessera.storage.port import Overdue, Transaction
 
 Line = tuple[int, str | None, str | None]  # a queue's number; kinds and effects as JSON, None: any
+Sources = tuple[list[QueueRow], Filters]
 
 
 class Pick(Struct, frozen=True):
@@ -66,7 +67,17 @@ class Heads:
         self._openings: dict[int, Openings] = {}  # of queues with limits
         self._starts: dict[int, Start] = {}  # by task, of those found the short way
         self._started: Start | None = None
+        self._last: tuple[tuple[object, ...], Sources] | None = None
         self._is_lone = len(asks) == 1 and similar_claims.limit(asks[0][1]) == 1
+
+    def sources(self, runtime: Runtime, caller: Caller, ask: Claim) -> Sources:
+        """The queues that a claim may draw from, settled, and what it may take of them; or a refusal. A claim
+        that asks what the one before it asked is not checked again.
+        """
+        asked = (caller, ask.queue, ask.queues, ask.kinds, ask.effect_classes)
+        if self._last is None or self._last[0] != asked:
+            self._last = asked, _sources(self._tx, runtime, caller, ask)
+        return self._last[1]
 
     def first(self, queue: QueueRow, filters: Filters, caller: Caller, ask: Claim) -> list[TaskRow]:
         """The tasks that a claim may have of a queue: those before the others that no claim has taken. A line
@@ -88,6 +99,8 @@ class Heads:
             tasks_, whole = self._read[line]
             while tasks_ and tasks_[0].serial in self._taken:
                 tasks_.popleft()
+            if limit == 1 and tasks_:
+                return [tasks_[0]]
             free = list(islice((task for task in tasks_ if task.serial not in self._taken), limit))
             if len(free) == limit or whole:
                 return free
@@ -221,6 +234,18 @@ def _decide(
     tx: Transaction, runtime: Runtime, caller: Caller, ask: Claim, heads: Heads
 ) -> list[Pick] | list[Lease] | Empty:
     """What a claim gets: tasks, or the leases it has already, or word when to come back; or a refusal."""
+    queues, filters = heads.sources(runtime, caller, ask)
+    if (key := ask.idempotency_key) is not None:
+        same = _same_leases(tx, caller, ask, queues, key, heads)
+        if same:
+            return same
+    picked = _picked(runtime, caller, ask, queues, filters, heads)
+    picks = [_pick(tx, caller, ask, task, queue, heads.brief(task)) for task, queue in picked]
+    heads.add(caller, ask, picks)
+    return picks or _empty(tx, runtime, queues, filters, heads)
+
+
+def _sources(tx: Transaction, runtime: Runtime, caller: Caller, ask: Claim) -> Sources:
     queues = [tasks.queue_known(tx, caller, name) for name in _names(ask)]
     for queue in queues:
         grants.covers_queue(caller, queue.name)
@@ -229,14 +254,7 @@ def _decide(
     for queue in queues:
         overdue.settled(tx, queue)
         slot_clock.settled(tx, runtime, queue.queue)
-    if (key := ask.idempotency_key) is not None:
-        same = _same_leases(tx, caller, ask, queues, key, heads)
-        if same:
-            return same
-    picked = _picked(runtime, caller, ask, queues, (_text(kinds), _text(effects)), heads)
-    picks = [_pick(tx, caller, ask, task, queue, heads.brief(task)) for task, queue in picked]
-    heads.add(caller, ask, picks)
-    return picks or _empty(tx, runtime, queues, (_text(kinds), _text(effects)), heads)
+    return queues, (_text(kinds), _text(effects))
 
 
 def _picked(

@@ -70,23 +70,17 @@ class Connection(HttpToolsProtocol):
         if self._lingering or self._refusal is not None:
             return  # thrown away
         self._idle = False
-        if self._heads is not None and self._goes_by_known_head(self._heads, data):
-            return
+        heads = self._heads
+        if heads is not None and self._is_between_requests:
+            self._unset_keepalive_if_required()
+            if (request := heads.request(data, self.client)) is not None:
+                self._since_us = None
+                self._go_fast(request)
+                return
         self._unfed = self._unfed + data if self._unfed else data
         self._feed()
-
-    def _goes_by_known_head(self, heads: RepeatedHeads, data: bytes) -> bool:
-        """Take a whole request whose head was seen before; whether it was one."""
-        heads.forget_new()
-        if not self._is_between_requests:
-            return False
-        self._unset_keepalive_if_required()
-        request = heads.request(data, self.client)
-        if request is None:
-            return False
-        self._since_us = None
-        self._go_fast(request)
-        return True
+        if heads is not None:
+            heads.unknown = None
 
     @property
     def _is_between_requests(self) -> bool:

@@ -40,7 +40,7 @@ class ResponseHeaders:
         self._metrics = metrics
         self._log = requests
         self._spans = spans
-        self._ids: Iterator[str] = map(f"{runtime.new_id('q_')[-12:]}-{{:x}}".format, count(1))
+        self._ids: Iterator[str] = map(f"{runtime.new_id('q_')[-12:]}-%x".__mod__, count(1))
         self.stopping = False  # then every answer is its connection's last
 
     def begin(self, request: Request) -> None:

@@ -85,9 +85,10 @@ def grouped(jobs: list[Job]) -> list[tuple[Verb, list[Job]]]:
         return [(jobs[0].verb, jobs)]
     groups: dict[object, tuple[Verb, list[Job]]] = {}
     for place, job in enumerate(jobs):
-        many = getattr(job.verb, "for_many", None)
-        if many is None:
-            groups[place] = (job.verb, [job])
+        if (group := groups.get(id(job.verb))) is not None:
+            group[1].append(job)
+        elif (many := getattr(job.verb, "for_many", None)) is not None:
+            groups[id(job.verb)] = (many, [job])
         else:
-            groups.setdefault(id(job.verb), (many, []))[1].append(job)
+            groups[place] = (job.verb, [job])
     return list(groups.values())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from itertools import starmap
 from operator import attrgetter
 from typing import Any
 
@@ -39,8 +40,7 @@ class Prepared:
         return None if row is None else self.row(*row)
 
     def all(self, params: dict[str, object]) -> list[Any]:
-        row = self.row
-        return [row(*columns) for columns in self.execute(self.text, self.bind(params))]
+        return list(starmap(self.row, self.execute(self.text, self.bind(params))))
 
     def write(self, params: dict[str, object]) -> None:
         self.execute(self.text, self.bind(params))
