@@ -1,5 +1,5 @@
 -- Load for benchmarks/http.py: each free connection hands in a lease if one is waiting, else claims one. With
--- MODE=beat one connection of its own only sends heartbeats. (wrk; one thread.)
+-- MODE=beat one connection of its own only sends heartbeats, PAUSE_MS apart on average. (wrk; one thread.)
 local mode, size = os.getenv("MODE") or "pairs", tonumber(os.getenv("SIZE") or "1")
 local output = os.getenv("OUTPUT")
 local task, token = os.getenv("TASK"), os.getenv("TOKEN")
@@ -37,6 +37,10 @@ function request()
   if #held > 0 and mode ~= "claims" then return hand_in() end
   if size == 1 then return post("/v1/tasks/claim", '{"queue":"q","worker":"w"}') end
   return post("/v1/tasks/claim-batch", string.format('{"queue":"q","worker":"w","limit":%d}', size))
+end
+
+if os.getenv("PAUSE_MS") then
+  function delay() return math.random(2 * tonumber(os.getenv("PAUSE_MS"))) end
 end
 
 function response(status, _, body)

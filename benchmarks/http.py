@@ -104,7 +104,7 @@ def under(service: Served, **env: str) -> Loaded:
     return seen(running, service.cpu_seconds() - before)
 
 
-def beats_beside_claims(service: Served) -> tuple[Loaded, Loaded]:
+def beats_beside_claims(service: Served, **env: str) -> tuple[Loaded, Loaded]:
     """64 connections that claim, and one that sends heartbeats meanwhile: what both see. The claiming client
     gives way to the other, or on two cores that one would time how long it waits to run. Some are claimed
     before: the first sync of a file writes what it was filled with, and wrk counts a stall as many times as
@@ -115,7 +115,7 @@ def beats_beside_claims(service: Served) -> tuple[Loaded, Loaded]:
         lease = store.as_key(service.key).claim("q", "holder")
     assert lease is not None
     claims = wrk(service, nice=10, MODE="claims")
-    beats = wrk(service, 1, MODE="beat", TASK=lease.task_id, TOKEN=str(lease.fencing_token))
+    beats = wrk(service, 1, MODE="beat", TASK=lease.task_id, TOKEN=str(lease.fencing_token), **env)
     return seen(claims, 0), seen(beats, 0)
 
 
@@ -175,6 +175,7 @@ def one_round(table: Table, folder: Path) -> None:
     def store() -> Path:
         path = folder / f"{next(fresh)}.db"
         fill(path, TASKS)
+        os.sync()  # else the disk is still at work for the scene before
         return path
 
     cpu = time.process_time()
@@ -198,6 +199,9 @@ def one_round(table: Table, folder: Path) -> None:
         table.add("claims beside heartbeats, p99 ms", claims.p99_ms)
         table.add("heartbeats beside claims, p50 ms", beats.p50_ms)
         table.add("heartbeats beside claims, p99 ms", beats.p99_ms)
+    with served(store()) as service:
+        claims, beats = beats_beside_claims(service, PAUSE_MS="10")
+        table.add("heartbeats 10 ms apart, p99 / claim p50", beats.p99_ms / claims.p50_ms)
     with served(folder / "waiting.db") as service:
         waits = asyncio.run(wake_ms(service.url, service.key, 200))
         table.add("a waiting claim's task, p50 ms", waits[100])
@@ -232,11 +236,11 @@ def main(rounds: int) -> None:
          table["heartbeats beside claims, p99 ms"] / table["claims beside heartbeats, p50 ms"],
          "at most 0.5"),
         ("batches of 100 / single requests",
-         table["batches of 100, verbs/s"] / table["claim and submit, verbs/s"], "at least 3"),
+         table["batches of 100, verbs/s"] / table["claim and submit, verbs/s"], "no goal"),
     ):  # fmt: skip
         say(f"\n{label:45} {ratio:6.2f}   ({goal})")
     say("\n")
 
 
 if __name__ == "__main__":
-    main(int(sys.argv[1]) if len(sys.argv) > 1 else 3)
+    main(int(sys.argv[1]) if len(sys.argv) > 1 else 7)

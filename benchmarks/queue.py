@@ -262,7 +262,7 @@ def main(rounds: int) -> None:
         ("library, 8 threads / plain loop, 8 threads",
          table.rate("library, 8 threads") / table.rate("plain loop, 8 threads"), "at least 1.2"),
         ("batches of 100 / plain batches", batch / table.rate("plain, batches of 100"), "at least 0.2"),
-        ("batches of 100 / own 64 callers", batch / table.rate("loop, 64 callers"), "at least 2"),
+        ("batches of 100 / own 64 callers", batch / table.rate("loop, 64 callers"), "no goal"),
     ):  # fmt: skip
         sys.stdout.write(f"\n{label:50} {ratio:6.2f}   ({goal})")
     sys.stdout.write("\n")

@@ -84,7 +84,7 @@ QUEUES: dict[str, tuple[Callable[[Path, int], Measured], Callable[[], str]]] = {
 }
 
 
-def main(rounds: str = "3", *names: str) -> None:
+def main(rounds: str = "7", *names: str) -> None:
     """Measure in turns, then print the medians and Tessera's ratio to each."""
     if unknown := set(names) - set(QUEUES):
         sys.exit(f"not among {', '.join(QUEUES)}: {', '.join(unknown)}")

@@ -148,10 +148,14 @@ def breaks(tx: Any, runtime: Any) -> None:
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
 @pytest.mark.parametrize("pages", [40, 10_000], ids=["the log starts again", "the log is cut short"])
-def test_the_loop(story: Story, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pages: int) -> None:
+@pytest.mark.parametrize("spot_sync_us", [10**9, -1], ids=["synced by the loop", "by its thread"])
+def test_the_loop(
+    story: Story, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pages: int, spot_sync_us: int
+) -> None:
     """Callers of the event loop are answered in groups, checkpoints run beside them; the power goes; nothing
     answered is missing.
     """
+    monkeypatch.setattr("tessera.storage.sqlite.loop_engine.SPOT_SYNC_US_MAX", spot_sync_us)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.RESTART_PAGES", pages)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_BYTES", 1 << 16)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_SECONDS", 0.01)

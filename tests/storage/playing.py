@@ -7,6 +7,8 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tessera.access.grants import OWNER
 from tessera.core.clock_and_chance import Runtime
 from tessera.models import Raw
@@ -40,3 +42,8 @@ def play(tmp_path: Path, runtime: Runtime, scene: Scene) -> Any:
 def commits(world: World) -> int:
     """How many transactions were committed so far."""
     return world.reached.count("commit.written")
+
+
+def slow_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the engine take every disk for a slow one, whose syncs it leaves to its thread."""
+    monkeypatch.setattr("tessera.storage.sqlite.loop_engine.SPOT_SYNC_US_MAX", -1)

@@ -11,7 +11,7 @@ from typing import Any
 
 import apsw
 import pytest
-from storage.playing import SPEC, commits, play
+from storage.playing import SPEC, commits, play, slow_disk
 
 import tessera
 from tessera.access.grants import OWNER
@@ -26,15 +26,35 @@ from tessera.queue.enqueue import enqueue
 from tessera.queue.models import AskCounts, Claim, DefineQueue, TaskSpec
 from tessera.storage.port import News
 from tessera.storage.sqlite import wal
-from tessera.storage.sqlite.loop_engine import SPLIT_VERBS_MIN, LoopEngine
+from tessera.storage.sqlite.loop_engine import GATHER_VERBS_MAX, SPLIT_VERBS_MIN, LoopEngine
 from tessera.surface import SURFACE
 from tessera.testing import World
 
 
-def test_verbs_of_a_turn_share_a_commit(tmp_path: Path, world: World) -> None:
-    """A hundred callers of one turn get a hundred answers out of two commits, the second made of what ran
-    while the first was synced; a few get them out of one.
+def test_turns_share_a_commit(tmp_path: Path, world: World) -> None:
+    """On a quick disk a transaction stays open while each turn brings several verbs more, but not for ever.
+    Nobody is answered before its sync.
     """
+
+    async def scene(engine: LoopEngine) -> None:
+        before, told = commits(world), []
+        for _ in range(GATHER_VERBS_MAX // 2):
+            assert (commits(world), told) == (before, [])
+            for _ in range(2):
+                engine.call(lambda _: told.append(world.reached[-1]), enqueue, OWNER, SPEC)
+            await asyncio.sleep(0)
+        assert (commits(world), told) == (before + 1, ["commit.synced"] * GATHER_VERBS_MAX)
+
+    play(tmp_path, world.runtime(), scene)
+
+
+def test_verbs_of_a_turn_share_a_commit(
+    tmp_path: Path, world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """On a slow disk a hundred callers of one turn get a hundred answers out of two commits, the second made
+    of what ran while the first was synced; a few get them out of one.
+    """
+    slow_disk(monkeypatch)
 
     async def scene(engine: LoopEngine) -> None:
         before, syncs = commits(world), world.reached.count("commit.synced")
@@ -80,6 +100,7 @@ def test_claims_go_last(tmp_path: Path, world: World) -> None:
 
 def test_no_answer_before_the_sync(tmp_path: Path, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """While the disk is syncing nothing is answered, more verbs run, and a look that saw them waits too."""
+    slow_disk(monkeypatch)
     disk, real = threading.Event(), wal.fdatasync
     entered = threading.Event()
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from storage.playing import SPEC, commits, play
+from storage.playing import SPEC, commits, play, slow_disk
 
 from tessera.access.grants import OWNER
 from tessera.core.errors import NotFound, StaleLease
@@ -39,7 +39,7 @@ def test_a_heartbeat_runs_where_it_arrives(tmp_path: Path, world: World) -> None
         await second
 
         others = [engine.submit(enqueue, OWNER, SPEC) for _ in range(SPLIT_VERBS_MIN)]
-        await asyncio.sleep(0)  # the half of them has run
+        await asyncio.sleep(0)  # they have run
         assert engine.submit(run, OWNER, ask).done()
         wrong = engine.submit(run, OWNER, Heartbeat(lease.task_id, 7))
         with pytest.raises(StaleLease):
@@ -54,8 +54,11 @@ def test_a_heartbeat_runs_where_it_arrives(tmp_path: Path, world: World) -> None
     play(tmp_path, world.runtime(), scene)
 
 
-def test_others_are_heard_between_the_halves_of_a_turn(tmp_path: Path, world: World) -> None:
+def test_others_are_heard_between_the_halves_of_a_turn(
+    tmp_path: Path, world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """When half of a turn has run, the loop has a turn of its own before the other half does."""
+    slow_disk(monkeypatch)
 
     async def scene(engine: LoopEngine) -> None:
         for _ in range(SPLIT_VERBS_MIN):

@@ -26,7 +26,7 @@ from tessera.core.limits import (
 
 SYNCS: Final = 2.8  # that a claim may take: the one under way, its own, and some time for the core
 SLACK_US: Final = 1_500  # beyond them
-SHORT_US: Final = 8_000  # what a claim may always take
+SHORT_US: Final = 20_000  # what a claim may always take
 GROW_FIRST: Final = 2.0  # what one judgement makes of the limit at most, until one has lowered it
 GROW_MAX: Final = 1.125  # and from then on
 SHRINK_MAX: Final = 0.5  # and at least

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import logging
 import os
 import signal
@@ -162,6 +163,7 @@ class _Serving:
         serving = loop.create_task(server.serve(sockets=doors))
         try:
             await self._until_started(server, serving)
+            gc.freeze()  # a search for garbage among all that is loaded would hold every request up
             self._started(self._url(listeners[0]))
             await asyncio.wait(
                 (serving, loop.create_task(self._stop.wait())), return_when=asyncio.FIRST_COMPLETED

@@ -16,6 +16,7 @@ import threading
 
 import apsw
 
+from tessera.core import disk_sync
 from tessera.core.limits import (
     CHECKPOINT_BYTES,
     CHECKPOINT_COMMITS,
@@ -36,6 +37,7 @@ log = logger("tessera.storage")
 # So long are readers waited for, and writers with them; then it is tried again next time.
 _RESTART_WAIT_MS = 10
 _TRUNCATE_WAIT_MS = 100
+_CATCH_UPS = 2
 _RESTS_MAX = 16  # rounds
 
 
@@ -130,10 +132,19 @@ class Checkpointer:
         elif pages >= RESTART_PAGES and pages != self._restarted:
             self._start_again(apsw.SQLITE_CHECKPOINT_RESTART, _RESTART_WAIT_MS)
 
+    def _catch_up(self) -> None:
+        """Leave little to do for the moment in which writers wait. SQLite syncs the file only in a checkpoint
+        that reaches the log's end, and beside a busy writer no passive one does.
+        """
+        for _ in range(_CATCH_UPS):
+            disk_sync.fdatasync(self._locks.fileno())
+            self._connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
+
     def _start_again(self, mode: int, wait_ms: int) -> None:
         """Let the log start again. Each time that a reader is in the way twice as many rounds are let go by,
         for writers have waited as well.
         """
+        self._catch_up()
         self._connection.set_busy_timeout(wait_ms)
         try:
             if not self._locks.writing.take(self, wait_ms):

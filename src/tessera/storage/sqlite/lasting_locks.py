@@ -176,6 +176,10 @@ class LastingLocks:
                 _lock(self._store, fcntl.F_RDLCK, (name_byte(self.path), 1))
             self._refuse_other_names()
 
+    def fileno(self) -> int:
+        """A descriptor of the store's file. To open and close another one would drop SQLite's locks."""
+        return self._store
+
     def header(self) -> bytes:
         """The header of the -shm file, of which `place` makes sense."""
         assert self._header is not None

@@ -1,11 +1,14 @@
 """The engine for an event loop: the service.
 
-Verbs that arrive in one turn of the loop run together at its end, in the open transaction. It is committed at
-once, or, while a sync is under way, after that sync; then a thread syncs, while the next verbs already run;
-then all verbs of the commit are answered. Callers that were answered together ask together again, so a turn
-of many verbs commits after half of them: else nobody would be left to run while the disk works. A verb that
-is alone is synced on the spot, which is quicker than waking a thread. While another process holds the write
-lock, verbs stand in line and the loop goes on.
+Verbs that arrive in one turn of the loop run together at its end, in the open transaction. While another
+process holds the write lock, they stand in line and the loop goes on.
+
+On a quick disk the transaction stays open for as long as each turn brings several verbs more. Then the loop
+commits, syncs and answers. That costs less than to share the interpreter with a thread.
+
+On a slow disk a thread syncs while the next verbs already run, and these are committed after that sync.
+Callers that were answered together ask together again, so a turn of many verbs commits after half of them:
+else nobody would be left to run while the disk works.
 
 Patient verbs, which are claims, run after the others of their turn and are answered after them, and no turn
 runs many: what arrives meanwhile is read before the rest. A verb that presses, as a heartbeat does, runs as
@@ -38,8 +41,10 @@ from tessera.storage.sqlite.readers import Readers
 from tessera.storage.sqlite.writer import Writer
 from tessera.storage.verb_jobs import AGAIN, Job, answer, resolve
 
-BUSY_RETRY_SECONDS = 0.002
-SPOT_SYNC_US_MAX = 1_000  # a slower disk is left to the thread, or the loop would stand still for it
+BUSY_RETRY_SECONDS = 0.001
+SPOT_SYNC_US_MAX = 2_000  # a slower disk is left to the thread, or the loop would stand still for it
+GATHER_VERBS_MAX = 64  # from here on a transaction waits for no further turn
+CLAIMS_BESIDE_HEARTBEATS_MAX = 8  # of the turn after one: where they come densely, the next is near
 SPLIT_VERBS_MIN = 16  # of a turn; below it a second sync costs more than it hides
 # A thread that wants the interpreter asks for it after so long. The sync thread, which wants it for
 # microseconds to say that the disk is done, would else wait for longer than for the disk.
@@ -152,19 +157,24 @@ class LoopEngine:
                 self._loop.call_soon(self._turn)
 
     def _turn(self) -> None:
-        """Run what has arrived; commit it, unless a sync is under way: then more may join it."""
+        """Run what has arrived; commit it, unless more is likely to join it or a sync is under way."""
+        claims_max = CLAIMS_BESIDE_HEARTBEATS_MAX if self._pressed else CLAIMS_PER_TURN_MAX
         self._turn_planned = self._pressed = False
         if self._closed:
             return
         self._answer_synced()
-        due = len(self._line) + min(len(self._patient), CLAIMS_PER_TURN_MAX)
-        if self._syncing is None and due >= SPLIT_VERBS_MIN:
+        due = len(self._line) + min(len(self._patient), claims_max)
+        if self._syncing is None and due >= SPLIT_VERBS_MIN and not self._is_quick:
             self._run_line(due // 2)
             self._flush()
             self._plan_turn()  # for the other half; in between the loop reads what has come
             return
+        before = len(self._batch)
         self._run_line(due)
         if self._syncing is None:
+            if self._is_quick and before + 1 < len(self._batch) < GATHER_VERBS_MAX:
+                self._plan_turn()  # in between the loop reads what has come
+                return
             self._flush()
         elif len(self._batch) >= BATCH_VERBS_MAX:  # but no transaction grows without bound
             self._commit()
@@ -243,12 +253,12 @@ class LoopEngine:
         return ran
 
     def _flush(self) -> None:
-        """Commit, and hand over to the sync thread what the disk does not have yet."""
+        """Commit, and sync what the disk does not have yet: here, or by the thread."""
         self._commit()
         jobs, self._unsynced = self._unsynced, []
         synced = self._writer.wal.synced
-        if len(jobs) == 1 and not jobs[0].provisional and self._is_quick:  # that one may have written much
-            self._writer.wal.cover(jobs[0].number)
+        if self._is_quick and not any(job.provisional for job in jobs):  # those may have written much
+            self._writer.wal.cover(max((job.number for job in jobs), default=0))
             answer(jobs)
         elif any(job.number > synced for job in jobs):
             self._syncing = jobs
