@@ -175,7 +175,7 @@ def test_codex_session_becomes_an_endpoint(daemon: Daemon) -> None:
 CODEX = """#!/bin/bash
 case $1 in
 queue) printf '%s %s\\n' "$CODEX_HOME" "$2" >> {log} ;;
-*) printf '%s' '{payload}' | {hook} ;;
+*) printf '%s' '{payload}' | {hook}; cat ;;  # a session lasts until its input ends
 esac
 """
 
@@ -195,13 +195,12 @@ def test_codex_is_called_as_its_session_has_it(daemon: Daemon) -> None:
         "PATH": f"{codex.parent}:{os.environ['PATH']}",
         "CODEX_HOME": str(daemon.folder / "h"),
     }
-    subprocess.run(["codex", "exec", "a task"], env=env, check=True)
+    subprocess.run(["codex", "exec", "a task"], env=env, stdin=subprocess.DEVNULL, check=True)
     assert daemon.client.call("endpoints")["endpoints"] == []
-    running = subprocess.Popen(["codex", "--model", "x"], env=env)
-    until(lambda: daemon.client.call("endpoints")["endpoints"], "the session to be an endpoint")
-    sent = daemon.send("k")
-    running.wait()
-    until(log.exists, "the wake to be queued")
+    with subprocess.Popen(["codex", "--model", "x"], env=env, stdin=subprocess.PIPE):
+        until(lambda: daemon.client.call("endpoints")["endpoints"], "the session to be an endpoint")
+        sent = daemon.send("k")
+        until(lambda: log.exists() and log.read_text(), "the wake to be queued")
     assert log.read_text() == f"{daemon.folder / 'h'} --thread=t1\n"
     assert sent["deduplicated"] is False
 
