@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # make.sh FOLDER: what a user of the `tessera` on the PATH leaves behind, as data for the tests of later versions.
 #
-# FOLDER gets a store and its backup, a wake store, and a catalog of messages; and in answers/ questions to them, each
+# FOLDER gets two stores and a backup, a wake store, and a catalog of messages; and in answers/ questions to them, each
 # as a command with what that version answered. The wake service that this starts ends with it. Take a FOLDER that no
 # machine has, for the wake store names it, and pack it with:
 #
@@ -63,6 +63,23 @@ ask nouns nouns search plan
 ask keys keys list
 ask jobs jobs list
 ask events events
+
+# A second store with rules: a schedule, a limit, a unique task, a note, a removed task.
+export TESSERA_STORE=$here/rules.db
+tessera queues define builds && tessera queues define nightly
+for one in removed newest; do
+  tessera enqueue builds compile '{}' --task-id $one
+  lease builds w1
+  tessera submit "$task" "$token" '{"pages": 1}' --idempotency-key $one > /dev/null
+done
+tessera retention set tasks builds 0 --yes && tessera retention run
+tessera retention root > root.txt
+tessera schedules define news --cron '0 3 * * *' --timezone Europe/Berlin --queue nightly --kind read --brief '{}'
+tessera limits define builds --resource 'account:*' --at-once 1
+for one in first second; do
+  tessera enqueue builds compile '{}' --task-id $one --unique-key $one --uses account:acme
+done
+tessera notes add 'naïve 🙂' --task first
 
 # The wake store: a wake in each state, three endpoints that have ended and one that has not.
 export TESSERA_WAKE_HOME=$here/run TESSERA_WAKE_STATE=$here/wake TESSERA_WAKE_GITA_DIR=$here/gita

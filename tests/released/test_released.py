@@ -9,6 +9,7 @@ import json
 import tarfile
 from collections import Counter
 from collections.abc import Iterator
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -26,12 +27,14 @@ from tessera.wake.replay import replay
 
 HERE = Path(__file__).parent
 MINUTE_US = 60_000_000
+FIRST = "eda9bea"
+VERSIONS = sorted(path.name.removesuffix(".tar.xz") for path in HERE.glob("*.tar.xz"))
 
 
-@pytest.fixture(params=sorted(HERE.glob("*.tar.xz")), ids=lambda path: path.name.removesuffix(".tar.xz"))
+@pytest.fixture(params=VERSIONS)
 def released(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     """A copy of what one version has stored."""
-    with tarfile.open(request.param) as archive:
+    with tarfile.open(HERE / f"{request.param}.tar.xz") as archive:
         archive.extractall(tmp_path, filter="data")
     return tmp_path
 
@@ -102,6 +105,23 @@ def test_a_store(released: Path, kind: str) -> None:
         assert store.verify().ok
 
 
+@pytest.mark.parametrize("released", [one for one in VERSIONS if one != FIRST], indirect=True)
+def test_a_store_with_rules(released: Path) -> None:
+    """Its schedule, limit and unique keys hold, and a removed task is still proved and replayed."""
+    path = str(released / "rules.db")
+    env = {"TESSERA_STORE": path}
+    assert run("verify", "--root", str(released / "root.txt"), env=env)["ok"]
+    assert has(run("notes", "list", "--task", "first", env=env)["notes"], [{"text": "naïve 🙂"}])
+    assert run("enqueue", "builds", "compile", "{}", "--unique-key", "first", env=env)["task_id"] == "first"
+    (schedule,) = run("schedules", "list", env=env)["schedules"]
+    world = World(now_us=int(datetime.fromisoformat(schedule["next_at"]).timestamp()) * 1_000_000)
+    with tessera.open(path, runtime=world.runtime()) as store:
+        assert store.submit("removed", 1, output={}, idempotency_key="removed").replayed
+        assert [lease.task_id for lease in store.claim_batch("builds", "now", 2)] == ["first"]
+        store.reap()
+        assert store.counts().queues["nightly"].ready == 1
+
+
 def test_a_catalog_of_messages(released: Path) -> None:
     """Boxes and ledgers say what they said, the message that was cut off is finished by the next send, and
     a keyed retry finds the first one.
@@ -153,13 +173,14 @@ def room(released: Path) -> Iterator[Room]:
 
 def test_a_wake_store(released: Path, room: Room) -> None:
     """Every wake is there as it was. One whose endpoint has ended is delivered to a new one, one that
-    failed too after a retry. The capture, which has replays of replays, is replayed once.
+    failed too after a retry. The capture, which has replays in it, is replayed once.
     """
     ((_, _, then),) = (one for one in questions(released, "wake") if one[1][1] == "history")
     now = room.call("history", order="asc")
     left = [one for one in now["messages"] if one["deferred_reason"] == "endpoint_detached"]
     assert [one["idempotency_key"] for one in left] == ["pending"]
-    left[0]["deferred_reason"] = None
+    (noted,) = (one for one in then["messages"] if one["idempotency_key"] == "pending")
+    noted["deferred_reason"] = "endpoint_detached"  # the first version did not say why it waits
     assert has(now["messages"], then["messages"])
 
     room.file_endpoint("new", repos=["web"])
@@ -177,7 +198,7 @@ def test_a_wake_store(released: Path, room: Room) -> None:
     assert len(lines) == len(then["messages"])
     # The wakes for web had no endpoint when the older version replayed them.
     outcomes = [Counter(one.outcome for one in replay(Here(room), lines)) for _ in range(2)]
-    assert outcomes == [{"sent": 3, "deduplicated": 6}, {"deduplicated": 9}]
+    assert outcomes == [{"sent": 3, "deduplicated": len(lines) - 3}, {"deduplicated": len(lines)}]
 
 
 def test_a_bridge_finds_its_place(released: Path, room: Room) -> None:
