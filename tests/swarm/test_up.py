@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import plistlib
 import shlex
+import signal
 import subprocess
 from configparser import ConfigParser
 from pathlib import Path
@@ -54,6 +55,20 @@ def test_up_again_after_kills(project: Project) -> None:
         assert again.wait(60) == 0
     assert project.store.task("last").state == "ready"
     assert "no agents were up" in project.run("down")
+
+
+def test_a_closed_terminal(project: Project) -> None:
+    """It hangs up, and takes no more text. The task at hand is given back, and nothing goes on running."""
+    project.run("init", "--agent", AGENT, "--count", "1")
+    project.store.define_queue("tasks")
+    project.task("long", "write a.txt one", "think", queue="tasks")
+    with project.start("up") as swarm:
+        until((project.path / ".tessera/worktrees/long+1/a.txt").exists, "the agent to be at work")
+        swarm.stderr.close()
+        swarm.send_signal(signal.SIGHUP)
+        swarm.wait(60)
+    task = project.store.task("long")
+    assert (task.state, task.failures, project.running()) == ("ready", 0, [])
 
 
 def test_agents_finish(project: Project) -> None:

@@ -17,6 +17,7 @@ from tessera.swarm.swarm_file import Agents, Swarm
 from tessera.wake import Client, WakeError, gita_registry
 
 POLL_SECONDS = 2  # between an idle agent's two looks for work
+LIVE_POLLS_A_SECOND = 4  # of all sessions of a block together, for each has a worker of its own
 Commands = dict[str, list[str]]  # by the name of the worker, or of the service
 
 
@@ -55,8 +56,9 @@ def services(swarm: Swarm, root: Path, env: Mapping[str, str], runtime: Runtime)
 
 
 def _how(one: Agents, swarm: Swarm) -> Iterator[str]:
+    poll = max(POLL_SECONDS, one.count / LIVE_POLLS_A_SECOND) if one.live else POLL_SECONDS
     yield from _options(
-        poll=POLL_SECONDS, prompt=one.prompt, mode=one.mode, task_usd=one.task_usd,
+        poll=poll, prompt=one.prompt, mode=one.mode, task_usd=one.task_usd,
         account=one.account or (one.command and _program(one)),
         task_tokens=one.task_tokens, parallel=1 if one.live else one.count, agent=one.program,
     )  # fmt: skip

@@ -20,7 +20,7 @@ from tessera.swarm.task_costs import Used
 from tessera.swarm.worktree_handler import Settings, Trouble, WorktreeHandler
 from tessera.worker import Context
 
-CLAIM_SECONDS: Final = 60  # between two claims while nothing is ready: they settle what is overdue
+SETTLE_SECONDS: Final = 60  # between two claims for no kind, which get nothing but settle what is overdue
 
 
 class LiveHandler(WorktreeHandler):
@@ -34,18 +34,20 @@ class LiveHandler(WorktreeHandler):
         self._store = store
         self._poll_seconds = poll_seconds
         self._starting_since_us: int | None = None  # until it has been at its prompt
-        self._claim_at_us = 0
+        self._settle_at_us = 0
 
     async def may_claim(self) -> float | list[str]:
         """The queues that a task may be claimed from, or in how many seconds to ask again. Keeps the session
         running.
         """
-        if not await asyncio.to_thread(self._is_free):
-            return self._poll_seconds if self._starting_since_us is None else LOOK_SECONDS
-        return await self._settings.limits.may_claim()
+        if await asyncio.to_thread(self._may_have_work):
+            allowed = await self._settings.limits.may_claim()
+            if not isinstance(allowed, list) or await asyncio.to_thread(self._is_free):
+                return allowed
+        return self._poll_seconds if self._starting_since_us is None else LOOK_SECONDS
 
-    def _is_free(self) -> bool:
-        """Whether there may be a task, and the session can take it."""
+    def _may_have_work(self) -> bool:
+        """Whether the session has started and a task is ready. This is all that an idle worker does."""
         session, now_us = self._session, self._settings.runtime.elapsed_us()
         if not session.terminal.is_running:
             if self._starting_since_us is not None:
@@ -53,9 +55,17 @@ class LiveHandler(WorktreeHandler):
                 raise InvalidRequest(f"{self._settings.name} has ended before it came to its prompt:\n{said}")
             session.start()
             self._starting_since_us = now_us
-        if self._starting_since_us is None and now_us < self._claim_at_us and not self._has_ready_tasks():
+        if (self._starting_since_us is not None or session.waits_for) and not self._is_free():
             return False
-        self._claim_at_us = now_us + CLAIM_SECONDS * SECOND_US
+        queues = self._settings.limits.queues
+        if now_us >= self._settle_at_us:
+            self._settle_at_us = now_us + SETTLE_SECONDS * SECOND_US
+            self._store.claim(queues, session.worker, kinds=[])
+        return any(self._store.backlog(queue).ready for queue in queues)
+
+    def _is_free(self) -> bool:
+        """Whether the session can take a task. If a person has to act first, they are told."""
+        session, now_us = self._session, self._settings.runtime.elapsed_us()
         status = session.look(anew=True).status
         if status == "unknown":
             if now_us > (self._starting_since_us or 0) + PATIENCE_SECONDS * SECOND_US:
@@ -70,9 +80,6 @@ class LiveHandler(WorktreeHandler):
         )
         session.tell("commit or undo the changes in its folder" if is_changed else "")
         return not is_changed
-
-    def _has_ready_tasks(self) -> bool:
-        return any(self._store.backlog(queue).ready for queue in self._settings.limits.queues)
 
     def _new_worktree(self, lease: Lease) -> Worktree:
         return self._worktrees.begin(lease.task_id, lease.attempts, self._settings.base, self._session.folder)

@@ -53,7 +53,7 @@ class LiveSession:
         self.folder = repository.folder(worktrees.FOLDER, listing.WORKTREE + self.name)
         self.activity = Activity()
         self._settings = settings
-        self._worker = worker
+        self.worker = worker
         self._worktrees = worktrees.Worktrees(repository)
         self._scratch = Scratch(FOLDERS)
         self.scratch = self._scratch.path
@@ -64,7 +64,7 @@ class LiveSession:
         self._program = PROGRAMS[settings.name](self._setup)
         self._found: Session | None = None
         self._find_at_us = 0
-        self._waits_for: str | None = None
+        self.waits_for: str | None = None
         self._looking = threading.Lock()
         self.tell("")
 
@@ -83,7 +83,7 @@ class LiveSession:
         self._program, self.activity = PROGRAMS[settings.name](self._setup), Activity()
         command, own = self._program.command()
         env = {name: value for name, value in os.environ.items() if name not in _OF_ANOTHER_AGENT}
-        env |= {**settings.store_env, **own, **strays.marks(self.folder), "TESSERA_WORKER": self._worker}
+        env |= {**settings.store_env, **own, **strays.marks(self.folder), "TESSERA_WORKER": self.worker}
         shutil.rmtree(self.scratch / "hooks", ignore_errors=True)
         env |= commit_check.environment(settings.repository, str(self.folder), self.scratch / "hooks", env)
         self.terminal.start(self.name, command, self.folder, env)
@@ -114,10 +114,10 @@ class LiveSession:
 
     def tell(self, waits_for: str) -> None:
         """Say what a person has to do before the session takes a task; empty if nothing."""
-        if waits_for != self._waits_for:
-            self._waits_for = waits_for
+        if waits_for != self.waits_for:
+            self.waits_for = waits_for
             entry = listing.Entry(
-                self.name, self._worker, strays.owner(), str(self.terminal.socket), waits_for
+                self.name, self.worker, strays.owner(), str(self.terminal.socket), waits_for
             )
             listing.write(self._settings.repository.root, entry)
             if waits_for:
@@ -140,7 +140,8 @@ class LiveSession:
 
     def _find(self) -> Session | None:
         inbox = INBOXES[self._settings.name]
-        for session in inbox.find([inbox.home_of(os.environ)]):
+        known = self._found and self._found.pid  # tried first: each one's parents take a while to look up
+        for session in sorted(inbox.find([inbox.home_of(os.environ)]), key=lambda one: one.pid != known):
             if not session.trouble and self.terminal.pid in running_programs.line(session.pid):
                 return session
         return None
