@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 from pathlib import Path
+from queue import SimpleQueue
 from typing import Any
+from unittest.mock import Mock
 
 import apsw
 import pytest
@@ -16,6 +19,7 @@ from tessera.core.clock_and_chance import real_runtime
 from tessera.queue import queries
 from tessera.queue.enqueue import enqueue
 from tessera.queue.models import AskCounts
+from tessera.storage.sqlite import checkpoints
 from tessera.storage.sqlite.checkpoints import Checkpointer
 from tessera.storage.sqlite.loop_engine import LoopEngine
 
@@ -38,6 +42,23 @@ def test_a_long_log_starts_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
         assert pages == sorted(pages)
 
     pages: list[int] = []
+    play(tmp_path, real_runtime(), scene)
+
+
+def test_a_failed_sync_of_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The process ends before the log can start again, for only the log is sure to have everything."""
+    ended: SimpleQueue[str] = SimpleQueue()
+    monkeypatch.setattr(checkpoints, "die", ended.put)
+    monkeypatch.setattr(
+        checkpoints, "disk_sync", Mock(fdatasync=Mock(side_effect=OSError(errno.EIO, "lost")))
+    )
+    monkeypatch.setattr(checkpoints, "RESTART_PAGES", 1)
+    monkeypatch.setattr(checkpoints, "CHECKPOINT_BYTES", 1)
+
+    async def scene(engine: LoopEngine) -> None:
+        await engine.submit(enqueue, OWNER, SPEC)
+        assert "could not be synced" in ended.get(timeout=30)
+
     play(tmp_path, real_runtime(), scene)
 
 

@@ -106,6 +106,8 @@ class Checkpointer:
             except apsw.BusyError:
                 continue  # readers or another process: next time
             except (apsw.Error, OSError) as error:
+                if getattr(error, "extendedresult", None) == apsw.SQLITE_IOERR_FSYNC:
+                    self._sync_failed()
                 log.warning("the write-ahead log could not be checkpointed: %s", error)
 
     def _is_read_only(self) -> bool:
@@ -137,8 +139,20 @@ class Checkpointer:
         that reaches the log's end, and beside a busy writer no passive one does.
         """
         for _ in range(_CATCH_UPS):
-            disk_sync.fdatasync(self._locks.fileno())
+            try:
+                disk_sync.fdatasync(self._locks.fileno())
+            except OSError:
+                self._sync_failed()
+                raise
             self._connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
+
+    def _sync_failed(self) -> None:
+        """The kernel may have dropped pages that count as copied, and the next sync would not say so. The log
+        must not start again then. On a disk that has turned read-only it cannot.
+        """
+        assert self._locks.index is not None
+        if trouble(self._path, self._locks.index) is None:
+            die("the store's file could not be synced; its write-ahead log has all that was answered")
 
     def _start_again(self, mode: int, wait_ms: int) -> None:
         """Let the log start again. Each time that a reader is in the way twice as many rounds are let go by,
