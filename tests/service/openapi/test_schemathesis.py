@@ -46,7 +46,12 @@ CHECKED = [
         "response_headers_conformance", "response_schema_conformance", "negative_data_rejection",
     )
 ]  # fmt: skip
-OF_DOCUMENTS = (CHECKS.get_one("response_schema_conformance"),)
+LEFT_OUT = {
+    # A part of a document need not be one.
+    HTTPStatus.PARTIAL_CONTENT: CHECKS.get_one("response_schema_conformance"),
+    # This is a refusal, but not among those that the check knows.
+    HTTPStatus.REQUEST_URI_TOO_LONG: CHECKS.get_one("negative_data_rejection"),
+}
 WAITS = {"wait", "wait_seconds"}
 
 
@@ -87,10 +92,8 @@ def test_every_answer_is_documented(place: Town, session: requests.Session, labe
                 _aim(container, place.known, data)
         case.headers["Authorization"] = data.draw(st.sampled_from(place.keys[key]))
         answer = case.call(base_url=f"http://{HOST}:{place.service.port}", session=session, timeout=30)
-        is_part = answer.status_code == HTTPStatus.PARTIAL_CONTENT  # a part of a document need not be one
-        case.validate_response(
-            answer, checks=[one for one in CHECKED if not (is_part and one in OF_DOCUMENTS)]
-        )
+        left_out = LEFT_OUT.get(answer.status_code)
+        case.validate_response(answer, checks=[one for one in CHECKED if one is not left_out])
 
     ask()
 
