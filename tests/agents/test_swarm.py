@@ -110,5 +110,6 @@ def test_claude_as_a_plain_command(home: Home, model: Model) -> None:
         store.define_queue("plain")
         task_id = store.enqueue(queue="plain", kind="code", brief={"do": "Write plain.txt"})
         work = ("tessera", "work", "plain", "--worker", "w", "--once", "--worktree", "--")
-        home.run(*work, "claude", "-p", "--permission-mode", "acceptEdits")
+        home.run(*work, "claude", "-p", "--permission-mode", "acceptEdits", "--output-format", "json")
+        assert store.costs("plain").tokens > 0
         assert store.results(task_id)[0].output["files"] == ["plain.txt"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 from agents.waiting import until
@@ -253,12 +254,38 @@ def test_the_same_failure_again_and_again(project: Project) -> None:
 
 
 def test_a_conversation_stays_with_its_program(project: Project) -> None:
-    """Also if the worker of another program claims the task after the answer."""
-    project.task("asks", "run echo one > a.txt", "say Ran it.")
+    """Also if the worker of another program claims it after the answer. Its own rules and budget count."""
+    project.task("asks", "run echo one > a.txt", "run echo two > b.txt", "cost 3", "say Ran them.")
     project.run(*WORK, "--once")
-    project.store.resume("asks", "allow")
-    project.run("work", "fixes", "--worker", "other", "--agent", "false", "--resume", AGENT, "--once")
-    assert project.outputs("asks")[0]["branch"] == "tessera/asks/1"
+    own = json.dumps({"program": AGENT, "task_usd": 2})
+    other = ("work", "fixes", "--worker", "other", "--agent", "false", "--allow", "all", "--resume", own)
+    for asked in ("echo two", "more than 2.00 USD"):
+        project.store.resume("asks", "allow")
+        assert asked in project.run(*other, "--once")
+    assert project.worktrees() == ["asks+1"]
+
+
+def test_failures_of_a_plain_command(project: Project) -> None:
+    """Neither a repository without a commit nor talk of limits keeps the next attempt from running. An agent
+    program's own words about its account do.
+    """
+    project.task("a")
+    plain = ("work", "fixes", "--worker", "w", "--once", "--worktree", "--", "sh", "-c")
+    project.run(*plain, "git init --quiet app")
+    project.run(*plain, "echo 'test_client: expected 429 Too Many Requests' >&2; exit 1")
+    assert "test_client" in project.outputs("a")[1]
+    assert "a limit of its account" in project.run(*plain, "echo 'API Error: 429' >&2; exit 1")
+    assert project.store.task("a").failures == 2
+    assert "a+1" in project.run("down", "--undo")
+
+
+def test_dependencies_behind_a_conflict(project: Project) -> None:
+    """The agent is told which of them it has yet to merge."""
+    for name in "abc":
+        project.task(name)
+    project.store.enqueue(queue="fixes", kind="code", brief={}, task_id="d", depends_on=list("abc"))
+    project.run("work", "fixes", "--worker", "w", "--drain", "--worktree", "--", "tee", "prompt.txt")
+    assert f"this task needs:\n- {project.outputs('c')[0]['commit']}" in project.outputs("d")[0]["answer"]
 
 
 def test_no_stash(project: Project) -> None:

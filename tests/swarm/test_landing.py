@@ -9,10 +9,12 @@ import pytest
 from agents.waiting import until
 from swarm.project import AGENT, Project
 
+from tessera.swarm import target_branch
 from tessera.swarm.repository import GitFailed, Repository
 from tessera.swarm.target_branch import TargetBranch
 
 WORK = ("work", "fixes", "--worker", "w", "--agent", AGENT, "--poll", "0.05", "--land")
+PLAIN = ("work", "fixes", "--worker", "w", "--land", "--once", "--worktree", "--")
 LAND = ("land", "fixes", "--worker", "l", "--into", "main", "--once")
 
 
@@ -35,10 +37,14 @@ def test_branches_land(project: Project) -> None:
             for name in ("first", "second", "breaks")
         }
         assert project.git("show", "main:a.txt") == "first"
-        assert project.git("rev-parse", "--verify", landed["first"]["landed"])
+        assert (
+            project.git("rev-parse", f"{landed['first']['landed']}^2")
+            == project.outputs("first")[0]["commit"]
+        )
         assert landed["second"]["sent_back_as"] == "again1:second"
         assert "Conflicts in a.txt" in landed["second"]["why"]
         assert "Do first" in landed["second"]["why"]  # why the other side has changed it
+        assert "Do second" in landed["second"]["why"]
         assert "`test ! -e broken` fails on the merged state" in landed["breaks"]["why"]
         assert (project.path / "README").read_text() == "My own words.\n"
         until(lambda: project.store.task("land:readme").not_before, "the last one to wait")
@@ -134,7 +140,49 @@ def test_work_that_began_on_another_branch(project: Project, answer: str) -> Non
     assert project.holds("tessera/a/1") == (answer == "refuse")
 
 
+def test_work_that_builds_on_such_work(project: Project) -> None:
+    """It began from the target itself, but has merged the other branch with its dependency."""
+    project.git("switch", "--quiet", "--create", "feature")
+    project.commit("unfinished", "Not for main.")
+    finished(project)
+    project.git("switch", "--quiet", "main")
+    project.store.cancel("land:a", "Not wanted.")
+    project.store.enqueue(queue="fixes", kind="code", brief={}, task_id="b", depends_on=["a"])
+    project.run(*PLAIN, "touch", "b.txt")
+    assert "Change unfinished" in project.run(*LAND)
+    assert not project.holds("main:unfinished")
+
+
+def test_a_commit_that_is_taken_back_during_the_check(project: Project) -> None:
+    """The landing does not bring it back."""
+    finished(project)
+    before = project.git("rev-parse", "main")
+    project.commit("secret", "A key.")
+    project.run(*LAND, "--check", f"git -C {project.path} reset --hard {before}")
+    assert project.git("ls-tree", "--name-only", "main") == "README\na.txt"
+
+
+def test_hooks_see_no_unchecked_work(project: Project, tmp_path: Path) -> None:
+    """One of them may push or deploy."""
+    for name in ("prepare-commit-msg", "post-commit", "post-merge"):
+        hook = project.path / ".git" / "hooks" / name
+        hook.write_text(f"#!/bin/sh\ntouch {tmp_path}/ran\n")
+        hook.chmod(0o700)
+    finished(project)
+    assert "It goes back" in project.run(*LAND, "--check", "false")
+    assert not (tmp_path / "ran").exists()
+
+
+def test_a_remote_that_is_silent(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The push fails in the end."""
+    project.git("remote", "add", "origin", ".")
+    project.git("config", "remote.origin.receivepack", "sleep 100; :")
+    monkeypatch.setattr(target_branch, "PUSH_SECONDS_MAX", 0.2)
+    with pytest.raises(GitFailed, match="has not ended within"):
+        TargetBranch(Repository(project.path), "main").push("origin", force=False)
+
+
 def finished(project: Project) -> None:
     """A task `a` whose branch waits to land."""
     project.task("a")
-    project.run("work", "fixes", "--worker", "w", "--land", "--once", "--worktree", "--", "touch", "a.txt")
+    project.run(*PLAIN, "touch", "a.txt")

@@ -61,6 +61,7 @@ def test_a_command_without_its_shell(command: str | list[str]) -> None:
         ("API Error: 429 Too Many Requests", "2026-12-24T18:40"),
         ("I added a rate limiter; it resets at noon.", None),
         ("The tests pass.", None),
+        ('File "app.py", line 429, in main', None),
         ("You've hit your usage limit. " + "So the text of this page says. " * 30, None),
     ],
 )  # fmt: skip

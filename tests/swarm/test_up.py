@@ -19,6 +19,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DAY_SECONDS
 from tessera.swarm import pages_key, swarm_file
 from tessera.swarm.repository import Repository
+from tessera.swarm.supervisor import Part
 from tessera.swarm.swarm_file import command_for_tests
 from tessera.swarm.task_lists import tasks_in
 from tessera.swarm.worktrees import Worktrees
@@ -95,6 +96,30 @@ def test_agents_finish(project: Project) -> None:
         "--Be brief.\n\n# Your task: Do first\n\n> the first"
     )
     assert project.store.task("second").attempts == 0
+
+
+def test_finishing_waits_for_no_person(project: Project) -> None:
+    """A branch that the user's own change holds up is listed instead."""
+    (project.path / "swarm.toml").write_text('[[agents]]\ncommand = "date > README"\nqueue = "fixes"\n')
+    (project.path / "README").write_text("Mine.\n")
+    project.task("a")
+    with project.start("up"):
+        until(lambda: project.store.questions(open=True).questions, "the landing to wait")
+        assert "tessera/a/1" in project.run("down", "--finish")
+
+
+def test_pauses_between_starts() -> None:
+    """They grow while a process keeps ending."""
+    world, said = World(), []
+    part = Part("one", ["--version"], os.environ, world.runtime())
+    for pause in (1, 2, 4):
+        part.start_if_due()
+        until(lambda: part.has_ended(said.append), "its end")
+        assert said[-1].endswith(f"it starts again in {pause} s")
+        world.pass_seconds(pause - 1)
+        part.start_if_due()
+        assert not part.is_running
+        world.pass_seconds(1)
 
 
 def test_from_another_folder(project: Project) -> None:

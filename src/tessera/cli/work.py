@@ -56,8 +56,8 @@ def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, 
               help="One session of the agent for all tasks, in a terminal: see `tessera open`.")  # fmt: skip
 @click.option("--worktree", is_flag=True,
               help="Run the command as an agent: on a branch, with a prompt on standard input.")  # fmt: skip
-@click.option("--resume", multiple=True, metavar="PROGRAM",
-              help="Agents: go on with this program in its own conversations. Repeatable.")  # fmt: skip
+@click.option("--resume", multiple=True, metavar="JSON",
+              help="Agents: go on with the conversations of these [[agents]] too. Repeatable.")  # fmt: skip
 @click.option("--repository", metavar="FOLDER", default=".", show_default=True,
               type=click.Path(exists=True, file_okay=False, path_type=Path),
               help="Agents: the git repository that they work on.")  # fmt: skip

@@ -23,9 +23,11 @@ from tessera.swarm import commit_check, landing, strays, task_prompt
 from tessera.swarm.agent_limits import AgentLimits, Budget
 from tessera.swarm.checkpoint import Checkpoint
 from tessera.swarm.permissions import Rules
-from tessera.swarm.programs import program
+from tessera.swarm.programs import Program, program
 from tessera.swarm.repository import Repository
+from tessera.swarm.swarm_file import Agents
 from tessera.swarm.task_costs import TaskBudget, Used
+from tessera.swarm.usage_limits import quotes_limit
 from tessera.swarm.worktree_handler import FOLDERS, Settings, Trouble, WorktreeHandler
 from tessera.worker import Context, Failed, Release
 from tessera.worker.slots import MayClaim
@@ -77,7 +79,9 @@ class CommandHandler(WorktreeHandler):
             try:
                 said = await carry.run(context.lease, context, f"{prompt}\n".encode(), folder)
             except Failed as failure:
-                raise Trouble(str(failure)) from failure
+                if quotes_limit(str(failure)):
+                    raise Trouble(str(failure)) from failure
+                raise
             finally:
                 await asyncio.to_thread(strays.end_of_worktree, folder)
         return None if isinstance(said, Release) else said
@@ -92,7 +96,7 @@ def handler_for(
     `invalid_request`. Ends what agents of a worker that was killed have left running.
     """
     try:
-        rules = Rules(given.allow)
+        Rules(given.allow)
     except ValueError as error:
         raise InvalidRequest(str(error)) from None
     named = partial(_settings, given, store, queues, worker, env)
@@ -109,12 +113,31 @@ def handler_for(
             handler = LiveHandler(settings, session, store, poll_seconds)
             yield handler, handler.may_claim
     else:
-        from tessera.swarm.agent_handler import AgentHandler  # its SDK takes a second to load
+        from tessera.swarm.agent_handler import Agent, AgentHandler  # its SDK takes a second to load
 
-        own, *others = (program(name, _say) for name in (given.agent, *given.resume))
-        settings = named(own.name)
-        programs = [msgspec.structs.replace(own, mode=given.mode or own.mode), *others]
-        yield AgentHandler(settings, programs, rules), settings.limits.may_claim
+        agents = [
+            Agent(_program(one), Rules(one.allow), TaskBudget(one.task_usd, one.task_tokens))
+            for one in _blocks(given)
+        ]
+        settings = named(agents[0].program.name)
+        yield AgentHandler(settings, agents), settings.limits.may_claim
+
+
+def _blocks(given: Options) -> list[Agents]:
+    """The worker's own program with its settings, then those that it resumes."""
+    own = Agents(
+        given.agent, allow=tuple(given.allow), mode=given.mode, task_usd=given.task_usd,
+        task_tokens=given.task_tokens,
+    )  # fmt: skip
+    try:
+        return [own, *(msgspec.json.decode(text, type=Agents) for text in given.resume)]
+    except msgspec.DecodeError as error:
+        raise InvalidRequest(f'--resume takes JSON like {{"program": "codex"}}: {error}') from None
+
+
+def _program(block: Agents) -> Program:
+    found = program(block.runs, _say)
+    return msgspec.structs.replace(found, mode=block.mode or found.mode)
 
 
 def _settings(

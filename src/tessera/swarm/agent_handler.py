@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Sequence
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -19,7 +20,7 @@ from tessera.swarm.checkpoint import Checkpoint
 from tessera.swarm.conversation import CannotStart, Conversation, Ended, Turn
 from tessera.swarm.permissions import ALLOW, Request, Rules
 from tessera.swarm.programs import Program, tool_server
-from tessera.swarm.task_costs import ModelJob, Used, used_by
+from tessera.swarm.task_costs import ModelJob, TaskBudget, Used, used_by
 from tessera.swarm.worktree_handler import (
     FOLDERS,
     PROGRESS_CHARS_MAX,
@@ -34,34 +35,45 @@ LAST_SECONDS: Final = 60.0  # of a lease, in which the agent is stopped and the 
 NOTE_SECONDS: Final = 2.0  # between two notes of what a turn has used
 
 
+@dataclass(frozen=True)
+class Agent:
+    """A program, with what it may do and use without a question."""
+
+    program: Program
+    rules: Rules
+    budget: TaskBudget
+
+
 class AgentHandler(WorktreeHandler):
     """Gives each lease to a process that speaks the Agent Client Protocol."""
 
     rules = task_prompt.FOR_AGENTS
     keeps_worktree = True
 
-    def __init__(self, settings: Settings, programs: Sequence[Program], allowed: Rules) -> None:
-        """The first program begins conversations. The others only go on with their own."""
+    def __init__(self, settings: Settings, agents: Sequence[Agent]) -> None:
+        """The first one begins conversations. The others only go on with their own."""
         super().__init__(settings)
-        self._programs = {program.name: program for program in reversed(programs)}
-        self._allowed = allowed
+        self._agents = {agent.program.name: agent for agent in reversed(agents)}
+
+    def _budget(self, saved: Checkpoint) -> TaskBudget:
+        return self._agents[saved.program].budget
 
     def _goes_on(self, saved: Checkpoint, lease: Lease) -> bool:
         """It does if it is here, and the attempt has not failed. With the work of children a new
         one begins.
         """
         is_same = (saved.failures, saved.children) == (lease.failures, len(lease.children))
-        is_known = bool(saved.session) and saved.program in self._programs
+        is_known = bool(saved.session) and saved.program in self._agents
         folder = Path(saved.worktree.path)
         return is_same and is_known and folder in self._worktrees.paths() and (folder / ".git").exists()
 
     async def _work(
         self, context: Context, saved: Checkpoint, prompt: str, used: Used
     ) -> str | Request | None:
-        budget, job, turn = self._settings.budget, ModelJob(context), None
+        budget, job, turn = self._budget(saved), ModelJob(context), None
         with Scratch(FOLDERS) as scratch:
             conversation = Conversation(
-                self._programs[saved.program], Path(saved.worktree.path), scratch / "stderr",
+                self._agents[saved.program].program, Path(saved.worktree.path), scratch / "stderr",
                 partial(self._decide, saved),
                 lambda line, fraction: context.progress(line and line[:PROGRESS_CHARS_MAX], fraction),
                 lambda run: budget.question(saved.decided, used.plus(run)),
@@ -100,9 +112,9 @@ class AgentHandler(WorktreeHandler):
         await conversation.start(env)
         goes_on = await conversation.open(
             *tool_server(self._settings.store_env, scratch), saved.session or None, before.usd,
-            usd_max=self._settings.budget.usd_left(saved.decided, used),
+            usd_max=self._budget(saved).usd_left(saved.decided, used),
         )  # fmt: skip
-        if mode := self._programs[saved.program].mode:
+        if mode := self._agents[saved.program].program.mode:
             await conversation.set_mode(mode)
         return goes_on
 
@@ -115,7 +127,7 @@ class AgentHandler(WorktreeHandler):
     def _decide(self, saved: Checkpoint, request: Request) -> str | None:
         if request.key in saved.decided:
             return saved.decided[request.key]
-        return ALLOW if self._allowed.allow(request, saved.worktree.path) else None
+        return ALLOW if self._agents[saved.program].rules.allow(request, saved.worktree.path) else None
 
 
 async def _turn(conversation: Conversation, context: Context, prompt: str, job: ModelJob) -> Turn | None:

@@ -34,6 +34,7 @@ class Checkpoint(Struct):
     children: int = 0  # whose work the worktree has begun with
     account: str | None = None
     finished: Finished | None = None
+    other_bases: list[str] = []  # that merged work began from, and the worktree's base lacks
 
     def take_answers(self, lease: Lease) -> list[str]:
         """What people have answered since, in words for the agent. What they have allowed is noted."""

@@ -10,7 +10,7 @@ import asyncio
 import fcntl
 import hashlib
 import shutil
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -31,6 +31,7 @@ from tessera.worker import Context, Failed, Park, Release
 KIND: Final = "land"
 TITLE_BEGIN: Final = "Land: "
 QUEUE_ENDING: Final = ".landing"
+OTHER_BASES: Final = "other_bases"  # in an output: what merged work began from, and its own base lacks
 SENT_BACK_MAX: Final = 5  # how often a task comes back before somebody has to look
 LINE_CHARS_MAX: Final = 200
 QUESTION_CHARS_MAX: Final = 1_500
@@ -62,6 +63,12 @@ def hand_over(store: Tessera, queue: str, task_id: str, title: str, alone: Seque
         task_id=_derived("land", task_id),
         depends_on=[task_id], title=f"{TITLE_BEGIN}{title}"[:TITLE_CHARS_MAX],
     )  # fmt: skip
+
+
+def bases_of(work: Mapping[str, Any]) -> list[str]:
+    """The commits that a task's output began from, with those of the work that it has merged."""
+    named = [work.get("base"), *work.get(OTHER_BASES, ())]
+    return [commit for commit in named if isinstance(commit, str) and commit.isalnum()]
 
 
 class _InTheWay(Exception):
@@ -117,34 +124,37 @@ class LandingHandler:
         if not isinstance(done, dict) or not done.get("commit"):
             return {"landed": None, "why": "the task's result names no commit"}
         branch, commit = done["branch"], done["commit"]
-        if foreign := self._foreign_commits(done.get("base")):
-            if not lease.inputs:
-                question = (
-                    f"May {branch} land in {into}? It began from commits that would come with it:\n{foreign}"
-                )
-                self._say(f"{lease.task_id} waits for an answer (`tessera questions`): {question}")
-                return Park(question[:QUESTION_CHARS_MAX], input_schema=ANSWER_SCHEMA)
-            if lease.inputs[-1].input != ALLOW:
-                return {"landed": None, "branch": branch, "why": "a person has refused it"}
         for _ in range(MOVED_MAX):
             before = repository.commit_of(into)
             if repository.has_commit(commit, in_branch=into):
                 return await asyncio.to_thread(self._landed, task, branch, commit)
+            if (held := self._hold_for_foreign_commits(lease, done, before)) is not None:
+                return held
             context.progress(f"merging {branch}")
             message = f"Merge {branch}\n\n{context.handover.title}\nTask: {task.task_id}"
             try:
                 if why := await self._merge(before, commit, message, context):
-                    return await asyncio.to_thread(_send_back, context, lease, task, branch, commit, why)
+                    return await asyncio.to_thread(_send_back, context, lease, task, done, why)
             except _InTheWay as obstacle:
                 if repository.commit_of(into) == before:  # else somebody has committed: merge and check again
                     return await asyncio.to_thread(self._wait, context, branch, str(obstacle))
         raise Failed(f"{into} got new commits during each of {MOVED_MAX} checks")
 
-    def _foreign_commits(self, base: str | None) -> str:
-        """What the work began from and the target does not have: it is another branch, or was rewritten."""
-        if base is None:
-            return ""
-        return self._repository.git("log", "--format=%h %s", "--max-count=5", f"{self._into}..{base}", "--")
+    def _hold_for_foreign_commits(self, lease: Lease, done: dict[str, Any], target: str) -> Any:
+        """A question to a person, or their refusal, if the work began from commits that the target does not
+        have: it is another branch, or was rewritten. None if the work may land.
+        """
+        foreign = self._repository.git(
+            "log", "--format=%h %s", "--max-count=5", *bases_of(done), f"^{target}", "--"
+        )
+        if not foreign or (lease.inputs and lease.inputs[-1].input == ALLOW):
+            return None
+        branch, into = done["branch"], self._into
+        if lease.inputs:
+            return {"landed": None, "branch": branch, "why": "a person has refused it"}
+        question = f"May {branch} land in {into}? It began from commits that would come with it:\n{foreign}"
+        self._say(f"{lease.task_id} waits for an answer (`tessera questions`): {question}")
+        return Park(question[:QUESTION_CHARS_MAX], input_schema=ANSWER_SCHEMA)
 
     async def _merge(self, before: str, commit: str, message: str, context: Context) -> str | None:
         """Merge, check, and move the target. Says what is wrong with the branch if it cannot land. Raises
@@ -222,14 +232,16 @@ def _close_questions(context: Context) -> None:
                 context.store.answer(asked.question_id, "It is mended.", worker=context.lease.worker)
 
 
-def _send_back(context: Context, lease: Lease, task: TaskView, branch: str, commit: str, why: str) -> Any:
+def _send_back(context: Context, lease: Lease, task: TaskView, done: dict[str, Any], why: str) -> Any:
     """Put the work on its queue again, with the reason. Fails after some times: then people have to look."""
+    branch, commit = done["branch"], done["commit"]
     brief, before = parted(task.brief)
     times = before.get("times", 0) + 1
     first = before.get("task", task.task_id)
     if times > SENT_BACK_MAX:
         raise Failed(f"{branch} has come back {SENT_BACK_MAX} times and still does not land: {why}")
     told = {"branch": branch, "commit": commit, "why": why, "times": times, "task": first}
+    told[OTHER_BASES] = bases_of(done)
     back = context.store.enqueue(
         queue=task.queue, kind=task.kind, effect_class=task.effect_class, priority=task.priority,
         brief={**brief, NOT_LANDED: told}, task_id=_derived(f"again{times}", first),

@@ -76,7 +76,8 @@ def _how(one: Agents, swarm: Swarm) -> Iterator[str]:
         beside = (
             other for other in swarm.agents if not other.live and {*other.all_queues} & {*one.all_queues}
         )
-        yield from _each("resume", {other.program for other in beside if other.program} - {one.program})
+        others = (other for other in beside if other.program not in (None, one.program))
+        yield from _each("resume", (msgspec.json.encode(other).decode() for other in others))
 
 
 def _program(one: Agents) -> str:

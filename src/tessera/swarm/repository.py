@@ -5,6 +5,7 @@ from __future__ import annotations
 import glob
 import os
 import re
+import signal
 import subprocess
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
@@ -41,6 +42,7 @@ _LOCKS: Final = (
     "packed-refs.new",
     "objects/maintenance.lock",
 )
+_NO_HOOKS: Final = ("-c", f"core.hooksPath={os.devnull}")  # --no-verify leaves out only some
 _SOMEBODY: Final = {
     "GIT_AUTHOR_NAME": "Tessera", "GIT_AUTHOR_EMAIL": "tessera@localhost",
     "GIT_COMMITTER_NAME": "Tessera", "GIT_COMMITTER_EMAIL": "tessera@localhost",
@@ -101,7 +103,7 @@ class Repository:
                 f"{self.root} has no commit yet, and agents need one to begin from:"
                 " git commit --allow-empty -m 'Begin'"
             )
-        self.git("commit", "--quiet", "--allow-empty", "--no-verify", "--no-gpg-sign", "-m", "Begin")
+        self.git(*_NO_HOOKS, "commit", "--quiet", "--allow-empty", "--no-gpg-sign", "-m", "Begin")
 
     def git(
         self, *words: str, cwd: Path | str | None = None, also_fine: Iterable[int] = (),
@@ -113,27 +115,40 @@ class Repository:
 
     def output(
         self, *words: str, cwd: Path | str | None = None, also_fine: Iterable[int] = (),
-        holding: Sequence[int] = (),
+        holding: Sequence[int] = (), seconds: float | None = None,
     ) -> bytes:  # fmt: skip
         """What a git command prints. It is tried again while another one holds a lock. Git has a session of
         its own, so it comes to its end even if this process is killed. It inherits the descriptors `holding`.
+        After `seconds` it is ended, and has failed.
         """
         for tried in range(1, TRIES + 1):
-            ran = subprocess.run(  # noqa: S603
-                ["git", *words], cwd=cwd or self.root, env=self._env, stdin=subprocess.DEVNULL,  # noqa: S607
-                capture_output=True, check=False, start_new_session=True, pass_fds=holding,
-            )  # fmt: skip
+            ran = self._run(words, cwd or self.root, holding, seconds)
             if ran.returncode == 0 or ran.returncode in also_fine:
                 return ran.stdout
             said = (ran.stderr.strip() or ran.stdout.strip()).decode(errors="replace")
             if ran.returncode < 0 or _KILLED.search(said):
-                raise GitKilled(f"git {words[0]} was killed: try again")
+                raise GitKilled("git was killed: try again")
             if tried == TRIES or not _BUSY.search(said):
                 break
             real_runtime().sleep(TRY_AGAIN_SECONDS)
             if tried > 1:
                 self.remove_stale_locks()
-        raise GitFailed(said or f"git {words[0]} failed")
+        raise GitFailed(said or f"git {' '.join(words)} failed")
+
+    def _run(
+        self, words: Sequence[str], cwd: Path | str, holding: Sequence[int], seconds: float | None
+    ) -> subprocess.CompletedProcess[bytes]:
+        with subprocess.Popen(  # noqa: S603
+            ["git", *words], cwd=cwd, env=self._env, stdin=subprocess.DEVNULL,  # noqa: S607
+            stdout=subprocess.PIPE, stderr=subprocess.PIPE, start_new_session=True, pass_fds=holding,
+        ) as git:  # fmt: skip
+            try:
+                printed = git.communicate(timeout=seconds)
+            except subprocess.TimeoutExpired:
+                with suppress(ProcessLookupError):
+                    os.killpg(git.pid, signal.SIGTERM)
+                raise GitFailed(f"git {words[0]} has not ended within {seconds:g} seconds") from None
+        return subprocess.CompletedProcess(words, git.returncode, *printed)
 
     def succeeds(self, *words: str, cwd: Path | str | None = None) -> bool:
         """Whether a git command succeeds."""
@@ -231,7 +246,7 @@ class Repository:
         """
         try:
             self.git(
-                "merge", "--no-ff", "--no-verify", "--no-gpg-sign", "--no-edit", "--no-autostash", "-m",
+                *_NO_HOOKS, "merge", "--no-ff", "--no-gpg-sign", "--no-edit", "--no-autostash", "-m",
                 message, commit, cwd=cwd,
             )  # fmt: skip
         except GitFailed:
@@ -251,7 +266,7 @@ class Repository:
         self.git("add", "--all", cwd=path)
         merging = self.succeeds("rev-parse", "--verify", "--quiet", "MERGE_HEAD", cwd=path)
         if merging or not self.succeeds("diff", "--cached", "--quiet", cwd=path):
-            self.git("commit", "--quiet", "--no-verify", "--no-gpg-sign", "-m", message, cwd=path)
+            self.git(*_NO_HOOKS, "commit", "--quiet", "--no-gpg-sign", "-m", message, cwd=path)
 
     def staged(self, path: str | Path) -> list[str]:
         """The files that the next commit there would change; none if it ends a merge."""

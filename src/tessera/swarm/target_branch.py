@@ -15,6 +15,8 @@ from msgspec import Struct
 from tessera.swarm import git_locks
 from tessera.swarm.repository import GitFailed, Repository
 
+PUSH_SECONDS_MAX = 600.0  # no other branch lands meanwhile
+
 
 class Move(Struct, frozen=True):
     """A move of the branch that has begun. `folder` is where it is checked out, if it is."""
@@ -55,6 +57,8 @@ class TargetBranch:
         if obstacle := self.obstacle(before, after):
             return obstacle
         move = Move(self.name, self._checked_out_in(), before, after)
+        if self._repository.commit_of(self.name) != before:  # git would bring back what was reset away
+            return f"{self.name} has moved"
         if move.folder is None:
             return self._trouble_of(move, ("update-ref", f"refs/heads/{self.name}", after, before))
         return self._trouble_of(
@@ -84,7 +88,9 @@ class TargetBranch:
         """Push the branch. Even with `force`, commits that it has never had are not overwritten."""
         ref = f"refs/heads/{self.name}"
         options = ["--force-with-lease", "--force-if-includes"] if force else []
-        self._repository.git("push", "--quiet", *options, "--", remote, f"{ref}:{ref}")
+        self._repository.output(
+            "push", "--quiet", *options, "--", remote, f"{ref}:{ref}", seconds=PUSH_SECONDS_MAX
+        )
 
     def _restore(self, move: Move) -> None:
         """Put the files back that git had begun to replace. One that somebody has edited since stays."""

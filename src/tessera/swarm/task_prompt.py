@@ -42,10 +42,11 @@ FOR_LIVE_SESSIONS: Final = FOR_AGENTS + _LIVE_END
 def first(
     lease: Lease, handover: Handover, worktree: Worktree, rules: str, *, own: str = "",
     conflicts: Sequence[str] = (), earlier: str = "", begun: bool = False, error: str | None = None,
+    unmerged: Sequence[str] = (),
 ) -> str:  # fmt: skip
     """The prompt that a conversation begins with. `own` is the user's, for every task; `conflicts` are files
     with a merge's marks; `earlier` is the branch of an attempt that failed; `begun` says that the worktree
-    has work that was cut off.
+    has work that was cut off; `unmerged` are commits that had to wait for the conflicts.
     """
     brief, not_landed = parted(lease.brief)
     parts = [own, f"# Your task: {handover.title or lease.task_id}", _shown(brief)]
@@ -59,6 +60,8 @@ def first(
             "A merge has begun in your worktree and has conflicts. Resolve them first, so that both sides"
             " keep their purpose, and remove the marks (<<<<<<<, =======, >>>>>>>) in:\n" + _list(conflicts)
         )
+    if unmerged:
+        parts.append("Then commit, and `git merge` the other work that this task needs:\n" + _list(unmerged))
     if begun:
         parts.append(
             f"Your worktree has unfinished work on this task: `git diff {worktree.base[:12]}` shows it."

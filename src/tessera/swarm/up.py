@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, Unavailable
-from tessera.core.limits import SECOND_US
+from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.names import EFFECT_CLASSES
 from tessera.library import Tessera
 from tessera.swarm import landing, leftovers, pages_key, parts, supervisor
@@ -122,10 +122,16 @@ class RunningSwarm:
         return not any(one.ready or one.leased or one.waiting for one in named)
 
     def _has_finished(self) -> bool:
-        """Whether the agents have ended, and their branches have landed."""
+        """Whether the agents have ended, and their branches have landed or wait for a person."""
         if any(part.is_running for part in self._agents):
             return False
-        return not any(left.ready or left.leased for left in map(self._store.backlog, self._landings))
+        return not any(map(self._is_landing, self._landings))
+
+    def _is_landing(self, queue: str) -> bool:
+        left = self._store.backlog(queue)
+        asked = self._store.questions(queue=queue, open=True, limit=PAGE_MAX).questions
+        held_up = sum(self._store.task(one.task_id).state == "ready" for one in asked)
+        return bool(left.leased) or left.ready > held_up
 
     def _summary(self) -> list[str]:
         since = f"{self._first_commit}..{self._into}"

@@ -12,12 +12,13 @@ LONGEST: Final = timedelta(days=8)  # a weekly limit, and a day for time zones
 MESSAGE_CHARS_MAX: Final = 600  # longer texts are an agent's own words about limits
 _LIMITED: Final = re.compile(
     r"(you(['\u2019]ve| have) (hit|reached) your .{0,40}limit|usage limit (reached|exceeded)"
-    r"|rate.?limit(_error|ed| reached| exceeded)|too many requests|\b429\b|out of (extra usage|credits))",
+    r"|rate.?limit(_error|ed| reached| exceeded)|too many requests|out of (extra usage|credits)"
+    r"|(error|status|code|http)\W{1,4}429\b)",
     re.IGNORECASE,
 )
 _LAST_WORDS: Final = re.compile(
     r"(you(['\u2019]ve| have) (hit|reached) your .{0,40}limit|(claude )?(ai )?usage limit reached"
-    r"|api error: .{0,20}(429|rate.?limit))",
+    r"|api error: .{0,20}(429|rate.?limit)|exceeded retry limit, last status: 429)",
     re.IGNORECASE,
 )
 _EPOCH: Final = re.compile(r"\|(\d{10})\b")
@@ -39,6 +40,11 @@ _MONTHS: Final = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep",
 def is_limit(answer: str) -> bool:
     """Whether last words are the program's own about a limit, and not the agent's about its work."""
     return len(answer) <= MESSAGE_CHARS_MAX and _LAST_WORDS.match(answer) is not None
+
+
+def quotes_limit(printed: str) -> bool:
+    """Whether an agent program's own words about a limit are among all that a command has printed."""
+    return _LAST_WORDS.search(printed) is not None
 
 
 def limited_until(said: str, now_us: int, here: tzinfo | None = None) -> int | None:

@@ -90,6 +90,9 @@ class WorktreeHandler(ABC):
         """Whether this lease goes on with that conversation, in its worktree."""
         return False
 
+    def _budget(self, saved: Checkpoint) -> TaskBudget:
+        return self._settings.budget
+
     def _new_worktree(self, lease: Lease) -> Worktree:
         return self._worktrees.begin(lease.task_id, lease.attempts, self._settings.base)
 
@@ -120,7 +123,7 @@ class WorktreeHandler(ABC):
 
     async def _outcome(self, context: Context, saved: Checkpoint, prompt: str) -> Any:
         used = await asyncio.to_thread(used_by, context.store, context.lease.task_id)
-        over = self._settings.budget.question(saved.decided, used)
+        over = self._budget(saved).question(saved.decided, used)
         if over is not None and saved.decided.get(over.key) == REFUSE:
             raise Failed(f"a person has refused to spend {over.what}")
         try:
@@ -156,23 +159,31 @@ class WorktreeHandler(ABC):
             cut_off = [] if context.handover.checkpoint is None or lease.failures else earlier[-1:]
         own = [(name, name) for name in cut_off if name in earlier and self.continues_work]
         worktree = self._new_worktree(lease)
-        conflicts: list[str] = []
-        for name, commit in [*own, *_commits_before(lease)]:
-            if not repository.has_commit(commit, in_branch=worktree.branch):
-                conflicts = repository.merge(commit, cwd=worktree.path, message=f"Begin with {name}")
-                if conflicts:
-                    break
+        others = _work_before(lease)
+        commits = [*own, *((name, work["commit"]) for name, work in others)]
+        conflicts, unmerged = self._merge_all(worktree, commits)
+        bases = {base for _, work in others for base in landing.bases_of(work)}
+        if own and before is not None:
+            bases |= {before.worktree.base, *before.other_bases}
         prompt = task_prompt.first(
             lease, context.handover, worktree, self.rules, own=settings.prompt, conflicts=conflicts,
             begun=bool(own), earlier=earlier[-1] if earlier and lease.failures and not own else "",
-            error=context.store.task(lease.task_id).last_error if lease.failures else None,
+            error=context.store.task(lease.task_id).last_error if lease.failures else None, unmerged=unmerged,
         )  # fmt: skip
         saved = Checkpoint(
             settings.name, "", worktree, lease.failures, lease.parks, children=len(lease.children),
             decided={} if before is None else before.decided, account=settings.limits.account,
+            other_bases=[one for one in bases if not repository.has_commit(one, in_branch=worktree.base)],
         )  # fmt: skip
         save(context, saved)
         return saved, prompt
+
+    def _merge_all(self, worktree: Worktree, commits: list[tuple[str, str]]) -> tuple[list[str], list[str]]:
+        """Merge named commits up to the first conflict. Returns its files, and the commits after it."""
+        for place, (name, commit) in enumerate(commits):
+            if conflicts := self._repository.merge(commit, cwd=worktree.path, message=f"Begin with {name}"):
+                return conflicts, [later for _, later in commits[place + 1 :]]
+        return [], []
 
     # After
 
@@ -235,7 +246,8 @@ class WorktreeHandler(ABC):
         if self._settings.lands:
             alone = commit_check.alone_of(store, lease.task_id)
             landing.hand_over(store, landing.queue_for(lease.queue), lease.task_id, _title(context), alone)
-        return {"answer": saved.finished.answer, **msgspec.to_builtins(work)}
+        bases = {landing.OTHER_BASES: sorted(saved.other_bases)} if saved.other_bases else {}
+        return {"answer": saved.finished.answer, **msgspec.to_builtins(work), **bases}
 
     def _put_away(self, worktree: Worktree, message: str) -> None:
         """Leave a worktree whose work is over. Its branch goes if there is nothing on it."""
@@ -258,14 +270,11 @@ def _title(context: Context) -> str:
     return context.handover.title or context.lease.task_id
 
 
-def _commits_before(lease: Lease) -> list[tuple[str, str]]:
-    """Commits that the work begins with: those of tasks that it depends on, and of what could not land."""
-    outcomes = [*lease.dependencies, *lease.children]
-    found = [
-        (one.task_id, one.output["commit"]) for one in outcomes
-        if isinstance(one.output, dict) and isinstance(one.output.get("commit"), str)
+def _work_before(lease: Lease) -> list[tuple[str, dict[str, Any]]]:
+    """Work that this one begins with, by name: that of tasks that it depends on, and what could not land."""
+    came_back = task_prompt.parted(lease.brief)[1]
+    named = [(one.task_id, one.output) for one in (*lease.dependencies, *lease.children)]
+    return [
+        (name, work) for name, work in (*named, (came_back.get("branch", ""), came_back))
+        if isinstance(work, dict) and isinstance(work.get("commit"), str)
     ]  # fmt: skip
-    match task_prompt.parted(lease.brief)[1]:
-        case {"branch": str(branch), "commit": str(commit)}:
-            found.append((branch, commit))
-    return found

@@ -95,9 +95,9 @@ class Worktrees:
                 return
             if Path(repository.git("rev-parse", "--show-toplevel", cwd=path)) != Path(path).resolve():
                 return  # an ordinary folder: git looks at the repository around it
-            self._save(path, message)
-            if not repository.repositories_in(path):
-                with suppress(GitFailed):
+            with suppress(GitFailed):
+                self._save(path, message)
+                if not repository.repositories_in(path):
                     self._change(lock, Path(path), "remove", str(path))
 
     def put_away_all(self, task_id: str) -> None:
