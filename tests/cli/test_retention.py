@@ -10,6 +10,7 @@ def test_a_term_that_removes_something_wants_a_yes(cli, store, enqueue) -> None:
 
     asked = cli("retention", "set", "tasks", "q", "0", code=2)
     assert "--yes" in asked.stderr
+    assert "tessera backup" in asked.stderr
     assert store.retention().terms == []
     cli("retention", "set", "tasks", "q", "0", "--yes")
     assert [term.days for term in store.retention().terms] == [0]

@@ -17,6 +17,7 @@ OTHERS: Final = frozenset(
         "WAKE_HOME", "WAKE_FIND", "WAKE_STATE", "WAKE_SOCKET", "WAKE_GITA_DIR", "WAKE_ENDPOINT",
         "TASK_ID", "FENCING_TOKEN", "QUEUE", "KIND", "WORKER", "ATTEMPT", "LEASE_FILE", "CRASH_AT",
         "WORKTREE", "WORKTREE_OWNER",
+        "LONG",  # of Tessera's own tests, and one letter from LOG
     )
 )  # fmt: skip
 _NUMBER: Final = re.compile(r"_?\d+$")
