@@ -66,6 +66,7 @@ def deliveries(daemon: Daemon, tmux: Tmux) -> float:
                 time.sleep(0.002)
 
         times.append(timed(once))
+        time.sleep(0.5)  # else the next one waits until this one is seen to have left the composer
     return median(times)
 
 
