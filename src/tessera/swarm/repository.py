@@ -279,6 +279,8 @@ class Repository:
         """The other repositories that are checked out there. Their files are on none of our branches."""
         entries = self.git("ls-files", "--stage", "-z", cwd=path).split("\0")
         links = [entry.partition("\t")[2] for entry in entries if entry.startswith("160000 ")]
+        untracked = self.git("ls-files", "--others", "--exclude-standard", "-z", cwd=path).split("\0")
+        links += [name.removesuffix("/") for name in untracked if name.endswith("/")]
         return [link for link in links if Path(path, link, ".git").exists()]
 
     def work_in(self, worktree: Worktree, commit: str) -> Work | None:

@@ -221,13 +221,13 @@ class WorktreeHandler(ABC):
         last = task_prompt.last_line(answer)
         if last.startswith(task_prompt.FAILED):
             raise Failed(last.removeprefix(task_prompt.FAILED).strip(" *") or answer)
-        repository.git("add", "--all", cwd=worktree.path)
         modules = Path(worktree.path, ".gitmodules")
         for folder in repository.repositories_in(worktree.path):
             if not modules.exists() or folder not in modules.read_text(errors="replace"):
                 raise Failed(
                     f"{folder} is a git repository of its own, so its files cannot land: it may have no .git"
                 )
+        repository.git("add", "--all", cwd=worktree.path)
         files = repository.staged(worktree.path)
         if why := commit_check.refusal(context.store, lease.queue, lease.task_id, files, at_end=True):
             raise Failed(f"the agent has changed what it may not: {why}")

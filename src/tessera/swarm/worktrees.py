@@ -95,9 +95,14 @@ class Worktrees:
                 return
             if Path(repository.git("rev-parse", "--show-toplevel", cwd=path)) != Path(path).resolve():
                 return  # an ordinary folder: git looks at the repository around it
-            with suppress(GitFailed):
+            try:
                 self._save(path, message)
-                if not repository.repositories_in(path):
+            except GitFailed:
+                if not repository.repositories_in(path):  # git never adds one that has no commit
+                    raise
+                return
+            if not repository.repositories_in(path):
+                with suppress(GitFailed):
                     self._change(lock, Path(path), "remove", str(path))
 
     def put_away_all(self, task_id: str) -> None:
