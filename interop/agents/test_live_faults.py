@@ -1,0 +1,87 @@
+"""A live session is cut off in the middle of a task: by `kill -9`, or by its budget."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from functools import partial
+
+import psutil
+import pytest
+from agents.homes import Home
+from agents.live_scenes import Swarm
+from agents.model import Model
+from agents.scripts import Say, Steps, long_turn, say
+
+import tessera
+
+
+@pytest.fixture(params=["claude", "codex", "opencode"])
+def swarm(request: pytest.FixtureRequest) -> Iterator[Swarm]:
+    """One that is not up yet. At its end no process or worktree is left."""
+    model = Model(say("Understood."))
+    home = Home(model)
+    home.env["TESSERA_PORT"] = "0"
+    try:
+        home.run("tessera", "init", "--agent", request.param, "--count", "1", "--live")
+        with tessera.open(str(home.project / "tessera.db")) as store:
+            store.define_queue("tasks", heartbeat_seconds=4, miss_limit=10, backoff_base_seconds=0)
+            yield Swarm(home, store, request.param)
+        home.run("tessera", "down")
+        assert [one.cmdline() for one in home.processes() if "TESSERA_WORKTREE" in one.environ()] == []
+        assert list(home.project.glob(".tessera/worktrees/*")) == []
+    finally:
+        home.close()
+        model.close()
+
+
+def test_kills(swarm: Swarm) -> None:
+    """What was written stays on a branch, and the task lands once. The work goes on with those files, unless
+    the session itself has crashed.
+    """
+    home, end = swarm.home, threading.Event()
+
+    def script(name: str) -> Steps:
+        if swarm.store.task(name).fencing_token == 1:
+            yield swarm.write(f"{name}.before")
+            yield from long_turn(end)()
+        else:
+            yield swarm.write(f"{name}.after")
+            yield Say("DONE")
+
+    up = home.start("tessera", "up")
+    for name, victim in (("terminal", "tmux -u -D"), ("worker", "main work"), ("up", "tessera up")):
+        swarm.task(name, partial(script, name))
+        swarm.until((swarm.folder / f"{name}.before").exists, "the session to be at work")
+        top = psutil.Process(up.pid)
+        next(one for one in (top, *top.children(True)) if victim in " ".join(one.cmdline()[:5])).kill()
+        if name == "up":
+            up.wait()
+            up = home.start("tessera", "up")
+        swarm.until((home.project / f"{name}.after").exists, "the branch to land")
+
+        branch = "tessera/terminal/1" if name == "terminal" else "HEAD"
+        assert home.run("git", "show", f"{branch}:{name}.before").strip() == "fine"
+        assert home.run("git", "log", "--first-parent", "--format=%s").count(f"tessera/{name}/") == 1
+    end.set()
+
+
+def test_a_turn_without_an_end(swarm: Swarm) -> None:
+    """At its budget the task waits for a person. After a yes it goes on with the files that were written."""
+    settings = swarm.home.project / "swarm.toml"
+    settings.write_text(settings.read_text().replace("live = true", "task_tokens = 100\nlive = true", 1))
+
+    def endless() -> Steps:
+        for number in range(1_000):
+            yield swarm.write(f"{number}.txt")
+
+    swarm.task("one", endless)
+    swarm.home.start("tessera", "up")
+    asked = swarm.until(lambda: swarm.store.task("one").park_reason, "the task to be parked")
+    assert asked == "May the agent spend more than 100 tokens on this task?"
+    assert swarm.store.costs("tasks").tokens >= 100
+
+    swarm.home.model.script_for = lambda _: say("DONE")
+    swarm.store.resume("one", "allow")
+    swarm.until((swarm.home.project / "0.txt").exists, "the branch to land")
+    assert swarm.store.task("one").failures == 0
