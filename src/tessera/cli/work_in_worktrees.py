@@ -96,7 +96,7 @@ def handler_for(
     `invalid_request`. Ends what agents of a worker that was killed have left running.
     """
     try:
-        Rules(given.allow)
+        Rules(given.allow)  # a wrong rule is refused before anything starts
     except ValueError as error:
         raise InvalidRequest(str(error)) from None
     named = partial(_settings, given, store, queues, worker, env)

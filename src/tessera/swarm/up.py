@@ -129,9 +129,11 @@ class RunningSwarm:
 
     def _is_landing(self, queue: str) -> bool:
         left = self._store.backlog(queue)
+        if left.leased:
+            return True
         asked = self._store.questions(queue=queue, open=True, limit=PAGE_MAX).questions
         held_up = sum(self._store.task(one.task_id).state == "ready" for one in asked)
-        return bool(left.leased) or left.ready > held_up
+        return left.ready > held_up
 
     def _summary(self) -> list[str]:
         since = f"{self._first_commit}..{self._into}"

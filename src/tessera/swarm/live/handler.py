@@ -100,7 +100,7 @@ class LiveHandler(WorktreeHandler):
                 await _rest(context, LOOK_SECONDS)
                 if (said := await task.last_words()) is not None:
                     return said
-                over = self._settings.budget.question(saved.decided, used.plus(task.run))
+                over = self._budget(saved).question(saved.decided, used.plus(task.run))
                 if over is not None and session.activity.status == "busy":
                     return over
             return None
