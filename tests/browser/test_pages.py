@@ -199,6 +199,22 @@ def test_a_refused_schedule_can_be_mended(service: Running, opened: Opened) -> N
     expect(page.get_by_role("alert")).to_have_count(0)
 
 
+def test_a_refused_limit_can_be_mended(service: Running, opened: Opened) -> None:
+    """The page says what was wrong and keeps what was typed."""
+    page = opened("/admin")
+    sign_in(page, service.admin)
+    page.goto("/admin/queues/infra-build/limits")
+    page.get_by_text("New limit…").click()
+    for label, text in (("Kind", "audit"), ("or resource", "account:*"), ("At once", "2")):
+        page.get_by_label(label, exact=True).fill(text)
+    page.get_by_role("button", name="Define").click()
+    expect(page.get_by_role("alert")).to_contain_text("resource")
+    page.get_by_label("Kind", exact=True).fill("")
+    page.get_by_role("button", name="Define").click()
+    expect(page.get_by_role("row", name="account:* 2 any")).to_be_visible()
+    expect(page.get_by_role("alert")).to_have_count(0)
+
+
 def test_a_forged_form_is_refused(service: Running, opened: Opened) -> None:
     """A form whose token is not the session's does nothing; nor does one that another origin's page sends,
     for the browser keeps the cookie back.

@@ -70,7 +70,7 @@
       const there = new URL(answer.url);
       if (!answer.ok || there.pathname !== location.pathname) {
         if (answer.redirected) location.assign(answer.url);
-        else form.submitWithout?.(), tell(await answer.text());
+        else tell(await answer.text());
         return;
       }
       history.replaceState(null, "", there.pathname + there.search);
