@@ -187,6 +187,26 @@ def test_a_new_epoch_asks_at_a_terminal(store, enqueue, tmp_path) -> None:
             assert (again.task(lease.task_id).state == "ready") == (code == 0)
 
 
+def test_an_export_that_fails_leaves_the_one_before(cli, store, enqueue) -> None:
+    """A key that may not read records is refused before the first line."""
+    enqueue()
+    cli("export", "--output", "all.jsonl")
+    before = Path("all.jsonl").read_bytes()
+    cli("export", "mistyped", "--output", "all.jsonl", code=1)
+    assert Path("all.jsonl").read_bytes() == before
+    with pytest.raises(tessera.errors.Forbidden):
+        next(store.as_key(store.issue_key(scopes=["admin"]).key).export())
+
+
+def test_an_export_tells_that_removed_tasks_are_left_out(cli, store, enqueue) -> None:
+    for _ in range(2):
+        store.cancel(enqueue(), "no need")
+    assert cli("export").stderr == ""
+    store.set_retention("tasks", "q", 0)
+    store.remove_expired()
+    assert "retention has removed" in cli("export").stderr
+
+
 def test_export_and_import(cli, store, enqueue, tmp_path) -> None:
     """What one command writes the other one reads, from a file; a line that is no JSON is named."""
     task_id = enqueue(brief={"n": 1})

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 import click
 import msgspec
 
-from tessera.cli import options
+from tessera.cli import files, options
 from tessera.cli.upkeep import progress
 
 if TYPE_CHECKING:
@@ -17,15 +17,13 @@ if TYPE_CHECKING:
 
 @click.command("export")
 @click.argument("queues", metavar="[QUEUE]...", nargs=-1)
-@click.option("--output", "file", type=click.File("wb", lazy=False, atomic=True), default="-", metavar="FILE",
+@click.option("--output", "target", type=click.Path(dir_okay=False), default=files.STANDARD, metavar="FILE",
               help="Where to write. Left out: standard output.")  # fmt: skip
 @click.option("--records/--no-records", default=None,
               help="With records, or without. Left out: with them if no queue is named.")  # fmt: skip
 @click.option("--blobs", is_flag=True, help="With the blobs that tasks and records refer to.")
 @options.takes_store
-def export(
-    store: Tessera, queues: tuple[str, ...], file: BinaryIO, records: bool | None, blobs: bool
-) -> None:
+def export(store: Tessera, queues: tuple[str, ...], target: str, records: bool | None, blobs: bool) -> None:
     """Write queues with their tasks, and records, as lines of JSON.
 
     Others may work meanwhile. `tessera import` reads the lines into another store.
@@ -36,9 +34,15 @@ def export(
       tessera export builds --blobs --output builds.jsonl
     """
     encode = msgspec.json.Encoder().encode
-    with progress() as tell:
+    with files.opened(target) as file, progress() as tell:
         for line in store.export(queues or None, records=records, blobs=blobs, tell=tell):
             file.write(encode(line) + b"\n")
+    if store.retention().receipts:
+        click.echo(
+            "warning: what retention has removed is left out, so another store would take those ids again."
+            " `tessera backup` and `tessera migrate-store` keep them.",
+            err=True,
+        )
 
 
 @click.command("import")

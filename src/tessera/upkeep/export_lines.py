@@ -38,6 +38,8 @@ def exported(
     settings = {queue.name: queue for queue in store.queues()}
     if names is not None and (unknown := sorted({*names} - settings.keys())):
         raise NotFound(f"no queue {unknown[0]}")
+    if records:
+        store.export_entries("records", limit=1)  # a key that may not read them is refused before any line
     meant = sorted(settings) if names is None else names
     yield {
         "type": HEADER, "format": FORMAT, "version": VERSION, "exported_at": counts.as_of, "queues": names,
