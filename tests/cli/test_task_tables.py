@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import csv
 import io
+import zipfile
 from typing import Any
 
 import pytest
@@ -128,6 +129,8 @@ def test_a_brief_may_be_json(cli, store) -> None:
         "thread,priority\n41,5\n",
         "sep=;\r\nthread;priority\r\n41;5\r\n",
         "kind;thread;priority\n;41;5\n",
+        "Threads of 2026\n\nthread,priority\n41,5\n",
+        "Threads of 2026;\r\n;\r\nthread;priority\r\n41;5\r\n",
         '{"thread": "41", "priority": 5}',
         '{"brief": {"thread": "41"}, "priority": 5}',
     ],
@@ -148,3 +151,14 @@ def test_what_a_file_says_goes_first(cli, store) -> None:
     tasks = cli("enqueue-batch", "-", "--kind", "k", input="queue,kind\nq,own\nq,\n").stdout.split()
 
     assert [store.task(task_id).kind for task_id in tasks] == ["own", "k"]
+
+
+def test_a_workbook_is_to_be_saved_as_a_table(cli) -> None:
+    """No encoding would help."""
+    with zipfile.ZipFile("tasks.xlsx", "w", zipfile.ZIP_DEFLATED) as workbook:
+        workbook.writestr("xl/workbook.xml", "<workbook/>")
+
+    said = cli("enqueue-batch", "tasks.xlsx", code=2).stderr
+
+    assert "CSV UTF-8" in said
+    assert "--encoding" not in said

@@ -138,8 +138,8 @@ def _row_naming(fields: Set[str], beginning: list[str]) -> tuple[str, int, list[
 
 
 def _first_row(beginning: list[str]) -> tuple[str, int, list[str]]:
-    """The first row that is not empty, with the separator that makes the most cells of it. A spreadsheet may
-    write a line above it that names the separator.
+    """The first row that is not empty, with the separator that makes the most cells of it. Above it may
+    stand a line that names the separator, and titles: rows of one cell, each with an empty row below it.
     """
     rows = [
         (separator, number, cells)
@@ -147,7 +147,11 @@ def _first_row(beginning: list[str]) -> tuple[str, int, list[str]]:
         for number, cells in _rows(beginning, separator, strict=False)
         if any(cells) and not cells[0].startswith("sep=")
     ]
+    filled = {number for _, number, cells in rows if "".join(cells).strip(SEPARATORS)}
     first = min(number for _, number, _ in rows)
+    wide = min((number for _, number, cells in rows if sum(map(bool, cells)) > 1), default=first)
+    if not any(number + 1 in filled for number in filled if number < wide):
+        first = wide
     return max((row for row in rows if row[1] == first), key=lambda row: len(row[2]))
 
 

@@ -17,6 +17,7 @@ _QUOTES: Final = ("'", '"')
 
 
 _ADVICE: Final = "save the text as UTF-8"
+_WORKBOOKS: Final = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")  # how .xlsx and .ods begin, and .xls
 _PIECE_BYTES: Final = 256 << 10
 _LINE_CHARS_MAX: Final = 64 << 20
 
@@ -98,6 +99,8 @@ class TextReader:
 
     def __init__(self, file: BinaryIO, encoding: str | None = None) -> None:
         beginning = file.read(_PIECE_BYTES)
+        if beginning.startswith(_WORKBOOKS):
+            raise ValueError('a workbook or an archive, not text: save the sheet as "CSV UTF-8"')
         self._file = file
         self._encoding = encoding or encoding_of(beginning)
         self._decoder = codecs.getincrementaldecoder(self._encoding)()
