@@ -122,6 +122,17 @@ def test_a_pipe_gets_one_picture(cli, swarm: Tessera) -> None:
     assert "code 1 0 0 1 0 1.25" in lines
 
 
+def test_a_new_question_is_chosen_by_itself(store: Tessera, enqueue, url: str, look) -> None:
+    """So the key that answers works at once."""
+    store.define_queue("q", heartbeat_seconds=60)
+    enqueue()
+    lease = store.claim("q", "claude-1")
+    top = look(url)
+    top.until("> claude-1")
+    store.ask(lease.task_id, lease.fencing_token, "Which port?")
+    top.until("> asks", "a answer")
+
+
 def test_a_person_acts_from_the_terminal(swarm: Tessera, tmp_path: Path, look) -> None:
     """On a service that goes away for a moment: answer, requeue, pause and open a task, by keys."""
     with serving(tmp_path) as service:

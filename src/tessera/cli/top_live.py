@@ -47,6 +47,7 @@ class LiveView:
         self._due_us = self._elapsed_us() + LOOK_US
         self._place = 0
         self._line = first.lines[0] if first.lines else _NOTHING
+        self._is_chosen = False  # by a person's key, since the last answer
         self._details: Shown | None = None
         self._said = self._trouble = ""
 
@@ -103,13 +104,15 @@ class LiveView:
 
     def _keep_line(self) -> None:
         """Choose the same line in a new picture. If it is gone, choose the one in its place, but for an open
-        task: that stays, and needs nobody any more.
+        task: that stays, and needs nobody any more. Unless a person has chosen, a question draws the choice.
         """
         lines, old = self._picture.lines, self._line
         places = [place for place, line in enumerate(lines) if line.about == old.about]
         if self._details is not None and not places:
             self._line = Line(old.about, (), old.queue, old.task_id)
             return
+        if not (self._is_chosen or old.question_id or old.dead) and self._details is None:
+            places = [place for place, line in enumerate(lines) if line.question_id] or places
         self._place = places[0] if places else max(min(self._place, len(lines) - 1), 0)
         self._line = lines[self._place] if lines else _NOTHING
 
@@ -119,6 +122,7 @@ class LiveView:
         if step is not None and self._details is not None:
             self._window.first += step
         elif step is not None:
+            self._is_chosen = True
             self._place = max(min(self._place + step, len(self._picture.lines) - 1), 0)
             self._line = self._picture.lines[self._place] if self._picture.lines else _NOTHING
         elif self._details is not None and key in ("back", "enter"):
@@ -180,6 +184,7 @@ class LiveView:
         except (ValueError, RecursionError):
             answer = typed
         self._store.answer(question_id, answer)
+        self._is_chosen = False
         self._said = f"Answered: {shortened(typed, _ANSWER_SHOWN)}"
 
     def _draw(self) -> None:
