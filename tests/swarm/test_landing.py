@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+import venv
 from pathlib import Path
 
 import pytest
@@ -180,6 +181,62 @@ def test_a_remote_that_is_silent(project: Project, monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(target_branch, "PUSH_SECONDS_MAX", 0.2)
     with pytest.raises(GitFailed, match="has not ended within"):
         TargetBranch(Repository(project.path), "main").push("origin", force=False)
+
+
+@pytest.mark.parametrize("folder", ["src", "."])
+def test_the_check_imports_the_merged_code(project: Project, folder: str) -> None:
+    """The project is installed with `pip install -e`, which names the user's checkout. The files are those
+    that setuptools writes for each layout.
+    """
+    (project.path / folder / "calc").mkdir(parents=True)
+    project.commit(f"{folder}/calc/__init__.py", "SUM = 3")
+    venv.create(project.path / ".venv")
+    (packages,) = project.path.glob(".venv/lib/python*/site-packages")
+    if folder == "src":
+        (packages / "__editable__.calc-1.pth").write_text(f"{project.path}/src\n")
+    else:
+        mapping = {"calc": f"{project.path}/calc"}
+        (packages / "__editable___calc_1_finder.py").write_text(f"MAPPING: dict[str, str] = {mapping}\n")
+    shows = f"{project.path}/.venv/bin/python -BP -c 'import calc; print(calc.SUM); exit(calc.SUM != 3)'"
+    project.task("a")
+
+    project.run(*PLAIN, "sh", "-c", f"echo SUM = 0 > {folder}/calc/__init__.py; {shows}; true")
+    project.run(*LAND, "--check", shows)
+
+    assert project.outputs("a")[0]["answer"].strip() == "0"
+    assert "merged state:\n\n0\n" in project.outputs("land:a")[0]["why"]
+
+
+def test_submodules(project: Project, tmp_path: Path) -> None:
+    """The check has them. What an agent writes into one stays, and no commit lands that only it has."""
+    project.env |= {
+        "GIT_CONFIG_COUNT": "1", "GIT_CONFIG_KEY_0": "protocol.file.allow", "GIT_CONFIG_VALUE_0": "always",
+    }  # fmt: skip
+    project.git("clone", "--quiet", ".", str(tmp_path / "lib"))
+    project.git("submodule", "add", str(tmp_path / "lib"), "lib")
+    project.git("commit", "--message", "Add lib")
+    finished(project)
+    project.run(*LAND, "--check", "test -e lib/README")
+    assert project.holds("main:a.txt")
+
+    project.task("writes")
+    project.run(*PLAIN, "touch", "lib/new.txt", "b.txt")
+    assert "lib is a submodule" in project.outputs("writes")[0]
+    assert (project.path / ".tessera/worktrees/writes+1/lib/new.txt").exists()
+    project.store.cancel("writes", "It cannot land.")
+
+    project.task("commits")
+    project.run(*PLAIN, "sh", "-c", "git submodule update && git -C lib commit --allow-empty --message Mine")
+    assert "a commit of a submodule that cannot be fetched" in project.run(*LAND)
+
+
+def test_files_that_git_ignores(project: Project) -> None:
+    """A person is told if a task has written nothing else, or if the check may be among them."""
+    project.commit(".gitignore", "tool")
+    project.task("ignored")
+    assert "only files that git ignores, such as tool" in project.run(*PLAIN, "touch", "tool")
+    finished(project)
+    assert "without the files that git ignores" in project.run(*LAND, "--check", "./tool")
 
 
 def finished(project: Project) -> None:

@@ -6,6 +6,7 @@ import os
 import plistlib
 import shlex
 import signal
+import socket
 import subprocess
 from configparser import ConfigParser
 from pathlib import Path
@@ -230,7 +231,14 @@ def test_up_without_the_agent_program(project: Project) -> None:
         ("# Today\n\nFor all of us:\n\n1. Mend the build\n- [ ] Write docs\n- [x] Done before\n"
          "* Mend the build\n\n---\nThat is all.\n", ["Mend the build", "Write docs"]),
         ("- [ ] Add a login\n  with a password\n\n  - and tests\n  - [ ] Write docs\n- [x] Done\n  before\n",
-         ["Add a login\n  with a password\n\n  - and tests", "Write docs"]),
+         ["Add a login\n  with a password\n\n  - and tests",
+          "Write docs\n\nIt is a part of: Add a login\n  with a password\n\n  - and tests"]),
+        ("<!--\n- [ ] Not now\n-->\n```\n- an example\n```\n- Mend the\nbuild\n## Later\n",
+         ["Mend the\nbuild"]),
+        ("<!--\n- [ ] Not now\n-->\nWords about it\n", []),
+        ("- [x] Done\n  - [x] So is this\n  - a note\n", []),
+        ("- [x] Login\n  - [ ] Test it\n- [x] Search\n  - [ ] Test it\n",
+         ["Test it\n\nIt is a part of: Login", "Test it\n\nIt is a part of: Search"]),
     ],
 )  # fmt: skip
 def test_lists_of_tasks(text: str, tasks: list[str]) -> None:
@@ -251,6 +259,35 @@ def test_settings_of_a_listed_task() -> None:
     assert "alone" not in plain
     assert "alone" not in inside
     assert tasks_in("Mend a effect=public", "tasks")[0]["task_id"] == plain["task_id"]
+    assert tasks_in("Mend alone=path:./src/,port:80", "tasks")[0]["alone"] == ["path:src", "port:80"]
+
+
+def test_tasks_begin_in_the_order_of_their_list(project: Project, tmp_path: Path) -> None:
+    """One that is left from an earlier list is told of. Settings that were committed outlive an undo."""
+    steps = [f"Step {number}" for number in range(1, 5)]
+    project.commit("swarm.toml", f"[[agents]]\ncommand = 'grep -m 1 -o \"Step .\" >> {tmp_path}/order'")
+    project.store.define_queue("tasks")
+    earlier = project.store.enqueue(tasks_in("Step 0", "tasks")[0])
+    (tmp_path / "tasks.txt").write_text("\n".join(steps))
+
+    said = project.run("up", str(tmp_path / "tasks.txt"), "--drain")
+
+    assert (tmp_path / "order").read_text().splitlines() == ["Step 0", *steps]
+    assert said.count("not in this list") == 1
+    assert f"Step 0 (tessera cancel {earlier}" in said
+    assert "git rm swarm.toml" in project.run("down", "--undo")
+    assert project.git("status", "--porcelain") == ""
+
+
+def test_slips_in_the_list_and_the_settings_are_told_at_once(project: Project) -> None:
+    settings = project.path / "swarm.toml"
+    settings.write_text("[[agents]]\ncommand = 'cluade -p'")
+    assert "cluade is not installed" in project.run("up", code=1)
+    (project.path / "tasks.txt").write_bytes("Café".encode("cp1252"))
+    assert "tasks.txt: not UTF-8" in project.run("up", "tasks.txt", code=1)
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        settings.write_text(f"port = {taken.getsockname()[1]}\n[[agents]]\ncommand = 'cd src && make'")
+        assert "name another `port`" in project.run("up", "--drain")
 
 
 def test_agents_take_tasks_of_their_classes(project: Project) -> None:

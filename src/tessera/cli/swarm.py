@@ -67,8 +67,9 @@ def up(url: str, tasks: Path | None, drain: bool, unit: bool, launchd: bool) -> 
     They run until Ctrl-C or `tessera down`.
 
     TASKS is a list of tasks: one to a line, or the items of lists in Markdown, each with what is indented
-    below it. The same task is never done twice. A line may end with what no other task may use meanwhile, and
-    with an effect class: alone=path:src effect=write-repo. More tasks come by `tessera enqueue`.
+    below it. They begin in that order. The same words are never done twice. A line may end with what no other
+    task may use meanwhile, and with an effect class: alone=path:src effect=write-repo. More tasks come by
+    `tessera enqueue`.
 
     Makes the store and the queues if they are missing. A process that ends is started again, with growing
     pauses. When the agents end, their tasks are given back; their conversations go on after the next `up`.
@@ -81,19 +82,16 @@ def up(url: str, tasks: Path | None, drain: bool, unit: bool, launchd: bool) -> 
     import tessera
     from tessera.core.clock_and_chance import real_runtime
     from tessera.core.errors import InvalidRequest
-    from tessera.core.limits import TASKS_PER_BATCH_MAX
     from tessera.core.store_urls import is_service
-    from tessera.core.text_decoding import decoded
-    from tessera.swarm import supervisor, swarm_file, units
+    from tessera.swarm import supervisor, swarm_file, task_lists, units
     from tessera.swarm import up as swarm_up
     from tessera.swarm.repository import Repository
-    from tessera.swarm.task_lists import tasks_in
 
     if is_service(url):
         raise InvalidRequest("name the store's file or database: `tessera up` starts the service itself")
     repository, say = Repository(Path.cwd()), partial(click.echo, err=True)
     swarm = swarm_file.read(repository.root / swarm_file.FILE)
-    listed = [] if tasks is None else tasks_in(decoded(tasks.read_bytes()), swarm.queues[0])
+    listed = [] if tasks is None else task_lists.read(tasks, swarm.queues[0])
     swarm_up.refuse_tasks_for_nobody(listed, swarm)
     place = _place(url)
     if unit:
@@ -113,9 +111,11 @@ def up(url: str, tasks: Path | None, drain: bool, unit: bool, launchd: bool) -> 
         env = {**os.environ, "TESSERA_STORE": place}
         running = swarm_up.RunningSwarm(swarm, repository, store, env, say, real_runtime())
         if tasks is not None:
-            for first in range(0, len(listed), TASKS_PER_BATCH_MAX):
-                store.enqueue_batch(listed[first : first + TASKS_PER_BATCH_MAX])
+            for task in listed:  # the tasks of a batch would be equally old, and begin in any order
+                store.enqueue(task)
             say(f"tasks from {tasks}: {len(listed)}, on the queue {swarm.queues[0]}")
+            for left in task_lists.not_listed(store, swarm.queues[0], listed):
+                say(f"still to do, but not in this list: {left.title} (tessera cancel {left.task_id} WHY)")
         say("tessera top   shows who does what, and what agents ask you")
         if not running.run(signals, drain=drain) and drain:
             raise click.exceptions.Exit(1)

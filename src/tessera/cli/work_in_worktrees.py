@@ -19,7 +19,7 @@ from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import InvalidRequest
 from tessera.core.temporary_folders import Scratch, sweep
 from tessera.library import Tessera
-from tessera.swarm import commit_check, landing, strays, task_prompt
+from tessera.swarm import commit_check, editable_installs, landing, strays, task_prompt
 from tessera.swarm.agent_limits import AgentLimits, Budget
 from tessera.swarm.checkpoint import Checkpoint
 from tessera.swarm.permissions import Rules
@@ -75,6 +75,7 @@ class CommandHandler(WorktreeHandler):
                 commit_check.environment, self._repository, folder, scratch / "hooks", os.environ
             )
             env |= {**self._settings.store_env, **strays.marks(folder)}
+            env |= editable_installs.environment(self._repository.root, folder, os.environ)
             carry = Carry(self._command, env, text=True, breaker=self._breaker)
             try:
                 said = await carry.run(context.lease, context, f"{prompt}\n".encode(), folder)

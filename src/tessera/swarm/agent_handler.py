@@ -15,7 +15,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.temporary_folders import Scratch
 from tessera.core.timestamps import instant_us
 from tessera.queue.models import Lease
-from tessera.swarm import commit_check, task_prompt
+from tessera.swarm import commit_check, editable_installs, task_prompt
 from tessera.swarm.checkpoint import Checkpoint
 from tessera.swarm.conversation import CannotStart, Conversation, Ended, Turn
 from tessera.swarm.permissions import ALLOW, Request, Rules
@@ -108,6 +108,7 @@ class AgentHandler(WorktreeHandler):
         env |= await asyncio.to_thread(
             commit_check.environment, self._repository, saved.worktree.path, scratch / "hooks", env
         )
+        env |= editable_installs.environment(self._repository.root, saved.worktree.path, env)
         before = await asyncio.to_thread(used_by, context.store, context.lease.task_id, saved.session)
         await conversation.start(env)
         goes_on = await conversation.open(

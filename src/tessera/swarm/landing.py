@@ -20,7 +20,7 @@ from tessera.core.errors import Forbidden, ScopeDenied, TesseraError
 from tessera.core.limits import TITLE_CHARS_MAX
 from tessera.library import Tessera
 from tessera.queue.models import Lease, TaskView
-from tessera.swarm import landing_check, strays
+from tessera.swarm import landing_check, strays, submodules
 from tessera.swarm.permissions import ALLOW, ANSWER_SCHEMA
 from tessera.swarm.repository import GitFailed, GitKilled, Repository
 from tessera.swarm.target_branch import TargetBranch
@@ -166,17 +166,20 @@ class LandingHandler:
             repository.git("merge", "--abort", cwd=folder)
             return repository.both_sides(before, commit, conflicts)
         merged = repository.git("rev-parse", "HEAD", cwd=folder)
+        if why := await asyncio.to_thread(submodules.check_out, repository, folder, before):
+            return why
         if self._check is not None:
             if obstacle := await asyncio.to_thread(self._target.obstacle, before, merged):
                 raise _InTheWay(obstacle)
             context.progress(f"running {self._check}"[:LINE_CHARS_MAX])
-            check = partial(landing_check.run, self._check, folder, repository.folder("landing.log"), context)
+            check = partial(landing_check.run, self._check, repository, folder, context)
             code, printed = await check()
             if code in landing_check.CANNOT_RUN:
                 await asyncio.to_thread(self._worktree, before)
                 if (await check())[0] == code:
                     raise _InTheWay(
-                        f"the check `{self._check}` cannot run, with the branch or without: {printed}"
+                        f"the check `{self._check}` cannot run, with the branch or without: {printed}\n"
+                        f"It runs in {folder}, without the files that git ignores: name those by a full path."
                     )
             if code:
                 return f"`{self._check}` fails on the merged state:\n\n{printed}\n(exit code {code})"

@@ -11,17 +11,20 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.process_group import Leash
-from tessera.swarm import strays
+from tessera.swarm import editable_installs, strays
+from tessera.swarm.repository import Repository
 from tessera.worker import Context, Failed
 
 OUTPUT_BYTES_MAX: Final = 20_000  # of what it prints: the end
 CANNOT_RUN: Final = (126, 127)  # the shell's exit codes for a program that may not run, or is not there
 
 
-async def run(check: str, folder: Path, log: Path, context: Context) -> tuple[int, str]:
+async def run(check: str, repository: Repository, folder: Path, context: Context) -> tuple[int, str]:
     """Its exit code, and the end of what it printed. It ends with this process, or when the lease is lost."""
-    env = os.environ | strays.marks(folder)
-    leash = Leash()
+    env = (
+        os.environ | strays.marks(folder) | editable_installs.environment(repository.root, folder, os.environ)
+    )
+    log, leash = repository.folder("landing.log"), Leash()
     try:
         with log.open("wb") as file:
             process = await asyncio.create_subprocess_shell(

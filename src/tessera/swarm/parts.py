@@ -103,8 +103,13 @@ def _worker(name: str, root: Path) -> str:
 def _port(env: Mapping[str, str]) -> int:
     """The service's usual port, or any free one if another repository's swarm has that."""
     port = from_environ(env).port
+    return port if is_free(port) else 0
+
+
+def is_free(port: int) -> bool:
+    """Whether a service could listen there."""
     try:
         socket.create_server(("127.0.0.1", port)).close()
     except OSError:
-        return 0
-    return port
+        return False
+    return True

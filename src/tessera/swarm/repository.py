@@ -170,7 +170,9 @@ class Repository:
         try:
             return self.git("symbolic-ref", "--quiet", "--short", "HEAD")
         except GitFailed:
-            raise InvalidRequest(f"{self.root} is on no branch: name one") from None
+            raise InvalidRequest(
+                f"{self.root} is on no branch: `git switch` to the one that work shall land in"
+            ) from None
 
     def has_commit(self, commit: str, *, in_branch: str) -> bool:
         """Whether a commit is part of a branch."""
@@ -276,12 +278,17 @@ class Repository:
         return [name for name in named.split("\0") if name]
 
     def repositories_in(self, path: str | Path) -> list[str]:
-        """The other repositories that are checked out there. Their files are on none of our branches."""
+        """The other repositories that have files there. These are on none of our branches."""
         entries = self.git("ls-files", "--stage", "-z", cwd=path).split("\0")
         links = [entry.partition("\t")[2] for entry in entries if entry.startswith("160000 ")]
         untracked = self.git("ls-files", "--others", "--exclude-standard", "-z", cwd=path).split("\0")
         links += [name.removesuffix("/") for name in untracked if name.endswith("/")]
-        return [link for link in links if Path(path, link, ".git").exists()]
+        return [link for link in links if any(Path(path, link).glob("*"))]
+
+    def ignored_in(self, path: str | Path) -> list[str]:
+        """The files there that git ignores."""
+        found = self.git("ls-files", "--others", "--ignored", "--exclude-standard", "-z", cwd=path)
+        return [name for name in found.split("\0") if name]
 
     def work_in(self, worktree: Worktree, commit: str) -> Work | None:
         """What an attempt has committed, up to that commit; None if nothing."""

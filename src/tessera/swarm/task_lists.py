@@ -3,60 +3,120 @@
 from __future__ import annotations
 
 import hashlib
+import posixpath
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Final
 
+from tessera.core.errors import InvalidRequest
+from tessera.core.limits import PAGE_MAX
+from tessera.core.text_decoding import NotText, decoded
+from tessera.library import Tessera
+from tessera.triage.models import FoundTask
+
+_ID_BEGIN: Final = "do-"
 _ITEM: Final = re.compile(r"\s*(?:[-*+]|\d+[.)])\s+(?:\[(?P<box>[ xX-])\](?!\()\s*)?(?P<words>.*)")
 _OPEN: Final = (None, " ")
+# Comments, and blocks of code that belong to no item.
+_HIDDEN: Final = re.compile(r"^[ \t]*<!--.*?-->[ \t]*|^(```|~~~).*?^\1[^\n]*", re.DOTALL | re.MULTILINE)
+_TEXT: Final = re.compile(r"\s*[^\s#>|<].*\w")  # no heading, quote, table or line across the page
 _SETTING: Final = re.compile(r"\s+(alone|effect)=(\S+)$")  # at the end of a line
+_BETWEEN_NAMES: Final = re.compile(r",(?=\w+:)")
+_PATH: Final = "path:"
+
+
+@dataclass
+class _Item:
+    """An item of a list, or a line of plain text."""
+
+    lines: list[str]
+    indent: int = 0
+    is_open: bool = True
+    above: _Item | None = None
+
+
+def read(path: Path, queue: str) -> list[dict[str, Any]]:
+    """The tasks of a file. Refuses with `invalid_request` one that is no text."""
+    try:
+        return tasks_in(decoded(path.read_bytes()), queue)
+    except NotText as error:
+        raise InvalidRequest(f"{path}: {error}") from None
+
+
+def not_listed(store: Tessera, queue: str, listed: Sequence[Mapping[str, Any]]) -> list[FoundTask]:
+    """Ready tasks of earlier lists that this one does not have: somebody may have changed their words."""
+    ids = {task["task_id"] for task in listed}
+    ready = store.find_tasks(queue=queue, state="ready", sort="oldest", limit=PAGE_MAX).tasks
+    return [task for task in ready if task.task_id.startswith(_ID_BEGIN) and task.task_id not in ids]
 
 
 def tasks_in(text: str, queue: str) -> list[dict[str, Any]]:
     """A task for each item whose box is not ticked; without a list for each line that is no heading. The same
-    words are the same task, however often the list is given. The first line of a task may end with settings:
-    `alone=path:src`, also several, and `effect=write-repo`.
+    words in the same place are the same task, however often the list is given. The first line of a task may
+    end with settings: `alone=path:src`, also several, and `effect=write-repo`.
     """
-    lines = text.splitlines()
-    if any(map(_ITEM.match, lines)):
-        found = _items(lines)
+    lines = _HIDDEN.sub("", text).splitlines()
+    if any(map(_ITEM.match, text.splitlines())):
+        items = _items(lines)
     else:
-        found = (line.strip() for line in lines if not line.lstrip().startswith("#"))
+        items = (_Item([line]) for line in lines if not line.lstrip().startswith("#"))
     tasks: dict[str, dict[str, Any]] = {}
-    for words in found:
+    for item in items:
+        words, settings = _parted(item)
         if not re.search(r"\w", words):  # it is empty, or a line across the page
             continue
-        first, *below = words.split("\n")
-        first = first.rstrip()
-        settings: dict[str, Any] = {}
-        while setting := _SETTING.search(first):
-            first = first[: setting.start()]
-            if setting[1] == "alone":
-                settings["alone"] = [setting[2], *settings.get("alone", [])]
-            else:
-                settings["effect_class"] = setting[2]
-        told = "\n".join([first, *below])
-        task_id = f"do-{hashlib.sha256(told.encode()).hexdigest()[:12]}"
-        tasks[task_id] = {
-            "queue": queue, "kind": "task", "brief": {"do": told}, "task_id": task_id, **settings,
-        }  # fmt: skip
+        brief = {
+            "do": words if item.above is None else f"{words}\n\nIt is a part of: {_parted(item.above)[0]}"
+        }
+        task_id = _id_of(words)
+        if task_id in tasks and tasks[task_id]["brief"] != brief:
+            task_id = _id_of(f"{brief['do']}\n")
+        tasks[task_id] = {"queue": queue, "kind": "task", "brief": brief, "task_id": task_id, **settings}
     return list(tasks.values())
 
 
-def _items(lines: list[str]) -> Iterator[str]:
-    """The items that are not ticked, each with what is indented below it. There a box begins an item of its
-    own, and a mere mark does not.
-    """
-    items: list[tuple[str | None, list[str]]] = []
-    depth = -1  # of the item that a line may belong to; -1 if there is none
-    for line in lines:
-        item, indent = _ITEM.match(line), len(line) - len(line.lstrip())
-        is_below = depth >= 0 and (indent > depth or not line.strip())
-        if item and (item["box"] or not is_below):
-            items.append((item["box"], [item["words"]]))
-            depth = indent
-        elif is_below:
-            items[-1][1].append(line[depth:].rstrip())
+def _id_of(words: str) -> str:
+    return f"{_ID_BEGIN}{hashlib.sha256(words.encode()).hexdigest()[:12]}"
+
+
+def _parted(item: _Item) -> tuple[str, dict[str, Any]]:
+    """Its words, and the settings at the end of its first line."""
+    first, *below = "\n".join(item.lines).strip().split("\n")
+    first = first.rstrip()
+    settings: dict[str, Any] = {}
+    while setting := _SETTING.search(first):
+        first = first[: setting.start()]
+        if setting[1] == "alone":
+            settings["alone"] = [
+                *map(_spelt_alike, _BETWEEN_NAMES.split(setting[2])),
+                *settings.get("alone", []),
+            ]
         else:
-            depth = -1
-    return ("\n".join(words).strip() for box, words in items if box in _OPEN)
+            settings["effect_class"] = setting[2]
+    return "\n".join([first, *below]), settings
+
+
+def _spelt_alike(name: str) -> str:
+    """The store compares names as they are written, and `./src` is `src`."""
+    return _PATH + posixpath.normpath(name.removeprefix(_PATH)) if name.startswith(_PATH) else name
+
+
+def _items(lines: list[str]) -> Iterator[_Item]:
+    """The items that are not ticked, each with what is indented below it or goes on in the next line. There a
+    box begins an item of its own, and a mere mark does not.
+    """
+    items: list[_Item] = []
+    last: _Item | None = None
+    for before, line in zip(["", *lines], lines, strict=False):
+        marked, indent = _ITEM.match(line), len(line) - len(line.lstrip())
+        is_part = not line.strip() or (marked is None and before.strip() and _TEXT.match(line))
+        while last is not None and indent <= last.indent and not is_part:
+            last = last.above
+        if marked and (marked["box"] or last is None):
+            last = _Item([marked["words"]], indent, marked["box"] in _OPEN, last)
+            items.append(last)
+        elif last is not None:
+            last.lines.append(line[min(indent, last.indent) :].rstrip())
+    return (item for item in items if item.is_open)

@@ -18,6 +18,7 @@ DONE: Final = "DONE"
 _PLACE: Final = """\
 You work alone, in a git worktree of your own: {path}, on the branch {branch}.
 Change files only there, and leave your changes in them: Tessera commits what is not committed when you end.
+Files that git ignores are thrown away: `git add --force` one that belongs to the result.
 Do not push, do not switch branches, do not use `git stash`.
 If git refuses a commit because of files that belong to another task, undo your changes to them.
 """

@@ -27,6 +27,8 @@ def clear(repository: Repository, place: str, say: Callable[[str], object]) -> N
         repository.git("worktree", "prune")
     repository.ignore_no_more(place)
     settings = repository.root / FILE
-    if settings.exists():
+    if repository.succeeds("ls-files", "--error-unmatch", FILE):
+        say(f"kept: {FILE}, which you have committed. To remove it: git rm {FILE}")
+    elif settings.exists():
         say(f"removed {FILE}, which was:\n{settings.read_text(errors='replace')}")
         settings.unlink()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+import subprocess
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
@@ -21,6 +23,7 @@ LEASE_SECONDS: Final = 3_600  # the longest there is: an agent stops and goes on
 HEARTBEAT_SECONDS: Final = 10  # a worker learns by a heartbeat that its task was cancelled
 MISS_LIMIT: Final = 10
 UPKEEP_SECONDS: Final = 300  # between two looks at the key, and for leftovers
+_PLAIN_WORD: Final = re.compile(r"\w[\w.-]*")  # no path, assignment or other syntax of the shell
 
 
 class RunningSwarm:
@@ -41,6 +44,8 @@ class RunningSwarm:
         remote = swarm.landing.push
         if remote and not {":", "/"} & {*remote} and remote not in repository.git("remote").split():
             raise InvalidRequest(f"{FILE}: push: this repository has no remote {remote!r}")
+        if swarm.port and not parts.is_free(swarm.port):
+            say(f"the port {swarm.port} is in use, so the pages cannot start: name another `port` in {FILE}")
 
         def processes(commands: parts.Commands) -> list[Part]:
             return [Part(name, words, env, runtime) for name, words in commands.items()]
@@ -159,6 +164,14 @@ def refuse_missing_programs(swarm: Swarm, say: Callable[[str], object]) -> None:
             session.check(one.runs)
         elif one.program is not None:
             program(one.program, say)
+        elif _PLAIN_WORD.fullmatch(first := one.runs.split()[0]) and not _shell_knows(first):
+            raise InvalidRequest(f"{FILE}: command: {first} is not installed, or not in the PATH")
+
+
+def _shell_knows(word: str) -> bool:
+    """Whether it is a program, or one of the shell's own words."""
+    looked = subprocess.run(["/bin/sh", "-c", 'command -v "$0"', word], capture_output=True, check=False)  # noqa: S603
+    return looked.returncode == 0
 
 
 def refuse_tasks_for_nobody(tasks: Sequence[Mapping[str, Any]], swarm: Swarm) -> None:

@@ -6,7 +6,6 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any, ClassVar, Final
 
 import msgspec
@@ -15,7 +14,7 @@ from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import SECOND_US
 from tessera.core.timestamps import rfc3339
 from tessera.queue.models import Lease
-from tessera.swarm import checkpoint, commit_check, landing, task_prompt
+from tessera.swarm import checkpoint, commit_check, landing, submodules, task_prompt
 from tessera.swarm.agent_limits import AgentLimits
 from tessera.swarm.checkpoint import Checkpoint, Finished
 from tessera.swarm.permissions import ANSWER_SCHEMA, REFUSE, Request
@@ -221,18 +220,18 @@ class WorktreeHandler(ABC):
         last = task_prompt.last_line(answer)
         if last.startswith(task_prompt.FAILED):
             raise Failed(last.removeprefix(task_prompt.FAILED).strip(" *") or answer)
-        modules = Path(worktree.path, ".gitmodules")
-        for folder in repository.repositories_in(worktree.path):
-            if not modules.exists() or folder not in modules.read_text(errors="replace"):
-                raise Failed(
-                    f"{folder} is a git repository of its own, so its files cannot land: it may have no .git"
-                )
+        if why := submodules.why_files_cannot_land(repository, worktree.path):
+            raise Failed(why)
         repository.git("add", "--all", cwd=worktree.path)
         files = repository.staged(worktree.path)
         if why := commit_check.refusal(context.store, lease.queue, lease.task_id, files, at_end=True):
             raise Failed(f"the agent has changed what it may not: {why}")
         repository.save(worktree.path, f"{_title(context)}\n\nTask: {lease.task_id}")
         saved.finished = Finished(answer, repository.git("rev-parse", "HEAD", cwd=worktree.path))
+        if saved.finished.commit == worktree.base and (ignored := repository.ignored_in(worktree.path)):
+            self._settings.say(
+                f"{lease.task_id} has written only files that git ignores, such as {ignored[0]}"
+            )
         if len(answer) <= SAVED_ANSWER_CHARS_MAX:
             save(context, saved)
         return self._output(context, saved)

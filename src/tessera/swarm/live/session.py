@@ -12,7 +12,7 @@ from typing import Final
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.temporary_folders import Scratch
-from tessera.swarm import commit_check, strays, worktrees
+from tessera.swarm import commit_check, editable_installs, strays, worktrees
 from tessera.swarm.live import listing
 from tessera.swarm.live.activity import Activity, LiveProgram, Setup
 from tessera.swarm.live.claude import Claude
@@ -85,6 +85,7 @@ class LiveSession:
         env = {name: value for name, value in os.environ.items() if name not in _OF_ANOTHER_AGENT}
         env |= {**settings.store_env, **own, **strays.marks(self.folder), "TESSERA_WORKER": self.worker}
         shutil.rmtree(self.scratch / "hooks", ignore_errors=True)
+        env |= editable_installs.environment(settings.repository.root, self.folder, env)
         env |= commit_check.environment(settings.repository, str(self.folder), self.scratch / "hooks", env)
         self.terminal.start(self.name, command, self.folder, env)
 
