@@ -16,7 +16,7 @@ from tessera.queue.models import Event, Job, Result, TaskView
 # rest of one transaction: the line that says what became of the failure is the next one.
 MOVES: dict[str, tuple[set[str], set[str]]] = {
     "enqueued": ({"new"}, {"ready", "waiting"}),
-    "requeued": ({"new"}, {"ready"}),
+    "requeued": ({"new"}, {"ready", "waiting"}),
     "claimed": ({"ready"}, {"leased"}),
     "heartbeat": ({"leased"}, {"leased"}),
     "renewed": ({"leased"}, {"leased"}),

@@ -31,6 +31,40 @@ def test_the_terms_of_waiting_work_change(bench: Bench) -> None:
     audit(bench)
 
 
+def test_a_task_takes_its_unique_key_to_another_queue(bench: Bench) -> None:
+    """It stays if the key has a task there. Its id is no conflict in the queue that it has left."""
+    here, there, key = bench.queue(), bench.queue(), bench.name("unique")
+    first = bench.enqueue(here, unique_key=key)
+    moved = bench.client.edit_tasks([first], queue=there)
+    assert bench.enqueue(there, unique_key=key) == first
+    assert bench.enqueue(here, task_id=first) == first
+    second = bench.enqueue(here, unique_key=key)
+    assert second != first
+    assert first in bench.client.edit_tasks([second], queue=there).passed_over[second]
+    assert bench.client.undo_change(moved.change_id).restored == []
+
+    bench.ok(bench.claim(here))
+    assert bench.client.undo_change(moved.change_id).restored == [first]
+    assert bench.enqueue(here, unique_key=key) == first
+    assert (bench.counts(here), bench.counts(there)) == ({"ready": 1, "done": 1}, {})
+    audit(bench)
+
+
+def test_cancelled_tasks_come_back_in_their_order(bench: Bench) -> None:
+    """The new task of one waits for the new task of what it has waited for."""
+    queue = bench.queue()
+    build = bench.enqueue(queue)
+    deploy = bench.enqueue(queue, depends_on=[build])
+    cancelled = bench.client.cancel_tasks([deploy, build], "a slip")
+    new = bench.client.undo_change(cancelled.change_id).requeued
+    lease = bench.claim(queue)
+    assert lease.task_id == new[build]
+    bench.idle(queue)
+    bench.ok(lease)
+    assert bench.claim(queue).task_id == new[deploy]
+    audit(bench)
+
+
 def test_an_earlier_brief_comes_back(bench: Bench) -> None:
     """What an edit has taken away is kept. It comes back unless a later edit stands."""
     queue = bench.queue()

@@ -187,3 +187,13 @@ def test_an_id_that_keeps_another_brief_is_told(cli) -> None:
 
     assert (again.stdout, again.stderr) == ("a\n", "warning: a is there already and keeps its own brief\n")
     assert cli("enqueue", "q", "k", '{"n": 1.0}', "--task-id", "a").stderr == ""
+
+
+def test_a_schedule_takes_what_its_tasks_use_and_tells_that_intervals_have_no_zone(cli, store) -> None:
+    task = ("--queue", "q", "--kind", "k", "--brief", "{}", "--alone", "db", "--uses", "account:a")
+    assert "UTC" in cli("schedules", "define", "s", "--every", "1d", "--timezone", "Asia/Tokyo", *task).stderr
+    cli("schedules", "define", "s", "--overlap", "allow")
+    for _ in range(2):
+        cli("schedules", "run", "s")
+    assert store.claim("q", "w") is not None
+    assert store.claim("q", "w") is None

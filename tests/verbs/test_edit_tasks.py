@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+
+import apsw
 from verbs.bench import Bench
 from verbs.refusals import refused
 
@@ -57,3 +60,23 @@ def test_edits_are_taken_back_one_after_the_other(bench: Bench) -> None:
         task = bench.store.task(task_id)
         seen.append((bench.store.handover(task_id).title, task.priority, task.not_before))
     assert seen == [("Second", 5, None), ("Second", 5, None), ("First", 5, None), ("First", 1, None)]
+
+
+def test_no_edit_lets_a_task_end_before_it_may_start(bench: Bench) -> None:
+    ends, waits = bench.enqueue(cancel_after_seconds=60), bench.enqueue(delay_seconds=120)
+    assert "before its delay" in bench.store.edit_tasks([ends], delay_seconds=120).passed_over[ends]
+    assert bench.store.edit_tasks([waits], cancel_after_seconds=60).edited == []
+    assert bench.store.edit_tasks([ends], delay_seconds=120, cancel_after_seconds=180).edited == [ends]
+
+
+def test_a_key_that_was_left_in_another_queue_keeps_no_task_from_a_requeue(bench: Bench) -> None:
+    """Stores have such keys, from moves that did not take them along."""
+    bench.queue("other", max_attempts=1)
+    moved = bench.enqueue(unique_key="u")
+    bench.store.edit_tasks([moved], queue="other")
+    with closing(apsw.Connection(str(bench.path))) as file:
+        file.execute("update unique_keys set queue = (select queue from queues where name = 'q')")
+    lease = bench.claim("other")
+    bench.enqueue("other", unique_key="u")
+    bench.fail(lease)
+    assert bench.state(bench.store.requeue(moved)) == "ready"

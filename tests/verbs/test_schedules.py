@@ -168,3 +168,31 @@ def test_what_cannot_be(bench: Bench) -> None:
     following = f"s:now_{int(taken.partition(':')[2]) + 1:08d}"
     bench.enqueue("other", task_id=following)
     refused(bench, "idempotency_conflict", bench.store.run_schedule, "s")
+
+
+def test_a_schedule_that_is_defined_again_keeps_its_missed_slots(bench: Bench) -> None:
+    """A program may define its schedules at each start. Other times begin with the next slot."""
+    for name in ("s", "other"):
+        bench.store.define_schedule(name, task=TASK, every_seconds=HOUR, missed="all")
+    bench.world.pass_seconds(3 * HOUR)
+    bench.store.define_schedule("s", task={**TASK, "priority": 1}, every_seconds=HOUR)
+    bench.store.resume_schedule("s")
+    bench.store.define_schedule("other", every_seconds=HOUR // 2)
+    bench.store.reap()
+    assert (len(slots(bench)), slots(bench, "other")) == (3, [])
+
+
+def test_a_task_waits_for_the_one_that_runs_when_those_between_were_cancelled(bench: Bench) -> None:
+    bench.store.define_schedule("s", task=TASK, every_seconds=HOUR)
+    runs, *between = (bench.store.run_schedule("s") for _ in range(3))
+    bench.store.cancel_tasks(between, "too many")
+    assert bench.store.task(bench.store.run_schedule("s")).depends_on == [runs]
+
+
+def test_a_requeued_task_counts_as_the_one_before(bench: Bench) -> None:
+    bench.queue("q", max_attempts=1)
+    bench.store.define_schedule("s", task=TASK, every_seconds=HOUR, overlap="skip")
+    dead = bench.store.run_schedule("s")
+    bench.fail(bench.claim())
+    again = bench.store.requeue(dead)
+    assert bench.store.run_schedule("s") == again

@@ -245,6 +245,30 @@ def test_cancels_many_and_undoes_it(town: Bench) -> None:
     assert town.store.verify().findings == []
 
 
+def test_an_undo_keeps_the_order_of_tasks_and_their_ends(town: Bench) -> None:
+    """A chain that is longer than a transaction takes comes back as a chain, also a second time. Its first
+    task still gets the output that it has waited for, and ends when it would have.
+    """
+    basis = town.leased()
+    town.ok(basis)
+    chain = [town.enqueue(depends_on=[basis.task_id], cancel_after_seconds=500)]
+    for _ in range(TASKS_PER_CHANGE_MAX):
+        chain.append(town.enqueue(depends_on=chain[-1:]))
+    ends = town.store.task(chain[0]).cancel_at
+
+    for order in (reversed, iter):
+        change = town.store.cancel_tasks(order(chain), "a slip")
+        requeued = town.store.undo_change(change.change_id).requeued
+        chain = [requeued[one] for one in chain]
+        before = [basis.task_id, *chain[:-1]]
+        assert [town.store.task(one).depends_on for one in chain] == [[one] for one in before]
+        assert town.store.backlog("q").ready == 1
+
+    assert town.store.task(chain[0]).cancel_at == ends
+    assert [one.task_id for one in town.claim().dependencies] == [basis.task_id]
+    assert town.store.verify().findings == []
+
+
 def test_dismisses_many_and_undoes_it(town: Bench) -> None:
     """Dead tasks that need nobody stay as they are, and are failures no more until that is undone."""
     dead = [broken(town, "no such branch") for _ in range(3)]

@@ -41,7 +41,7 @@ def limits() -> None:
 def define(store: Tessera, say: Any, queue: str, **limit: Any) -> None:
     """Limit a queue, a kind of its tasks or a resource.
 
-    Without a number it is limited no more.
+    Give both numbers if both shall count: one that is left out counts no more.
 
     A resource that ends in `*` stands for each one whose name begins so.
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -10,6 +10,10 @@ from tessera.cli import options
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
+
+TASK_FIELDS: Final = (
+    "queue", "kind", "brief", "effect_class", "priority", "title", "uses", "alone", "cancel_after_seconds",
+)  # fmt: skip
 
 
 @click.group()
@@ -36,6 +40,8 @@ def schedules() -> None:
 @click.option("--effect", "effect_class", type=options.EFFECT, help="What they may change. New: read.")
 @click.option("--priority", type=int, help="High goes first, -1000 to 1000. New: 0.")
 @click.option("--title", help="What lists call them.")
+@click.option("--uses", multiple=True, metavar="NAME", help="What limits may be about; may be repeated.")
+@click.option("--alone", multiple=True, metavar="NAME", help="What no other task may use meanwhile.")
 @click.option(
     "--cancel-after", "cancel_after_seconds", type=options.SECONDS, metavar="SECONDS",
     help="Cancel a task that has not ended by then.",
@@ -64,11 +70,13 @@ def define(store: Tessera, say: Any, name: str, **given: Any) -> None:
       tessera schedules define news --every 15m --queue feeds --kind poll --brief '{}'
     """
     given = options.given(**given)
-    fields = ("queue", "kind", "brief", "effect_class", "priority", "title", "cancel_after_seconds")
-    task = {field: given.pop(field) for field in fields if field in given}
+    task = {field: given.pop(field) for field in TASK_FIELDS if field in given}
     if task:
         given["task"] = task
-    say(store.define_schedule(name, **given))
+    defined = store.define_schedule(name, **given)
+    say(defined)
+    if defined.every_seconds is not None and "timezone" in given:
+        click.echo("warning: --every counts in UTC. For a time of day in that zone, use --cron.", err=True)
     if not _is_reaped(store):
         click.echo(
             "Nothing runs that makes the tasks: start tessera serve or a worker, or run tessera reap every "
@@ -135,6 +143,8 @@ def resume(store: Tessera, say: Any, name: str) -> None:
 @options.takes_store
 def run(store: Tessera, say: Any, name: str) -> None:
     """Make the task now, beside the slots, and print its id.
+
+    With `--overlap skip` none is made while the one before is unfinished: then the id is that one's.
 
     \b
     Example:

@@ -343,6 +343,8 @@ def _found(
         click.confirm(f"{act.capitalize()} {count}?", abort=True, err=True)
     # All are known before the first is changed: its end may start others, which no filter finds then.
     meant = [task_id for one in several for some in _pages(store, one) for task_id in some]
+    if act == "requeue":
+        meant.reverse()  # oldest first: a new task waits for what was requeued before it
     for place in range(0, len(meant), PAGE_MAX):
         yield meant[place : place + PAGE_MAX]
         if count > TASKS_PER_CHANGE_MAX:

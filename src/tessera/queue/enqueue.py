@@ -162,7 +162,7 @@ def _planned(
     """The task to add, or the one that is there already or stands for its unique key; or a refusal."""
     queue = queue_for(tx, caller, spec)
     if spec.task_id is not None and (there := known.named(spec.task_id)) is not None:
-        if there.queue != queue.queue:
+        if there.queue != queue.queue and not tx.one("was_in_queue", serial=there.serial, queue=queue.queue):
             raise IdempotencyConflict("the task id is in use: choose another")
         return there
     holder: KeyHolder | None = None

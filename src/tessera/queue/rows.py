@@ -125,6 +125,7 @@ class UniqueKey(Row, frozen=True):
     """A unique key, as `unique_keys` has it."""
 
     serial: int
+    queue: int
     unique_key: str
     after_end: int | None
 

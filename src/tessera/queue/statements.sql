@@ -457,7 +457,8 @@ from json_each(:keys) j cross join unique_keys u on u.queue = :queue and u.uniqu
 -- name: keys_of_tasks
 -- row: UniqueKey
 -- The unique keys that some tasks (a JSON array of serials) were last made for.
-select u.serial, u.unique_key, u.after_end from json_each(:serials) j cross join unique_keys u on u.serial = j.value;
+select u.serial, u.queue, u.unique_key, u.after_end
+from json_each(:serials) j cross join unique_keys u on u.serial = j.value;
 
 -- name: hold_unique_key
 -- A new task stands for its key from now on, if no other one has taken the place of the one that was read (0: none).
@@ -465,6 +466,15 @@ insert into unique_keys (queue, unique_key, serial, after_end)
 select :queue, :unique_key, t.serial, :unique_after from tasks t where t.task_id = :task_id
 on conflict (queue, unique_key) do update set serial = excluded.serial, after_end = excluded.after_end
 where unique_keys.serial = :unique_before;
+
+-- name: free_unique_key
+-- A task stands for its key no more, if nobody has taken its place since that was read.
+delete from unique_keys where queue = :queue and unique_key = :unique_key and serial = :serial;
+
+-- name: was_in_queue
+-- row: Scalar
+-- Whether an edit has found a task in a queue.
+select serial as value from task_edits where serial = :serial and queue = :queue limit 1;
 
 -- name: insert_dependencies
 -- rows: as arrays

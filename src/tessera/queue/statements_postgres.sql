@@ -427,7 +427,7 @@ where u.queue = :queue and u.unique_key = any (array(select json_array_elements_
 -- name: keys_of_tasks
 -- row: UniqueKey
 -- The unique keys that some tasks (a JSON array of serials) were last made for.
-select u.serial, u.unique_key, u.after_end from unique_keys u
+select u.serial, u.queue, u.unique_key, u.after_end from unique_keys u
 where u.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
 -- name: successors_of

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
@@ -16,7 +17,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.states import DONE, ENDED
 from tessera.queue.models import TaskSpec
-from tessera.queue.rows import KeyHolder, QueueRow, UniqueKey
+from tessera.queue.rows import KeyHolder, QueueRow, TaskRow, UniqueKey
 from tessera.queue.transitions import NewTask
 from tessera.storage.port import Transaction
 
@@ -58,13 +59,52 @@ def inherited(tx: Transaction, new: Sequence[NewTask]) -> list[NewTask]:
     """New tasks that go on with others' work stand for their keys, unless another task does already."""
     before = {task.requeued_from for task in new}
     rows: list[UniqueKey] = tx.all("keys_of_tasks", serials=json_text(sorted(one for one in before if one)))
-    keys = {row.serial: row for row in rows}
+    keys = {(row.serial, row.queue): row for row in rows}
     return [
         task
-        if (key := keys.get(task.requeued_from or 0)) is None
+        if (key := keys.get((task.requeued_from or 0, task.queue))) is None
         else replace(task, unique_key=key.unique_key, unique_after=key.after_end, unique_before=key.serial)
         for task in new
     ]
+
+
+class Move(Struct, frozen=True):
+    """A key that goes with its task to another queue."""
+
+    old: UniqueKey
+    queue: int
+    unique_key: str
+    task_id: str
+    unique_after: int | None
+    unique_before: int
+
+    def write(self, tx: Transaction) -> None:
+        """Free the key in the old queue, and hold it in the new one."""
+        tx.save("free_unique_key", self.old)
+        tx.save("hold_unique_key", self)
+
+
+def moved(tx: Transaction, moving: Sequence[TaskRow]) -> tuple[list[Move], dict[str, str]]:
+    """The keys that go with some tasks, given as they are in their new queues. And the tasks that cannot go,
+    each with the task that stands for its key there.
+    """
+    by_serial = {task.serial: task for task in moving}
+    keys: list[UniqueKey] = tx.all("keys_of_tasks", serials=json_text(sorted(by_serial))) if moving else []
+    moves: dict[tuple[int, str], Move] = {}
+    taken: dict[str, str] = {}
+    for key in keys:
+        task = by_serial[key.serial]
+        if key.queue == task.queue or (key.after_end is None and task.attempts):  # it is there, or free again
+            continue
+        holder = tx.one("key_holders", queue=task.queue, keys=json_text([key.unique_key]))
+        standing = holder if holder is not None and stands(holder, tx.now) else None
+        if (other := moves.get((task.queue, key.unique_key), standing)) is not None:
+            taken[task.task_id] = other.task_id
+        else:
+            before = 0 if holder is None else holder.serial
+            move = Move(key, task.queue, key.unique_key, task.task_id, key.after_end, before)
+            moves[task.queue, key.unique_key] = move
+    return [move for _, move in sorted(moves.items())], taken
 
 
 def refuse_unclear(spec: TaskSpec) -> None:

@@ -28,8 +28,8 @@ from tessera.storage.port import Transaction
 
 
 def define_schedule(tx: Transaction, runtime: Runtime, caller: Caller, ask: DefineSchedule) -> Schedule:
-    """Make tasks again and again from now on, or change a schedule that exists. Slots before this instant get
-    no task any more: so a schedule that was paused begins with the next one. Tasks that were made stay.
+    """Make tasks again and again from now on, or change a schedule that exists. One that was paused, or gets
+    other times, begins with the next slot. Any other keeps the slots that are due. Tasks that were made stay.
     """
     grants.is_admin(caller)
     before: ScheduleRow | None = tx.one("schedule_named", name=ask.name)
@@ -99,7 +99,7 @@ def _is_covered(tx: Transaction, caller: Caller, row: ScheduleRow) -> None:
 
 
 def _changed(before: ScheduleRow | None, ask: DefineSchedule, now: int) -> ScheduleRow:
-    """A schedule with what is given. It counts from this instant on."""
+    """A schedule with what is given."""
     if before is None:
         if ask.task == NULL:
             needs = "a task (queue, kind, brief), and cron or every_seconds"
@@ -117,10 +117,11 @@ def _changed(before: ScheduleRow | None, ask: DefineSchedule, now: int) -> Sched
     given: dict[str, Any] = {
         name: value for name in ("missed", "overlap", "paused") if (value := getattr(ask, name)) is not UNSET
     }
+    if before.paused or times != making.times_of(before):
+        given |= {"settled_at": now, "next_at": next_slot(times, now)}
     return replace(
         before, revision=before.revision + 1, task=_merged(before.task, ask.task), cron=times.cron,
-        timezone=times.timezone, every_seconds=times.every_seconds, settled_at=now,
-        next_at=next_slot(times, now), **given,
+        timezone=times.timezone, every_seconds=times.every_seconds, **given,
     )  # fmt: skip
 
 

@@ -8,7 +8,9 @@ Why: docs/decisions/leases-and-claims.md#a-change-of-many-tasks-is-found-in-the-
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
+from itertools import chain
+from operator import attrgetter
 from typing import Final
 
 import msgspec
@@ -27,7 +29,7 @@ from tessera.handover import handover
 from tessera.queue import briefs, event_log, tasks, transitions, unique_tasks
 from tessera.queue.cancel import carry_out, plan_cancellation
 from tessera.queue.page_queries import first_line_at, next_line
-from tessera.queue.requeue import renewed, successors
+from tessera.queue.requeue import latest, renewed, successors
 from tessera.queue.rows import EventRow, TaskRow
 from tessera.queue.transitions import NewTask
 from tessera.storage.port import Transaction
@@ -47,9 +49,8 @@ DISMISSED: Final = "dismissed: it needs nobody"
 
 def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: RequeueTasks) -> Requeued:
     """Make new tasks with the briefs, titles and checkpoints of dead or cancelled ones, which stay as they
-    are. The new task of a
-    cancelled one waits for the same dependencies. A task is left out if its work goes on already or it could
-    not be requeued alone; `passed_over` says why.
+    are. The new task of a cancelled one has the same dependencies, or the tasks that their work goes on as.
+    A task is left out if its work goes on already or it could not be requeued alone; `passed_over` says why.
     """
     grants.is_admin(caller)
     change_id = ask.change_id or new_id(tx, runtime)
@@ -60,13 +61,17 @@ def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: Requeu
     titles = handover.titles_of(tx, serials)
     checkpoints = {one.value for one in tx.all("with_checkpoint", serials=json_text(serials))}
     new: dict[str, NewTask] = {}
-    for row in rows:
+    dependencies = _dependencies(tx, rows)
+    for row in sorted(rows, key=attrgetter("serial")):  # a task is younger than what it depends on
         if row.serial in goes_on:
             passed_over[row.task_id] = f"its work goes on as {goes_on[row.serial]}"
         elif row.serial not in stored:
             passed_over[row.task_id] = "the stored brief is damaged: enqueue the work anew"
         else:
-            new[row.task_id] = _renewed(tx, runtime, row, stored[row.serial], titles.get(row.serial))
+            task = renewed(tx, runtime, row, stored[row.serial], titles.get(row.serial))
+            if row.state == CANCELLED:
+                task = _with_terms(task, row, dependencies[row.serial], new)
+            new[row.task_id] = task
     inheriting = unique_tasks.inherited(tx, list(new.values()))
     runtime.reach("requeue_tasks.read")
 
@@ -127,7 +132,7 @@ def dismiss_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: Dismis
 def change(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskChange) -> Change:
     """What a change of many tasks has done. The log tells it, half a million lines at a time. `tessera tasks
     undo` cancels its new tasks that nobody has claimed, requeues the cancelled ones, and recalls the
-    dismissed ones.
+    dismissed ones. The cancelled ones come oldest first, so each comes after what it depends on.
     """
     grants.is_admin(caller)
     last = tx.one("last_seq").value or 0
@@ -142,10 +147,12 @@ def change(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskChange) ->
         for row in seen
         if row.type == EVENT_NUMBER["requeued"]
     }
+    cancelled = [str(row.task_id) for row in seen if row.type == EVENT_NUMBER["cancelled"]]
+    serials = {task_id: task.serial for task_id, task in tasks.named(tx, cancelled).items()}
     return Change(
         change_id=ask.change_id,
         requeued=requeued,
-        cancelled=[str(row.task_id) for row in seen if row.type == EVENT_NUMBER["cancelled"]],
+        cancelled=sorted(cancelled, key=lambda task_id: serials.get(task_id, 0)),
         dismissed=[str(row.task_id) for row in seen if row.type == EVENT_NUMBER["dismissed"]],
         next=next_line(tx, until),
         edited=[str(row.task_id) for row in seen if row.type == EVENT_NUMBER["edited"]],
@@ -194,17 +201,29 @@ def _may_cancel(caller: Caller, row: TaskRow) -> None:
         raise InvalidState(f"it is {STATES[row.state]} already")
 
 
-def _renewed(
-    tx: Transaction, runtime: Runtime, old: TaskRow, brief: briefs.Brief, title: str | None
-) -> NewTask:  # fmt: skip
-    """The task that an ended one's work goes on as. That of a cancelled one waits for what it waited for."""
-    delayed = old.state == CANCELLED and old.not_before is not None and old.not_before > tx.now
-    depends_on: tuple[str, ...] = ()
-    if old.pending_deps:
-        depends_on = tuple(one.value for one in tx.all("open_dependencies_of", serial=old.serial))
-    return replace(
-        renewed(tx, runtime, old, brief, title),
-        depends_on=depends_on,
-        pending_deps=len(depends_on),
-        not_before=old.not_before if delayed else None,
+def _dependencies(tx: Transaction, rows: Sequence[TaskRow]) -> dict[int, list[TaskRow]]:
+    """What each cancelled task has depended on, by its serial. A requeued task stands for the old one."""
+    named = {row.serial: tasks.dependency_ids(tx, row) for row in rows if row.state == CANCELLED}
+    now = latest(tx, chain.from_iterable(named.values()))
+    known = tasks.each_known(tx, sorted({task.task_id for task in now.values()})) if now else {}
+    current = {task_id: known[task.task_id] for task_id, task in now.items() if task.task_id in known}
+    return {serial: [current[one] for one in ids if one in current] for serial, ids in named.items()}
+
+
+def _with_terms(
+    task: NewTask, cancelled: TaskRow, dependencies: Sequence[TaskRow], new: Mapping[str, NewTask]
+) -> NewTask:
+    """The new task of a cancelled one, with its dependencies, and its start and end if these are still to
+    come. `new` has the tasks that are made with it, by the old ones' ids.
+    """
+    is_open = {
+        new.get(one.task_id, one).task_id: one.task_id in new or one.state not in ENDED
+        for one in dependencies
+    }
+    not_before, cancel_at = (
+        at if at is not None and at > task.now else None for at in (cancelled.not_before, cancelled.cancel_at)
     )
+    return replace(
+        task, depends_on=tuple(is_open), pending_deps=sum(is_open.values()), not_before=not_before,
+        cancel_at=cancel_at,
+    )  # fmt: skip

@@ -19,7 +19,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.models import NULL
 from tessera.core.states import READY, STATES, WAITING
 from tessera.handover import handover, titles
-from tessera.queue import briefs, event_log, task_groups, tasks, transitions
+from tessera.queue import briefs, event_log, task_groups, tasks, transitions, unique_tasks
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Transaction
 from tessera.triage.changing import each_allowed, new_id
@@ -67,10 +67,13 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: EditTasks
     target = None if ask.queue is None else _target(tx, caller, ask.queue)
     rows, passed_over = each_allowed(tx, caller, ask.task_ids, _may_edit)
     if ask.undo is None:
-        edits = [_edit(tx, ask, row, target, brief) for row in rows]
+        edits = _with_time_to_start([_edit(tx, ask, row, target, brief) for row in rows], passed_over)
     else:
         edits = _restored(tx, ask.undo, rows, passed_over)
     edits = _where_allowed(tx, caller, edits, passed_over)
+    keys, taken = unique_tasks.moved(tx, [one.after for one in edits if one.after.queue != one.before.queue])
+    passed_over |= {task_id: f"{other} has its unique key in that queue" for task_id, other in taken.items()}
+    edits = [one for one in edits if one.after.task_id not in taken]
     lanes = tasks.missing_lanes(tx, {(one.after.queue, one.after.kind, one.after.effect) for one in edits})
     unlimited = task_groups.unlimited(tx, [(one.after.queue, one.after.uses) for one in edits])
     told = {one.before.serial: _with_queue(tx, one) for one in edits}
@@ -82,6 +85,8 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: EditTasks
     for one in edits:
         _write(tx, one, change_id, caller.key_id, told[one.before.serial])
         event_log.note(tx, "edited", one.after, caller.key_id, said)
+    for key in keys:
+        key.write(tx)
     runtime.reach("edit_tasks.written")
     return Edited(
         change_id=change_id, edited=[one.after.task_id for one in edits], passed_over=passed_over
@@ -123,6 +128,18 @@ def _edit(tx: Transaction, ask: EditTasks, row: TaskRow, target: QueueRow | None
     return Edit(row, after, briefs.digest(text), text, title)
 
 
+def _with_time_to_start(edits: Sequence[Edit], passed_over: dict[str, str]) -> list[Edit]:
+    """Those that leave their tasks a moment between the delay and the end."""
+    for one in edits:
+        start, end = one.after.not_before, one.after.cancel_at
+        is_new = (start, end) != (one.before.not_before, one.before.cancel_at)
+        if is_new and start is not None and end is not None and end <= start:
+            passed_over[one.after.task_id] = (
+                "it would be cancelled before its delay is over: give a later end"
+            )
+    return [one for one in edits if one.after.task_id not in passed_over]
+
+
 def _instant(tx: Transaction, seconds: float | None, before: int | None) -> int | None:
     """An instant so long from now; none for 0, and the one before if nothing was said."""
     if seconds is None:
@@ -142,7 +159,8 @@ def _restored(
     for row in rows:
         one = kept.get(row.serial)
         if one is None or one.edited_since:
-            passed_over[row.task_id] = "it was edited again since" if one else "that change has not edited it"
+            why = "it was edited again since, or this is undone" if one else "that change has not edited it"
+            passed_over[row.task_id] = why
             continue
         after = transitions.edited(
             row, tx.now, queue=one.queue, priority=one.priority, not_before=one.not_before,

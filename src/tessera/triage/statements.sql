@@ -131,12 +131,6 @@ from removed_costs c cross join queues q on q.queue = c.queue
 where c.day >= :since and (:queues is null or c.queue in (select value from json_each(:queues)))
 order by c.day desc, c.queue, c.worker, c.model;
 
--- name: open_dependencies_of
--- row: Text
--- What a task depends on and has not ended.
-select t.task_id as value from task_deps d cross join tasks t on t.serial = d.dependency and t.state < 3
-where d.dependent = :serial order by t.serial;
-
 -- name: costs_of_family
 -- row: FamilyCosts
 -- What the model jobs of a task and of the first 10,000 under it have cost.

@@ -187,6 +187,8 @@ class Changes:
                 meant += [task.task_id for task in page.tasks]
                 if (after := page.next) is None:
                     break
+        if which.state == "cancelled":
+            meant.reverse()  # oldest first: a new task waits for what was requeued before it
         for some in _some(meant):
             yield some
 
