@@ -17,7 +17,7 @@ SLOW = {
     "asyncio", "concurrent", "cronsim", "email", "http", "httpx", "jinja2", "logging", "multiprocessing",
     "rapidfuzz", "rich", "ssl", "subprocess", "urllib.request", "uvicorn", "zoneinfo",
 }  # fmt: skip
-ALWAYS = {"cli", "core", "files", "handover", "library", "queue"}  # with models that the library names
+ALWAYS = {"cli", "core", "handover", "library", "queue"}  # with models that the library names
 ON_A_FILE = ALWAYS | {"access", "lite", "records", "schedules", "storage"}
 TELLS = """
 import json, sys

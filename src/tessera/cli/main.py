@@ -110,9 +110,6 @@ COMMANDS: Final[dict[str, dict[str, tuple[str, str]]]] = {
     },
 }
 
-# Python looks for garbage after each 700 new objects. A command makes many as it loads, all of them to stay.
-_OBJECTS_PER_COLLECTION: Final = 20_000
-
 
 class Refused(click.ClickException):
     """The store's refusal on its way out: exit code 1, the code and the detail on stderr."""
@@ -134,7 +131,6 @@ class Commands(Table):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Find the command, once the environment that its options are read from is in order."""
-        gc.set_threshold(_OBJECTS_PER_COLLECTION)
         atexit.register(gc.freeze)  # the last search for garbage would take a tenth of a command's time
         environment.clean(os.environ)
         if args[:2] != ["wake", "hook"]:  # an agent shows its user whatever a hook prints

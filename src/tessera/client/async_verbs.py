@@ -12,6 +12,7 @@ from tessera import models
 from tessera.core import limits
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidRequest, TesseraError, from_problem
+from tessera.core.names import OCTETS
 from tessera.library.blobs import _joined, _range
 from tessera.library.json_to_python import with_values
 from tessera.library.lite import _given
@@ -708,7 +709,7 @@ class AsyncVerbs:
         data: bytes | BinaryIO,
         expected_version: int | None = None,
         *,
-        content_type: str = models.OCTETS,
+        content_type: str = OCTETS,
     ) -> models.ObjectMeta:
         """Store bytes as the next version of an object, if its latest is `expected_version`; None expects
         that the key does not exist. Otherwise `version_conflict`, with `current_version`.

@@ -75,6 +75,8 @@ TOMBSTONES: Final = "negative.knowledge"  # the store that dead letters leave th
 REFLEXES: Final = "tessera.reflexes"  # the one store of ours that users write
 OUR_STORES: Final = "tessera."  # stores whose names begin so are ours
 
+OCTETS: Final = "application/octet-stream"  # the media type of bytes that name no other
+
 EVENT_TYPES: Final = (
     "queue_defined", "enqueued", "claimed", "heartbeat", "submitted", "retry_scheduled",
     "dead_lettered", "lease_lapsed", "split", "parent_ready", "dependencies_met", "parked",

@@ -11,7 +11,7 @@ from tessera.core.models import After, Answer, Key, Limit, Model, Name, Prefix, 
 
 Sha256 = Annotated[str, Meta(pattern=names.SHA256_PATTERN)]
 MediaType = Annotated[str, Meta(pattern=names.MEDIA_TYPE_PATTERN)]
-OCTETS = "application/octet-stream"
+OCTETS = names.OCTETS
 
 
 class PutBlob(Model, frozen=True):

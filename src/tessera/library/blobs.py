@@ -9,6 +9,7 @@ from typing import Any, BinaryIO
 from tessera import models
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidRequest
+from tessera.core.names import OCTETS
 
 
 class BlobVerbs:
@@ -56,7 +57,7 @@ class BlobVerbs:
 
     def put_object(
         self, bucket: str, key: str, data: bytes | BinaryIO, expected_version: int | None = None, *,
-        content_type: str = models.OCTETS,
+        content_type: str = OCTETS,
     ) -> models.ObjectMeta:  # fmt: skip
         """Store bytes as the next version of an object, if its latest is `expected_version`; None expects
         that the key does not exist. Otherwise `version_conflict`, with `current_version`.
