@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import sys
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 import click
 
 from tessera.cli import options
+from tessera.core.text_decoding import decoded
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -129,18 +130,33 @@ def root(store: Tessera) -> None:
 
 @retention.command()
 @options.task
+@click.option("--root", "kept", type=click.File("rb"), metavar="FILE",
+              help="A signed root that was published: prove it by that one, not by today's.")  # fmt: skip
 @options.prints
 @options.takes_store
-def proof(store: Tessera, say: Any, task_id: str) -> None:
+def proof(store: Tessera, say: Any, task_id: str, kept: BinaryIO | None) -> None:
     """Show what stays of a removed task, with its proof.
 
     With --json it is a file that the programs of `tessera retention verifier` check offline.
 
     \b
     Example:
-      tessera retention proof pr-7 --json > proof.json
+      tessera retention proof pr-7 --root root.txt --json > proof.json
     """
-    say(store.removed_task(task_id))
+    if kept is None:
+        say(store.removed_task(task_id))
+        return
+    try:
+        _, size, digest, *_ = decoded(kept.read()).splitlines()
+        leaves = int(size)
+    except ValueError:
+        raise click.BadParameter("not what `tessera retention root` prints", param_hint="--root") from None
+    proved = store.removed_task(task_id, leaves)
+    if proved.signed_root.splitlines()[2] != digest:
+        raise click.ClickException(
+            "the receipts do not lead to that root: it is another store's, or they changed"
+        )
+    say(proved)
 
 
 @retention.command()

@@ -1186,9 +1186,11 @@ class AsyncVerbs:
             if not answer.more:
                 return removed
 
-    async def removed_task(self, task_id: str) -> models.RemovedTaskView:
-        """What stays of a task that was removed: its receipts, each with its proof."""
-        return await self._call("removed_task", task_id=task_id)
+    async def removed_task(self, task_id: str, size: int | None = None) -> models.RemovedTaskView:
+        """What stays of a task that was removed: its receipts, each with its proof. That leads to today's
+        root, or to the earlier one of `size` leaves.
+        """
+        return await self._call("removed_task", task_id=task_id, size=size)
 
     async def export_entries(
         self,

@@ -37,6 +37,8 @@ class RetentionVerbs:
             if not answer.more:
                 return removed
 
-    def removed_task(self, task_id: str) -> models.RemovedTaskView:
-        """What stays of a task that was removed: its receipts, each with its proof."""
-        return self._call("removed_task", task_id=task_id)
+    def removed_task(self, task_id: str, size: int | None = None) -> models.RemovedTaskView:
+        """What stays of a task that was removed: its receipts, each with its proof. That leads to today's
+        root, or to the earlier one of `size` leaves.
+        """
+        return self._call("removed_task", task_id=task_id, size=size)

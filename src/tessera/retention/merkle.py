@@ -62,16 +62,18 @@ def root_of(peaks: Sequence[bytes]) -> bytes:
     return found
 
 
+def peaks_of(size: int) -> list[tuple[int, int]]:
+    """The height and place of each full subtree of the first `size` leaves, the largest first."""
+    return [
+        (height, (size >> height) - 1) for height in reversed(range(size.bit_length())) if size >> height & 1
+    ]
+
+
 def proof(leaf: int, size: int, node: Node) -> list[bytes]:
     """The hashes beside the way from a leaf to the root of the first `size` leaves, the lowest first."""
-    begin = 0
-    heights = [height for height in reversed(range(size.bit_length())) if size >> height & 1]
-    peaks = []
-    for height in heights:
-        peaks.append((height, begin >> height))
-        begin += 1 << height
+    peaks = peaks_of(size)
     own = next(place for place, (height, number) in enumerate(peaks) if leaf >> height == number)
-    found = [node(height, leaf >> height ^ 1) for height in range(heights[own])]
+    found = [node(height, leaf >> height ^ 1) for height in range(peaks[own][0])]
     if right := peaks[own + 1 :]:
         found.append(root_of([node(*peak) for peak in right]))
     return found + [node(*peak) for peak in reversed(peaks[:own])]

@@ -6,9 +6,10 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from tessera.core.limits import RETENTION_DAYS_MAX, RETENTION_DAYS_MIN
+from tessera.core.limits import INTEGER_MAX, RETENTION_DAYS_MAX, RETENTION_DAYS_MIN
 from tessera.core.models import Answer, KnownId, Model, NameOrAll
 
+Leaves = Annotated[int, Meta(ge=1, le=INTEGER_MAX)]
 What = Literal["tasks", "outputs", "events", "items", "records", "objects"]
 Days = Annotated[float, Meta(ge=RETENTION_DAYS_MIN, le=RETENTION_DAYS_MAX)]
 
@@ -72,9 +73,10 @@ class Removed(Answer, frozen=True):
 
 
 class RemovedRef(Model, frozen=True):
-    """Names a task that was removed."""
+    """Names a task that was removed, and the root to prove it by."""
 
     task_id: KnownId
+    size: Leaves | None = None  # how many leaves an earlier root is of, as its second line says; today's
 
 
 class KeptReceipt(Answer, frozen=True):

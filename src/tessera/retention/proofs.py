@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.clock_and_chance import Runtime
@@ -27,6 +29,16 @@ def removed_task(tx: Transaction, runtime: Runtime, caller: Caller, ask: Removed
     grants.covers_queue(caller, rows[-1].queue_name)
     log: ReceiptLog = tx.one("receipt_log")
     nodes = Nodes(tx, log.size)
+    if ask.size is not None:
+        if ask.size > log.size:
+            raise NotFound(
+                f"size: the tree has {log.size} leaves: that root is of another store, or a later one"
+            )
+        rows = [row for row in rows if row.leaf < ask.size]
+        if not rows:
+            raise NotFound("size: the task was removed after that root was signed: take a later one")
+        peaks = b"".join(nodes.node(*peak) for peak in merkle.peaks_of(ask.size))
+        log = replace(log, size=ask.size, peaks=peaks)
     root, key = receipt_log.root_of(tx, log)
     return RemovedTaskView(
         task_id=ask.task_id,

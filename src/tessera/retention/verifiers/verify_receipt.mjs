@@ -3,8 +3,8 @@
 //     node verify_receipt.mjs PROOF [--root ROOT] [--key KEY] [--result RESULT]
 //
 // PROOF   what `tessera retention proof TASK --json` prints.
-// ROOT    a signed root that was kept, as `tessera retention root` prints it: the proof must be for that tree. A proof
-//         is for the tree as it was when it was made, so ask for both together.
+// ROOT    a signed root that was kept, as `tessera retention root` prints it: the proof must be for that tree.
+//         So give the same --root to `tessera retention proof`.
 // KEY     the public key that the store's owner has published; left out, the one in PROOF counts.
 // RESULT  results that somebody kept, as `tessera tasks results TASK --json` prints them: each must have its receipt
 //         here.
@@ -110,7 +110,7 @@ function* main(path, asked) {
   const key = asked.key ?? proof.public_key;
   const [size, root] = opened(asked.root === undefined ? proof.signed_root : content(asked.root), key);
   if (size !== proof.size) {
-    throw new Failed(`the root is of ${size} leaves, the proof for ${proof.size}: ask for both together`);
+    throw new Failed(`the root is of ${size} leaves, the proof for ${proof.size}: make it with that --root`);
   }
   for (const one of proof.receipts) {
     const entry = `${proof.task_id} ${one.fencing_token} ${one.state} ${one.at} ${one.sha256 ?? "-"}`;

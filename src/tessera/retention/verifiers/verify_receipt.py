@@ -3,8 +3,8 @@
     python verify_receipt.py PROOF [--root ROOT] [--key KEY] [--result RESULT]
 
 PROOF   what `tessera retention proof TASK --json` prints.
-ROOT    a signed root that was kept, as `tessera retention root` prints it: the proof must be for that tree. A
-        proof is for the tree as it was when it was made, so ask for both together.
+ROOT    a signed root that was kept, as `tessera retention root` prints it: the proof must be for that tree.
+        So give the same --root to `tessera retention proof`.
 KEY     the public key that the store's owner has published; left out, the one in PROOF counts.
 RESULT  results that somebody kept, as `tessera tasks results TASK --json` prints them: each must have its
         receipt here.
@@ -161,7 +161,7 @@ def main(args: argparse.Namespace) -> Iterator[str]:
         raise Unreadable(f"{args.proof}: not what `tessera retention proof TASK --json` prints") from None
     size, root = opened(note, key)
     if size != proof["size"]:
-        raise Failed(f"the root is of {size} leaves, the proof for {proof['size']}: ask for both together")
+        raise Failed(f"the root is of {size} leaves, the proof for {proof['size']}: make it with that --root")
     for entry, one in words:
         try:
             found = root_by(entry, one["leaf"], size, one["proof"])
