@@ -226,7 +226,8 @@ def test_submodules(project: Project, tmp_path: Path) -> None:
     project.store.cancel("writes", "It cannot land.")
 
     project.task("commits")
-    project.run(*PLAIN, "sh", "-c", "git submodule update && git -C lib commit --allow-empty --message Mine")
+    commit = "git -C lib commit --allow-empty --message Mine"
+    project.run(*PLAIN, "sh", "-c", f"git submodule update && touch lib/built && {commit}")
     assert "a commit of a submodule that cannot be fetched" in project.run(*LAND)
 
 

@@ -236,6 +236,8 @@ def test_up_without_the_agent_program(project: Project) -> None:
         ("<!--\n- [ ] Not now\n-->\n```\n- an example\n```\n- Mend the\nbuild\n## Later\n",
          ["Mend the\nbuild"]),
         ("<!--\n- [ ] Not now\n-->\nWords about it\n", []),
+        ("- Add\n  ```\n  <!-- this\n  - [ ] too\n  ```\n- b --> c\nLater:\n- d\n",
+         ["Add\n  ```\n  <!-- this\n  - [ ] too\n  ```", "b --> c", "d"]),
         ("- [x] Done\n  - [x] So is this\n  - a note\n", []),
         ("- [x] Login\n  - [ ] Test it\n- [x] Search\n  - [ ] Test it\n",
          ["Test it\n\nIt is a part of: Login", "Test it\n\nIt is a part of: Search"]),

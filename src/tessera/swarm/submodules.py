@@ -19,7 +19,8 @@ def why_files_cannot_land(repository: Repository, worktree: str) -> str | None:
         folder = Path(worktree, name)
         if not modules.exists() or name not in modules.read_text(errors="replace"):
             return f"{name} is a git repository of its own, so its files cannot land: it may have no .git"
-        if not (folder / ".git").exists() or repository.git("status", "--porcelain", cwd=folder):
+        is_checked_out = (folder / ".git").exists()
+        if not is_checked_out or repository.git("status", "--porcelain", "--untracked-files=no", cwd=folder):
             return f"{name} is a submodule, so what is written there cannot land: change nothing in it"
     return None
 

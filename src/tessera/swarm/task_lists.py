@@ -19,9 +19,8 @@ from tessera.triage.models import FoundTask
 _ID_BEGIN: Final = "do-"
 _ITEM: Final = re.compile(r"\s*(?:[-*+]|\d+[.)])\s+(?:\[(?P<box>[ xX-])\](?!\()\s*)?(?P<words>.*)")
 _OPEN: Final = (None, " ")
-# Comments, and blocks of code that belong to no item.
-_HIDDEN: Final = re.compile(r"^[ \t]*<!--.*?-->[ \t]*|^(```|~~~).*?^\1[^\n]*", re.DOTALL | re.MULTILINE)
-_TEXT: Final = re.compile(r"\s*[^\s#>|<].*\w")  # no heading, quote, table or line across the page
+_BLOCKS: Final = {"<!--": "-->", "```": "```", "~~~": "~~~"}  # comments and code: how they begin, and end
+_TEXT: Final = re.compile(r"\s*[^\s#>|<].*[^\s:=*_-]\s*")  # no heading, quote, table or line across the page
 _SETTING: Final = re.compile(r"\s+(alone|effect)=(\S+)$")  # at the end of a line
 _BETWEEN_NAMES: Final = re.compile(r",(?=\w+:)")
 _PATH: Final = "path:"
@@ -57,8 +56,8 @@ def tasks_in(text: str, queue: str) -> list[dict[str, Any]]:
     words in the same place are the same task, however often the list is given. The first line of a task may
     end with settings: `alone=path:src`, also several, and `effect=write-repo`.
     """
-    lines = _HIDDEN.sub("", text).splitlines()
-    if any(map(_ITEM.match, text.splitlines())):
+    lines = text.splitlines()
+    if any(map(_ITEM.match, lines)):
         items = _items(lines)
     else:
         items = (_Item([line]) for line in lines if not line.lstrip().startswith("#"))
@@ -67,18 +66,17 @@ def tasks_in(text: str, queue: str) -> list[dict[str, Any]]:
         words, settings = _parted(item)
         if not re.search(r"\w", words):  # it is empty, or a line across the page
             continue
-        brief = {
-            "do": words if item.above is None else f"{words}\n\nIt is a part of: {_parted(item.above)[0]}"
+        if item.above is not None:
+            words += f"\n\nIt is a part of: {_parted(item.above)[0]}"
+        task_id = f"{_ID_BEGIN}{hashlib.sha256(words.encode()).hexdigest()[:12]}"
+        tasks[task_id] = {
+            "queue": queue,
+            "kind": "task",
+            "brief": {"do": words},
+            "task_id": task_id,
+            **settings,
         }
-        task_id = _id_of(words)
-        if task_id in tasks and tasks[task_id]["brief"] != brief:
-            task_id = _id_of(f"{brief['do']}\n")
-        tasks[task_id] = {"queue": queue, "kind": "task", "brief": brief, "task_id": task_id, **settings}
     return list(tasks.values())
-
-
-def _id_of(words: str) -> str:
-    return f"{_ID_BEGIN}{hashlib.sha256(words.encode()).hexdigest()[:12]}"
 
 
 def _parted(item: _Item) -> tuple[str, dict[str, Any]]:
@@ -109,10 +107,10 @@ def _items(lines: list[str]) -> Iterator[_Item]:
     """
     items: list[_Item] = []
     last: _Item | None = None
-    for before, line in zip(["", *lines], lines, strict=False):
-        marked, indent = _ITEM.match(line), len(line) - len(line.lstrip())
-        is_part = not line.strip() or (marked is None and before.strip() and _TEXT.match(line))
-        while last is not None and indent <= last.indent and not is_part:
+    for before, line, is_in_block in zip(["", *lines], lines, _in_blocks(lines), strict=False):
+        marked, indent = None if is_in_block else _ITEM.match(line), len(line) - len(line.lstrip())
+        goes_on = before.strip() and not (marked or is_in_block) and _TEXT.fullmatch(line)
+        while last is not None and indent <= last.indent and line.strip() and not goes_on:
             last = last.above
         if marked and (marked["box"] or last is None):
             last = _Item([marked["words"]], indent, marked["box"] in _OPEN, last)
@@ -120,3 +118,17 @@ def _items(lines: list[str]) -> Iterator[_Item]:
         elif last is not None:
             last.lines.append(line[min(indent, last.indent) :].rstrip())
     return (item for item in items if item.is_open)
+
+
+def _in_blocks(lines: list[str]) -> Iterator[bool]:
+    """For each line, whether it is in a comment or a block of code. An indented one ends with its item."""
+    end, is_indented = "", False
+    for line in lines:
+        if is_indented and line[:1].strip():
+            end = ""
+        rest = line.lstrip()
+        if not end and (begin := next(filter(rest.startswith, _BLOCKS), None)):
+            end, is_indented, rest = _BLOCKS[begin], rest != line, rest.removeprefix(begin)
+        yield bool(end)
+        if end in rest:
+            end = ""
