@@ -162,3 +162,9 @@ def test_a_workbook_is_to_be_saved_as_a_table(cli) -> None:
 
     assert "CSV UTF-8" in said
     assert "--encoding" not in said
+
+
+def test_the_name_of_a_single_column_is_no_title(cli) -> None:
+    """A text with a comma does not become the header."""
+    given = ("--queue", "q", "--kind", "k")
+    assert "row 3, column B" in cli("enqueue-batch", "-", *given, input="text\n\na, b\nc\n", code=2).stderr

@@ -149,9 +149,10 @@ def _first_row(beginning: list[str]) -> tuple[str, int, list[str]]:
     ]
     filled = {number for _, number, cells in rows if "".join(cells).strip(SEPARATORS)}
     first = min(number for _, number, _ in rows)
-    wide = min((number for _, number, cells in rows if sum(map(bool, cells)) > 1), default=first)
-    if not any(number + 1 in filled for number in filled if number < wide):
-        first = wide
+    wide = {number for _, number, cells in rows if sum(map(bool, cells)) > 1}
+    header = min(wide, default=first)
+    if header + 1 in wide and not any(number + 1 in filled for number in filled if number < header):
+        first = header
     return max((row for row in rows if row[1] == first), key=lambda row: len(row[2]))
 
 
