@@ -76,3 +76,18 @@ def test_a_schedule_is_changed_in_part_and_removed(bench: Bench) -> None:
     assert name not in [one.name for one in bench.client.schedules()]
     assert code_of(lambda: bench.client.run_schedule(name)) == "not_found"
     audit(bench)
+
+
+def test_what_overlaps_is_found_behind_cancelled_and_requeued_tasks(bench: Bench) -> None:
+    """However many there are."""
+    queue, name = bench.queue(), bench.name()
+    bench.client.define_schedule(name, task={"queue": queue, "kind": "k", "brief": {}}, cron="0 0 29 2 *")
+    first, *between = (bench.client.run_schedule(name) for _ in range(12))
+    bench.client.cancel_tasks(between, "too many")
+    for _ in range(10):
+        undone = bench.client.undo_change(bench.client.cancel_tasks([first], "a slip").change_id)
+        first = undone.requeued[first]
+    assert bench.task(bench.client.run_schedule(name)).depends_on == [first]
+    assert bench.task(bench.client.requeue_tasks(between[:1]).requeued[between[0]]).depends_on == [first]
+    bench.client.remove_schedule(name)
+    audit(bench)

@@ -182,17 +182,13 @@ def test_a_schedule_that_is_defined_again_keeps_its_missed_slots(bench: Bench) -
     assert (len(slots(bench)), slots(bench, "other")) == (3, [])
 
 
-def test_a_task_waits_for_the_one_that_runs_when_those_between_were_cancelled(bench: Bench) -> None:
-    bench.store.define_schedule("s", task=TASK, every_seconds=HOUR)
-    runs, *between = (bench.store.run_schedule("s") for _ in range(3))
-    bench.store.cancel_tasks(between, "too many")
-    assert bench.store.task(bench.store.run_schedule("s")).depends_on == [runs]
-
-
-def test_a_requeued_task_counts_as_the_one_before(bench: Bench) -> None:
-    bench.queue("q", max_attempts=1)
-    bench.store.define_schedule("s", task=TASK, every_seconds=HOUR, overlap="skip")
-    dead = bench.store.run_schedule("s")
-    bench.fail(bench.claim())
-    again = bench.store.requeue(dead)
-    assert bench.store.run_schedule("s") == again
+def test_a_schedule_cancels_nothing_that_another_task_has_waited_for(bench: Bench) -> None:
+    """That task stood for the key of the schedule's own."""
+    build = bench.enqueue()
+    standing = bench.enqueue(unique_key="u", depends_on=[build])
+    bench.store.define_schedule("s", task={**TASK, "unique_key": "u"}, every_seconds=HOUR, overlap="cancel")
+    bench.world.pass_seconds(HOUR)
+    bench.store.reap()
+    bench.store.cancel(standing, "no need")
+    bench.store.run_schedule("s")
+    assert bench.state(build) == "ready"

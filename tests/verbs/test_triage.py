@@ -189,7 +189,7 @@ def test_requeues_many_and_undoes_it(town: Bench) -> None:
         town.fail(lease)
     dead = [task.task_id for task in town.store.find_tasks(state="dead", limit=1_000).tasks]
     done = town.store.requeue_tasks([*dead, "nobody", town.enqueue("other")])
-    assert len(done.requeued) == number
+    assert list(done.requeued) == dead
     assert sorted(done.passed_over.values()) == ["it is ready, neither dead nor cancelled", "no such task"]
     again = town.store.requeue_tasks(dead[:1])
     assert again.passed_over == {dead[0]: f"its work goes on as {done.requeued[dead[0]]}"}

@@ -39,7 +39,7 @@ def export(store: Tessera, queues: tuple[str, ...], target: str, records: bool |
             file.write(encode(line) + b"\n")
     if store.retention().receipts:
         click.echo(
-            "warning: what retention has removed is left out, so another store would take those ids again."
+            "warning: no export has the tasks that retention has removed, so their ids are free elsewhere."
             " `tessera backup` and `tessera migrate-store` keep them.",
             err=True,
         )

@@ -53,7 +53,7 @@ class TriageVerbs:
     def requeue_tasks(self, task_ids: Iterable[str], *, change_id: str | None = None) -> models.Requeued:
         """Put the work of dead or cancelled tasks on their queues again, however many: 200 in a transaction.
         The answer has the new ids, and why a task was passed over; its `change_id` is for `undo_change`, and
-        for more tasks of the same change.
+        for more tasks of the same change. Name the oldest first if they depend on each other.
         """
         requeued: dict[str, str] = {}
         passed_over: dict[str, str] = {}

@@ -17,7 +17,7 @@ from tessera.core.states import CANCELLED, DEAD
 from tessera.handover import handover
 from tessera.queue import briefs, tasks, unique_tasks
 from tessera.queue.models import Enqueued, TaskRef
-from tessera.queue.rows import NamedTask, TaskRow
+from tessera.queue.rows import TaskRow
 from tessera.queue.transitions import NewTask
 from tessera.storage.port import Transaction
 
@@ -74,20 +74,18 @@ def renewed(
     )
 
 
-def successors(tx: Transaction, rows: Iterable[TaskRow | NamedTask]) -> dict[int, str]:
+def successors(tx: Transaction, rows: Iterable[TaskRow]) -> dict[int, str]:
     """The tasks that the work of dead and cancelled ones goes on as, by the earlier one's serial."""
+    return _following(tx, "successors_of", rows)
+
+
+def latest(tx: Transaction, rows: Iterable[TaskRow]) -> dict[int, str]:
+    """The same, however often the work was requeued: the last task of each line that is not cancelled."""
+    return _following(tx, "later_tasks_of", rows)
+
+
+def _following(tx: Transaction, statement: str, rows: Iterable[TaskRow]) -> dict[int, str]:
     ended = [row.serial for row in rows if row.state in _WITHOUT_RESULT]
     if not ended:
         return {}
-    return {one.serial: one.task_id for one in tx.all("successors_of", serials=json_text(ended))}
-
-
-def latest(tx: Transaction, task_ids: Iterable[str]) -> dict[str, NamedTask]:
-    """For each of some ids the task that its work goes on as, however often it was requeued; else the task
-    itself. What does not exist is left out.
-    """
-    found = tasks.named(tx, task_ids)
-    while goes_on := successors(tx, found.values()):
-        later = tasks.named(tx, goes_on.values())
-        found = {task_id: later.get(goes_on.get(task.serial, ""), task) for task_id, task in found.items()}
-    return found
+    return {one.serial: one.task_id for one in tx.all(statement, serials=json_text(ended))}

@@ -669,6 +669,16 @@ select t.requeued_from as serial, t.task_id
 from json_each(:serials) j cross join tasks t on t.requeued_from = j.value
 where t.requeued_from is not null and t.state <> 5 order by t.serial;
 
+-- name: later_tasks_of
+-- row: Successor
+-- The same through any number of requeues, also of tasks that were cancelled.
+with recursive later (origin, serial) as (
+  select t.requeued_from, t.serial from json_each(:serials) j cross join tasks t on t.requeued_from = j.value
+  union all select l.origin, t.serial from later l cross join tasks t on t.requeued_from = l.serial
+)
+select l.origin as serial, t.task_id from later l cross join tasks t on t.serial = l.serial
+where t.state <> 5 order by t.serial;
+
 -- name: succeeded_since
 -- row: Scalar
 -- Whether the work of a dead task was requeued, once or again and again, and has succeeded.

@@ -438,6 +438,17 @@ select t.requeued_from as serial, t.task_id
 from json_array_elements_text(cast(:serials as json)) j (value) join tasks t on t.requeued_from = j.value::bigint
 where t.requeued_from is not null and t.state <> 5 order by t.serial;
 
+-- name: later_tasks_of
+-- row: Successor
+-- The same through any number of requeues, also of tasks that were cancelled.
+with recursive later (origin, serial) as (
+  select t.requeued_from, t.serial
+  from json_array_elements_text(cast(:serials as json)) j (value) join tasks t on t.requeued_from = j.value::bigint
+  union all select l.origin, t.serial from later l join tasks t on t.requeued_from = l.serial
+)
+select l.origin as serial, t.task_id from later l join tasks t on t.serial = l.serial
+where t.state <> 5 order by t.serial;
+
 -- name: limits_of
 -- row: Text
 -- remembered until: define_limit, remove_limit

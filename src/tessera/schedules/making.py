@@ -19,9 +19,9 @@ from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import MISSED_SLOTS_MAX
 from tessera.core.models import decode
-from tessera.core.states import CANCELLED, ENDED
+from tessera.core.states import ENDED
 from tessera.core.timestamps import rfc3339
-from tessera.queue import enqueue, removed_tasks, requeue, tasks
+from tessera.queue import enqueue, removed_tasks, tasks
 from tessera.queue.cancel import Cancellation, carry_out, plan_cancellation
 from tessera.queue.enqueue import NewTasks
 from tessera.queue.models import TaskSpec
@@ -101,9 +101,7 @@ class Made(Struct, frozen=True):
 
 def plan(tx: Transaction, runtime: Runtime, caller: Caller, row: ScheduleRow, task_ids: list[str]) -> Made:
     """What a schedule makes under some new ids, in their order."""
-    before: TaskRow | None = None
-    if task_ids and row.last_task_id is not None and row.overlap != "allow":
-        before = _unfinished(tx, row.last_task_id)
+    before = _unfinished(tx, row) if task_ids else None
     wanted = task_ids
     if row.overlap in ("skip", "cancel"):  # one at a time, so of several slots the last
         wanted = [] if row.overlap == "skip" and before is not None else task_ids[-1:]
@@ -125,22 +123,13 @@ def plan(tx: Transaction, runtime: Runtime, caller: Caller, row: ScheduleRow, ta
     return Made(new, new.task_ids[-1] if new.task_ids else last_task_id, cancelled, skipped)
 
 
-def _unfinished(tx: Transaction, task_id: str) -> TaskRow | None:
-    """The task that a schedule's next one would overlap: its last one, or what that goes on as. If the last
-    one was cancelled, the one that it has waited for may still run.
-    """
-    for _ in range(MISSED_SLOTS_MAX):
-        task = requeue.latest(tx, [task_id]).get(task_id)
-        if task is None:
-            break
-        if task.state not in ENDED:
-            row: TaskRow | None = tx.one("task_named", task_id=task.task_id)
-            return None if row is None or row.state in ENDED else row
-        earlier = tx.all("dependency_ids", serial=task.serial) if task.state == CANCELLED else []
-        if not earlier:
-            break
-        task_id = earlier[0].value
-    return None
+def _unfinished(tx: Transaction, row: ScheduleRow) -> TaskRow | None:
+    """The task that a schedule's next one would overlap, if that matters to it."""
+    if row.last_task_id is None or row.overlap == "allow":
+        return None
+    found = tx.one("unfinished_of_schedule", task_id=row.last_task_id, beginning=f"{row.name}:")
+    task: TaskRow | None = None if found is None else tx.one("task_named", task_id=found.value)
+    return None if task is None or task.state in ENDED else task
 
 
 def _chosen(row: ScheduleRow, times: Times, now: int) -> list[int]:

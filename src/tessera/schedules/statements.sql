@@ -49,3 +49,18 @@ where schedules.revision = excluded.revision - 1;
 -- name: remove_schedule
 -- A schedule that makes no more tasks.
 delete from schedules where name = :name and revision = :revision;
+
+-- name: unfinished_of_schedule
+-- row: Text
+-- The task that a schedule's next one would overlap: its last one, or one that this was requeued as. Behind a cancelled
+-- task whose id begins as the schedule's do, the one that it has waited for counts too.
+with recursive earlier (serial, state, task_id) as (
+  select serial, state, task_id from tasks where task_id = :task_id
+  union select t.serial, t.state, t.task_id
+  from earlier x cross join task_deps d on d.dependent = x.serial cross join tasks t on t.serial = d.dependency
+  where x.state = 5 and substr(x.task_id, 1, length(cast(:beginning as text))) = :beginning
+), later (serial, state, task_id) as (
+  select x.serial, x.state, x.task_id from earlier x
+  union select t.serial, t.state, t.task_id from later l cross join tasks t on t.requeued_from = l.serial
+)
+select l.task_id as value from later l where l.state < 3 order by l.serial desc limit 1;

@@ -8,7 +8,7 @@ Why: docs/decisions/leases-and-claims.md#a-change-of-many-tasks-is-found-in-the-
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import chain
 from operator import attrgetter
 from typing import Final
@@ -29,7 +29,7 @@ from tessera.handover import handover
 from tessera.queue import briefs, event_log, tasks, transitions, unique_tasks
 from tessera.queue.cancel import carry_out, plan_cancellation
 from tessera.queue.page_queries import first_line_at, next_line
-from tessera.queue.requeue import latest, renewed, successors
+from tessera.queue.requeue import latest, renewed
 from tessera.queue.rows import EventRow, TaskRow
 from tessera.queue.transitions import NewTask
 from tessera.storage.port import Transaction
@@ -55,7 +55,7 @@ def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: Requeu
     grants.is_admin(caller)
     change_id = ask.change_id or new_id(tx, runtime)
     rows, passed_over = each_allowed(tx, caller, ask.task_ids, _may_requeue)
-    goes_on = successors(tx, rows)
+    goes_on = latest(tx, rows)
     stored = briefs.each_intact(tx, rows)
     serials = [row.serial for row in rows]
     titles = handover.titles_of(tx, serials)
@@ -83,7 +83,7 @@ def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: Requeu
     runtime.reach("requeue_tasks.written")
     return Requeued(
         change_id=change_id,
-        requeued={old: task.task_id for old, task in new.items()},
+        requeued={row.task_id: new[row.task_id].task_id for row in rows if row.task_id in new},
         passed_over=passed_over,
     )
 
@@ -204,10 +204,16 @@ def _may_cancel(caller: Caller, row: TaskRow) -> None:
 def _dependencies(tx: Transaction, rows: Sequence[TaskRow]) -> dict[int, list[TaskRow]]:
     """What each cancelled task has depended on, by its serial. A requeued task stands for the old one."""
     named = {row.serial: tasks.dependency_ids(tx, row) for row in rows if row.state == CANCELLED}
-    now = latest(tx, chain.from_iterable(named.values()))
-    known = tasks.each_known(tx, sorted({task.task_id for task in now.values()})) if now else {}
-    current = {task_id: known[task.task_id] for task_id, task in now.items() if task.task_id in known}
+    current = _known(tx, chain.from_iterable(named.values()))
+    goes_on = latest(tx, current.values())
+    later = _known(tx, goes_on.values())
+    current = {task_id: later.get(goes_on.get(row.serial, ""), row) for task_id, row in current.items()}
     return {serial: [current[one] for one in ids if one in current] for serial, ids in named.items()}
+
+
+def _known(tx: Transaction, task_ids: Iterable[str]) -> dict[str, TaskRow]:
+    wanted = sorted(set(task_ids))
+    return tasks.each_known(tx, wanted) if wanted else {}
 
 
 def _with_terms(
