@@ -174,6 +174,25 @@ def test_hooks_see_no_unchecked_work(project: Project, tmp_path: Path) -> None:
     assert not (tmp_path / "ran").exists()
 
 
+def test_a_refused_push_is_told_of_until_a_later_one_is_taken(project: Project, tmp_path: Path) -> None:
+    remote = str(tmp_path / "remote")
+    project.git("clone", "--quiet", "--bare", ".", remote)
+    project.git("remote", "add", "--fetch", "origin", remote)
+    project.git("config", "remote.origin.receivepack", "false")
+    project.store.define_queue("fixes.landing", max_attempts=1)
+    finished(project)
+    project.run(*LAND, "--push", "origin")
+    (project.path / "swarm.toml").write_text("[[agents]]\ncommand = 'true'\n[landing]\npush = 'origin'")
+    assert "origin does not have all of main" in project.run("up", "--drain")
+    assert project.store.failures() != []
+
+    project.git("config", "--unset", "remote.origin.receivepack")
+    project.task("b")
+    project.run(*PLAIN, "touch", "b.txt")
+    project.run(*LAND, "--push", "origin")
+    assert project.store.failures() == []
+
+
 def test_a_remote_that_is_silent(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
     """The push fails in the end."""
     project.git("remote", "add", "origin", ".")

@@ -32,6 +32,7 @@ KIND: Final = "land"
 TITLE_BEGIN: Final = "Land: "
 QUEUE_ENDING: Final = ".landing"
 OTHER_BASES: Final = "other_bases"  # in an output: what merged work began from, and its own base lacks
+NOT_PUSHED: Final = "has not taken it"  # in the error of a landing, after the remote's name
 SENT_BACK_MAX: Final = 5  # how often a task comes back before somebody has to look
 LINE_CHARS_MAX: Final = 200
 QUESTION_CHARS_MAX: Final = 1_500
@@ -106,6 +107,8 @@ class LandingHandler:
             raise Failed(f"git: {error}") from error
         if isinstance(outcome, dict):
             await asyncio.to_thread(_close_questions, context)
+        if isinstance(outcome, dict) and "pushed_to" in outcome:
+            await asyncio.to_thread(_dismiss_failed_pushes, context)
         if isinstance(outcome, dict) and "sent_back_as" in outcome:
             why, *more = filter(None, outcome["why"].splitlines())
             why = f"{why} {' '.join(more[-2:])[-LINE_CHARS_MAX:]}" if why.endswith(":") else why.rstrip(".")
@@ -208,9 +211,7 @@ class LandingHandler:
         try:
             self._target.push(self._push, force=self._force)
         except GitFailed as error:
-            raise Failed(
-                f"{branch} has landed in {into}, but {self._push} has not taken it: {error}"
-            ) from error
+            raise Failed(f"{branch} has landed in {into}, but {self._push} {NOT_PUSHED}: {error}") from error
         return landed | {"pushed_to": self._push}
 
     def _worktree(self, commit: str) -> Path:
@@ -233,6 +234,14 @@ def _close_questions(context: Context) -> None:
         if asked.answered_at is None:
             with suppress(TesseraError):  # a person was quicker, or this key may not answer
                 context.store.answer(asked.question_id, "It is mended.", worker=context.lease.worker)
+
+
+def _dismiss_failed_pushes(context: Context) -> None:
+    """Landings that have died of a refused push need nobody any more: their commits went with this one."""
+    store, queue = context.store, context.lease.queue
+    with suppress(TesseraError):  # this key may not
+        dead = store.find_tasks(queue=queue, state="dead", error=NOT_PUSHED, unresolved=True).tasks
+        store.dismiss_tasks(task.task_id for task in dead)
 
 
 def _send_back(context: Context, lease: Lease, task: TaskView, done: dict[str, Any], why: str) -> Any:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import subprocess
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 from tessera.core.clock_and_chance import Runtime
@@ -146,6 +147,12 @@ class RunningSwarm:
             "rev-list", "--count", "--first-parent", f"--grep=^Merge {BRANCHES}", since
         )
         counts, lines = self._store.counts().queues, [f"branches that have landed in {self._into}: {landed}"]
+        remote = self._swarm.landing.push
+        with suppress(GitFailed):  # git knows nothing of the remote's branch
+            if remote and self._repository.git(
+                "rev-list", "-1", f"{remote}/{self._into}..{self._into}", "--"
+            ):
+                lines.append(f"{remote} does not have all of {self._into}: git push {remote} {self._into}")
         for queue, landings in zip(self._swarm.queues, self._landings, strict=True):
             has, dead = counts[queue], counts[queue].dead + counts[landings].dead
             costs = self._store.costs(queue)
