@@ -106,6 +106,15 @@ def test_locks(project: Project) -> None:
     assert users.exists()
 
 
+def test_work_that_was_on_no_branch_is_told_of(project: Project) -> None:
+    said: list[str] = []
+    worktrees, folder = Worktrees(Repository(project.path), said.append), project.path / ".tessera/opened.1"
+    worktrees.add(folder, "main", "--detach")
+    (folder / "mine.txt").touch()
+    worktrees.put_away(folder, "Mine")
+    assert project.holds(f"{said[0].split()[-1]}:mine.txt")
+
+
 def test_leftovers(project: Project) -> None:
     """The worktree of a task that has ended goes, and its work is listed, also what was on no branch. Those
     of waiting and of unknown tasks stay. A name that is taken is passed over.

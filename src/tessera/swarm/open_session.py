@@ -73,10 +73,8 @@ def _files_of(worktree: Worktree, repository: Repository) -> Iterator[Path]:
     if Path(worktree.path).exists():
         yield Path(worktree.path)
         return
-    own, folder = (
-        worktrees.Worktrees(repository),
-        repository.folder(worktrees.FOLDER, f"opened.{os.getpid()}"),
-    )
+    own = worktrees.Worktrees(repository, lambda line: sys.stderr.write(f"{line}\n"))
+    folder = repository.folder(worktrees.FOLDER, f"opened.{os.getpid()}")
     own.add(folder, worktree.branch if worktree.branch in repository.branches() else "HEAD", "--detach")
     try:
         yield folder

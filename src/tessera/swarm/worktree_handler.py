@@ -59,7 +59,7 @@ class WorktreeHandler(ABC):
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
         self._repository = settings.repository
-        self._worktrees = Worktrees(settings.repository)
+        self._worktrees = Worktrees(settings.repository, settings.say)
 
     async def __call__(self, lease: Lease, context: Context) -> Any:
         """What came of the lease."""

@@ -9,7 +9,7 @@ import fcntl
 import hashlib
 import re
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -26,8 +26,10 @@ _NOT_IN_A_NAME: Final = re.compile(r"[^A-Za-z0-9_-]+")
 class Worktrees:
     """The worktrees below a repository's `.tessera`."""
 
-    def __init__(self, repository: Repository) -> None:
+    def __init__(self, repository: Repository, say: Callable[[str], object] = lambda _: None) -> None:
+        """`say` is told when work that was on no branch gets one."""
         self._repository = repository
+        self._say = say
 
     def paths(self, pattern: str = "*") -> list[Path]:
         """The folders that are there."""
@@ -116,7 +118,9 @@ class Worktrees:
         repository.save(path, message)
         commit = repository.git("rev-parse", "HEAD", cwd=path)
         if not repository.git("for-each-ref", "--count=1", "--contains", commit, "refs/heads"):
-            repository.git("branch", f"{BRANCHES}saved.{commit[:8]}", commit)
+            branch = f"{BRANCHES}saved.{commit[:8]}"
+            repository.git("branch", branch, commit)
+            self._say(f"what was changed in {Path(path).name} is on the branch {branch}")
 
     def _task_file(self, path: Path) -> Path:
         return Path(self._repository.git("rev-parse", "--absolute-git-dir", cwd=path), _TASK_FILE)

@@ -54,7 +54,7 @@ class LiveSession:
         self.activity = Activity()
         self._settings = settings
         self.worker = worker
-        self._worktrees = worktrees.Worktrees(repository)
+        self._worktrees = worktrees.Worktrees(repository, settings.say)
         self._scratch = Scratch(FOLDERS)
         self.scratch = self._scratch.path
         self.terminal = Terminal(self.scratch, settings.runtime)
