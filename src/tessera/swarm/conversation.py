@@ -28,7 +28,7 @@ from tessera.core.names import VERSION
 from tessera.core.process_group import Leash
 from tessera.swarm import strays
 from tessera.swarm.agent_runs import AgentRun
-from tessera.swarm.permissions import ALLOW, REFUSE, Request, request_of
+from tessera.swarm.permissions import ALLOW, REFUSE, TOOL_SERVER, Request, request_of
 from tessera.swarm.programs import Program
 
 START_SECONDS: Final = 120.0  # to answer for the first time; some load for long on a busy machine
@@ -139,7 +139,7 @@ class Conversation:
             {} if usd_max is None else {"claudeCode": {"options": {"maxBudgetUsd": usd_max}}}
         )
         server = McpServerStdio(
-            name="tessera", command=tools[0], args=list(tools[1:]),
+            name=TOOL_SERVER, command=tools[0], args=list(tools[1:]),
             env=[EnvVariable(name=name, value=value) for name, value in tools_env.items()],
         )  # fmt: skip
         if session_id and (self._can_resume or self._can_load):

@@ -14,7 +14,9 @@ from msgspec import Struct
 ALLOW, REFUSE = "allow", "refuse"
 ANSWER_SCHEMA: Final = {"enum": [ALLOW, REFUSE]}
 ALL: Final = "all"
-OUR_TOOLS: Final = "mcp__tessera__"
+# The MCP server of a session. `tessera mcp install` enters another one, which must not take its place.
+TOOL_SERVER: Final = "tessera_task"
+OUR_TOOLS: Final = f"mcp__{TOOL_SERVER}__"
 KINDS: Final = (
     "read", "edit", "delete", "move", "search", "execute", "think", "fetch", "switch_mode", "other",
 )  # fmt: skip

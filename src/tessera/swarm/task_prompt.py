@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from tessera.handover.models import Handover
 from tessera.queue.models import Lease, Outcome
+from tessera.swarm.permissions import TOOL_SERVER
 from tessera.swarm.repository import Worktree
 
 NOT_LANDED: Final = "not_landed"  # in the brief of a task whose branch could not be merged
@@ -23,7 +24,7 @@ Do not push, do not switch branches, do not use `git stash`.
 If git refuses a commit because of files that belong to another task, undo your changes to them.
 """
 _TOOLS: Final = """\
-The tools of the MCP server `tessera` are for this task ({task_id}, fencing token {token}):
+The tools of the MCP server `{server}` are for this task ({task_id}, fencing token {token}):
 - `note` tells others what they should know.
 - `ask` asks a person while you go on.
 - `park` ends your work until somebody has answered.
@@ -85,14 +86,15 @@ def first(
     parts += _outcomes("What the parts of this task came to", lease.children)
     parts += _outcomes("What the tasks before this one came to", lease.dependencies)
     rules = rules.format(
-        path=worktree.path, branch=worktree.branch, task_id=lease.task_id, token=lease.fencing_token
-    )
+        path=worktree.path, branch=worktree.branch, task_id=lease.task_id, token=lease.fencing_token,
+        server=TOOL_SERVER,
+    )  # fmt: skip
     return "\n\n".join(part for part in [*parts, f"# How you work\n\n{rules}"] if part)
 
 
 def again(lease: Lease, told: Sequence[str]) -> str:
     """The prompt by which a conversation goes on."""
-    token = f"Your fencing token for the tools of `tessera` is {lease.fencing_token}."
+    token = f"Your fencing token for the tools of `{TOOL_SERVER}` is {lease.fencing_token}."
     return "\n\n".join([*told, f"Go on with the task where you stopped. {token}"])
 
 

@@ -13,6 +13,7 @@ from typing import Any
 from tessera.swarm.live import claude_hook
 from tessera.swarm.live.activity import GREETING, Activity, NewLines, Setup
 from tessera.swarm.live.terminal import Terminal
+from tessera.swarm.permissions import TOOL_SERVER
 from tessera.triage.costs import TOKENS
 from tessera.wake.sessions import claude
 from tessera.wake.sessions.session import Session
@@ -36,10 +37,11 @@ class Claude:
         settings = {
             "hooks": {"PermissionRequest": [{"hooks": [{"type": "command", "command": shlex.join(hook)}]}]},
             "statusLine": {"type": "command", "command": f"cat > {shlex.quote(str(self._status_line))}"},
+            "disabledMcpjsonServers": ["tessera"],  # of `tessera mcp install`: it would stop to ask about it
         }
         server = {"command": setup.tools[0], "args": setup.tools[1:], "env": setup.tools_env}
         tools = setup.scratch / "tools.json"
-        tools.write_text(json.dumps({"mcpServers": {"tessera": server}}))
+        tools.write_text(json.dumps({"mcpServers": {TOOL_SERVER: server}}))
         return [
             "claude", "--settings", json.dumps(settings), "--mcp-config", str(tools),
             "--permission-mode", setup.mode or "default", "--append-system-prompt", GREETING,

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from tessera.swarm.live.activity import GREETING, Activity, NewLines, Setup
 from tessera.swarm.live.terminal import Terminal
+from tessera.swarm.permissions import TOOL_SERVER
 from tessera.wake.sessions import codex
 from tessera.wake.sessions.session import Session, Status
 
@@ -38,7 +39,7 @@ class Codex:
         )
         return [
             "codex", "--no-daemon", "--sandbox", setup.mode or "workspace-write",
-            "--config", f"mcp_servers.tessera={{{table}}}",
+            "--config", f"mcp_servers.{TOOL_SERVER}={{{table}}}",
             f"{GREETING} For now, only say that you are ready.",
         ], dict(setup.tools_env)  # fmt: skip
 

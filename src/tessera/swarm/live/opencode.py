@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from tessera.swarm.live.activity import Activity, Setup
 from tessera.swarm.live.terminal import Terminal
+from tessera.swarm.permissions import TOOL_SERVER
 from tessera.wake.sessions import opencode
 from tessera.wake.sessions.session import Session
 
@@ -31,7 +32,7 @@ class Opencode:
         password = os.environ.setdefault(opencode.SERVER_KEY, os.urandom(16).hex())
         settings = json.loads(os.environ.get(_SETTINGS) or "{}")
         server = {"type": "local", "command": setup.tools, "environment": setup.tools_env}
-        settings.setdefault("mcp", {})["tessera"] = server
+        settings.setdefault("mcp", {})[TOOL_SERVER] = server
         words = ["opencode", "--port", "0", *(("--agent", setup.mode) if setup.mode else ())]
         return words, {_SETTINGS: json.dumps(settings), opencode.SERVER_KEY: password}
 

@@ -109,6 +109,8 @@ class LiveTask:
         if not session.terminal.is_running:
             raise Trouble(f"the session has ended: {session.terminal.last_lines(SCREEN_LINES)}")
         now = session.look()
+        if now.status == "unknown" and self._question is not None:  # a new conversation is no answer
+            return None
         is_taken = self._wake in now.wakes
         seen = (now.status, self._wake, is_taken, now.last_words, now.doing, now.tokens.total(), now.error)
         self._same_looks, self._seen = (self._same_looks + 1 if seen == self._seen else 1), seen
