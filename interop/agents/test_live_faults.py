@@ -40,9 +40,11 @@ def test_kills(swarm: Swarm) -> None:
     the session itself has crashed.
     """
     home, end = swarm.home, threading.Event()
+    cut_off: dict[str, int] = {}  # attempts, by task: a busy program may not take the first one's wake
 
     def script(name: str) -> Steps:
-        if swarm.store.task(name).fencing_token == 1:
+        attempt = swarm.store.task(name).attempts
+        if cut_off.setdefault(name, attempt) == attempt:
             yield swarm.write(f"{name}.before")
             yield from long_turn(end)()
         else:
@@ -60,7 +62,7 @@ def test_kills(swarm: Swarm) -> None:
             up = home.start("tessera", "up")
         swarm.until((home.project / f"{name}.after").exists, "the branch to land")
 
-        branch = "tessera/terminal/1" if name == "terminal" else "HEAD"
+        branch = f"tessera/terminal/{cut_off[name]}" if name == "terminal" else "HEAD"
         assert home.run("git", "show", f"{branch}:{name}.before").strip() == "fine"
         assert home.run("git", "log", "--first-parent", "--format=%s").count(f"tessera/{name}/") == 1
     end.set()
