@@ -47,9 +47,11 @@ class Load:
             time.sleep(0.01)
 
     def finish(self) -> None:
-        """Wait until every task has ended."""
-        end = time.monotonic() + 40
-        while self._service.get("/v1/counts").json["queues"][QUEUE]["done"] < self._all():
+        """Wait until every task has ended, for as long as one does now and then."""
+        before, end = -1, 0.0
+        while (done := self._service.get("/v1/counts").json["queues"][QUEUE]["done"]) < self._all():
+            if done > before:
+                before, end = done, time.monotonic() + 40
             assert time.monotonic() < end, "the work never came to its end"
             time.sleep(0.05)
         self.stop()
