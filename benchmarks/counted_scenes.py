@@ -1,0 +1,100 @@
+"""The scenes that `benchmarks.against` counts. They use only what the library of every version has."""
+
+from __future__ import annotations
+
+import gc
+import json
+import os
+import random
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+import tessera
+
+MARK = "getloadavg"  # valgrind begins a new count at this function of libc, which nothing else calls
+BRIEF = {"text": "x" * 280}
+
+
+def count(name: str, calls: int, act: Callable[[int], object]) -> None:
+    """Call it so often between two marks, with the call's number. Some calls before them warm it up."""
+    warming = max(2, calls // 10)
+    for number in range(warming):
+        act(number)
+    gc.collect()
+    os.getloadavg()
+    before = _written()  # after the mark, at which valgrind writes too
+    for number in range(warming, warming + calls):
+        act(number)
+    written = _written() - before
+    os.getloadavg()
+    print(json.dumps([name, calls, written]), flush=True)
+
+
+def _written() -> int:
+    return int(dict(line.split(": ") for line in Path("/proc/self/io").read_text().splitlines())["wchar"])
+
+
+def tasks(store: tessera.Tessera) -> None:
+    """Single verbs and batches."""
+    task = {"queue": "q", "kind": "k", "brief": BRIEF}
+    store.define_queue("q", heartbeat_seconds=600, lease_seconds=3_600)
+
+    def pair(number: int) -> None:
+        lease = store.claim("q", "w")
+        store.submit(lease.task_id, lease.fencing_token, BRIEF, f"key-{number}")
+
+    def pairs(_: int) -> None:
+        store.submit_batch(
+            {
+                "task_id": one.task_id,
+                "fencing_token": one.fencing_token,
+                "output": BRIEF,
+                "idempotency_key": one.task_id,
+            }
+            for one in store.claim_batch("q", "w", 100)
+        )
+
+    count("enqueue", 200, lambda _: store.enqueue(task))
+    count("enqueue_batch of 1,000", 4, lambda _: store.enqueue_batch([task] * 1_000))
+    count("claim and submit", 400, pair)
+    count("the same in batches of 100", 20, pairs)
+    held = store.claim("q", "w")
+    count("heartbeat", 200, lambda _: store.heartbeat(held.task_id, held.fencing_token))
+    parents = store.claim_batch("q", "w", 12)
+    children = [{"brief": {}}] * 100
+    count("split into 100", 10, lambda n: store.split(parents[n].task_id, parents[n].fencing_token, children))
+    count("cancel of a tree of 100", 10, lambda n: store.cancel(parents[n].task_id, "counted"))
+    count("counts", 100, lambda _: store.counts())
+
+
+def records(store: tessera.Tessera) -> None:
+    """Writes, and searches among them."""
+    chance = random.Random(1)
+    words = [f"{chance.getrandbits(32):x}" for _ in range(500)]
+    texts = [" ".join(chance.choices(words, k=30)) for _ in range(100)]
+
+    def reflexes(number: int) -> None:
+        store.put_records(
+            {"store": "tessera.reflexes", "key": f"{number}-{place}", "value": {"trigger": text, "step": {}}}
+            for place, text in enumerate(texts)
+        )
+
+    count("put_record", 200, lambda n: store.put_record("s", f"key-{n}", {"text": texts[n % 100]}))
+    count("put_records of 100", 5, reflexes)
+    count("search_nouns", 100, lambda n: store.search_nouns(words[n]))
+    count("match_reflex", 30, lambda n: store.match_reflex(words[n]))
+
+
+def blobs(store: tessera.Tessera) -> None:
+    """Bytes in and out."""
+    contents = [random.Random(number).randbytes(4 << 20) for number in range(5)]
+    hashes: list[str] = []
+    count("put_blob of 4 MiB", 3, lambda n: hashes.append(store.put_blob(contents[n])))
+    count("get_blob of 4 MiB", 3, lambda n: store.get_blob(hashes[n]))
+
+
+if __name__ == "__main__":
+    for scenes in (tasks, records, blobs):
+        with tessera.open(f"{sys.argv[1]}/{scenes.__name__}.db") as opened:
+            scenes(opened)
