@@ -206,13 +206,15 @@ class DirectDoor:
             if row.body == "bytes":
                 return carry_out(row.verb(asked, hash_of(body)), self._engine, caller, takes(body))
             return carry_out(row.verb(asked, self._log), self._engine, caller, rest=self._runtime.sleep)
-        wait_us = int(waitable.seconds(asked) * SECOND_US)
-        until_us = self._runtime.elapsed_us() + wait_us
+        engine, seconds = self._engine, waitable.seconds(asked)
+        until_us = self._runtime.elapsed_us() + int(seconds * SECOND_US) if seconds else 0
         while True:
-            read, submit = self._engine.read, self._engine.submit
-            answer = read(run, caller, asked) if row.reads else submit(run, caller, asked).result()
-            left = (until_us - self._runtime.elapsed_us()) / SECOND_US
-            if left <= 0 or waitable.is_enough(answer):
+            answer = (
+                engine.read(run, caller, asked) if row.reads else engine.submit(run, caller, asked).result()
+            )
+            if not seconds or waitable.is_enough(answer):
+                return answer
+            if (left := (until_us - self._runtime.elapsed_us()) / SECOND_US) <= 0:
                 return answer
             self._runtime.sleep(min(left, self._look_seconds))
             caller = self._caller()

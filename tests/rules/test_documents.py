@@ -169,3 +169,10 @@ def test_front_matter_is_found_whatever_ends_its_lines() -> None:
     page = b"---\r\ntitle: Signing keys\r\ntags: a\r\n---\r\n# How to sign\r\n"
 
     assert of_bytes(page, key="page.md").title == "Signing keys"
+
+
+def test_nothing_unseen_is_taken_for_printable() -> None:
+    """A line that is printable is spared the pattern, so the pattern may find nothing in one."""
+    unseen = [char for char in map(chr, range(0x110000)) if plain_text._UNSEEN.match(char)]
+    assert "\ufffd" in unseen
+    assert {plain_text.line(f"a{char}b") for char in unseen} == {"a b"}

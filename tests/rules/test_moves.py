@@ -224,7 +224,9 @@ def test_a_new_task(given: dict[str, Any], state: int, reason: int | None, due: 
     """A task begins ready or waiting by what it depends on, and is due by its delay only once it is ready."""
     task = transitions.NewTask(
         **{
-            **dict(task_id="t", queue=1, kind="k", effect=0, priority=0, brief="{}", sha256="", now=NOW),
+            **dict(
+                task_id="t", queue=1, kind="k", effect=0, priority=0, brief="{}", sha256="", title="", now=NOW
+            ),
             **given,
         }
     )

@@ -89,9 +89,8 @@ def on_new_stack(work: Callable[..., Result], *args: Any) -> Result:
 
 def _canonical(raw: Raw | bytes, where: str, bytes_max: int, is_new_stack: bool = False) -> str:
     document = bytes(raw)
-    too_long = f"{where}: more than {bytes_max} bytes of canonical JSON"
     if len(document) > bytes_max and len(document) - len(document.translate(None, _KEPT)) > bytes_max:
-        raise InvalidRequest(too_long)  # before millions of values are made of it
+        raise _too_long(where, bytes_max)  # before millions of values are made of it
     try:
         value = _decode(document)
         text = _encode(value)
@@ -100,13 +99,17 @@ def _canonical(raw: Raw | bytes, where: str, bytes_max: int, is_new_stack: bool 
             raise
         raise _refusal(document, where, _reason(error)) from error
     if len(text) > bytes_max:
-        raise InvalidRequest(too_long)
+        raise _too_long(where, bytes_max)
     if _may_be_long_or_deep(document):
         _refuse_long_and_deep(value, document, where)
     if not text.isascii() and _orders_may_differ(text):
         _sort_by_utf16(value)
         text = _encode_as_ordered(value)
     return text.decode()
+
+
+def _too_long(where: str, bytes_max: int) -> InvalidRequest:
+    return InvalidRequest(f"{where}: more than {bytes_max} bytes of canonical JSON")
 
 
 def strict_json(value: object, where: str = "") -> bytes:

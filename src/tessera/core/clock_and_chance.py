@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import os
 import random
+import struct
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -22,7 +23,7 @@ class Runtime:
     uniform: Callable[[float, float], float]
     token: Callable[[], str]  # a fresh bearer secret of 32 random bytes
     new_id: Callable[[str], str]  # prefix -> an id that sorts by creation
-    reach: Callable[[str], None]  # a named crash point; nothing in production
+    reach: Callable[[str], object]  # a named crash point; nothing in production
     scripted: bool = False  # whether now_us counts also for a store that has a clock of its own
 
 
@@ -36,7 +37,7 @@ def real_runtime() -> Runtime:
         uniform=random.SystemRandom().uniform,
         token=_token,
         new_id=_ids(),
-        reach=_dies_at(at) if at else _goes_on,
+        reach=_dies_at(at) if at else len,  # which does nothing, at a tenth of a Python function's cost
     )
 
 
@@ -59,6 +60,9 @@ def _draw_anew() -> None:
 os.register_at_fork(after_in_child=_draw_anew)
 
 
+_halves = struct.Struct(">QQ").pack
+
+
 def _ids() -> Callable[[str], str]:
     """UUIDv7 in hex (RFC 9562 §5.7): 48 bits of milliseconds, a 12-bit count within one, 62 random bits."""
     chance = random.Random(os.urandom(32))  # noqa: S311 - ids are names, not secrets
@@ -68,18 +72,13 @@ def _ids() -> Callable[[str], str]:
     def new_id(prefix: str) -> str:
         nonlocal last_ms, count
         now_ms = time.time_ns() // 1_000_000
-        count = count + 1 if now_ms <= last_ms else 0
-        last_ms = max(now_ms, last_ms)
-        if count > 0xFFF:
+        if now_ms > last_ms:
+            last_ms, count = now_ms, 0
+        elif (count := count + 1) > 0xFFF:
             last_ms, count = last_ms + 1, 0
-        tail = 1 << 63 | chance.getrandbits(62)
-        return f"{prefix}{last_ms:012x}7{count:03x}{tail:016x}"
+        return prefix + _halves(last_ms << 16 | 0x7000 | count, 1 << 63 | chance.getrandbits(62)).hex()
 
     return new_id
-
-
-def _goes_on(_point: str) -> None:
-    """Production: crash points are only names."""
 
 
 def _dies_at(setting: str) -> Callable[[str], None]:

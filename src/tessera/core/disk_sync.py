@@ -32,7 +32,4 @@ def fsync(file: int) -> None:
 
 def fdatasync(file: int) -> None:
     """The same for a file's bytes and size; its times may be lost. macOS does not tell them apart."""
-    if hasattr(os, "fdatasync"):
-        os.fdatasync(file)
-    else:
-        fsync(file)
+    getattr(os, "fdatasync", fsync)(file)

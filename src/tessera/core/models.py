@@ -82,7 +82,9 @@ def decode(document: bytes, model: type[AnyModel], elsewhere: Collection[str] = 
 
         said = lone_surrogate(error, document) or _said(*expected(error, model, elsewhere=elsewhere))
         raise InvalidRequest(said) from error
-    return _kept(found) if b"\\u" in document or b"\xef\xb7\x90" in document else found
+    # One byte is found ten times as fast as two, and most documents have neither of the first ones.
+    is_odd = (0x5C in document and b"\\u" in document) or (0xEF in document and b"\xef\xb7\x90" in document)
+    return _kept(found) if is_odd else found
 
 
 def convert(fields: dict[str, str], model: type[AnyModel]) -> AnyModel:

@@ -12,16 +12,14 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
 
 
-@lru_cache(maxsize=4_096)  # the verbs of one transaction share their instants
-def rfc3339(instant_us: int) -> str:
-    """An instant as the wire shows it: UTC, six digits of microseconds, `Z`. (RFC 3339; contract §2.)"""
-    return rfc3339_once(instant_us)
-
-
 def rfc3339_once(instant_us: int) -> str:
-    """The same for an instant that is written once."""
+    """An instant as the wire shows it: UTC, six digits of microseconds, `Z`. (RFC 3339; contract §2.)"""
     seconds, micros = divmod(instant_us, SECOND_US)
     return f"{_second(seconds)}.{str(micros).zfill(6)}Z"
+
+
+# The same, remembered: the verbs of one transaction share their instants.
+rfc3339 = lru_cache(maxsize=4_096)(rfc3339_once)
 
 
 def rfc3339_or_none(instant_us: int | None) -> str | None:

@@ -16,21 +16,30 @@ _NAMES: Final = (
     "title", "name", "subject", "summary", "question", "goal", "task", "instructions", "prompt",
     "description", "message", "text", "url", "path", "file",
 )  # fmt: skip
-_Named: Final = msgspec.defstruct("_Named", [(name, Any, None) for name in _NAMES])
+_read_named: Final = msgspec.json.Decoder(
+    msgspec.defstruct("Named", [(name, Any, None) for name in _NAMES])
+).decode
 _STRING: Final = r'"((?:[^"\\]|\\.)*)("?)'
 
 
 def given(title: str | None) -> str | None:
     """A title that was chosen, in one line; None if there is nothing in it."""
-    return plain_text.line(title or "") or None
+    return (title and plain_text.line(title)) or None
+
+
+def of_task(title: str | None, brief: str) -> str:
+    """The title that was chosen, else one from the brief."""
+    return (title and given(title)) or of_brief(brief)
 
 
 def of_brief(brief: str) -> str:
     """The field of a brief that says what the task is about, else the brief's first words, in one line; empty
     if the brief is.
     """
+    if brief == "{}":
+        return ""
     try:
-        named = msgspec.json.decode(brief, type=_Named)  # what has other names is passed over
+        named = _read_named(brief)  # what has other names is passed over
     except RecursionError:  # the caller's own calls leave no room for a deep brief
         return of_beginning(brief[:BEGINNING_CHARS])
     for said in filter(None, msgspec.structs.astuple(named)):

@@ -18,24 +18,28 @@ _FLAT: Final = frozenset(("str", "int", "float", "bool", "None", "UnsetType", "l
 
 def with_values(answer: Any) -> Any:
     """The answer with its raw documents decoded."""
-    if isinstance(answer, Raw):
+    kind: type = type(answer)
+    if kind is Raw:
         try:
             return msgspec.json.decode(answer)
         except RecursionError:
             return on_new_stack(msgspec.json.decode, answer)
-    if isinstance(answer, list):
-        return [with_values(item) for item in answer]
-    if isinstance(answer, models.Model) and (names := _nested(type(answer))):
-        held = {name: with_values(value) for name in names if (value := getattr(answer, name))}
-        return replace(answer, **held) if held else answer
-    return answer
+    if kind is list:
+        return list(map(with_values, answer))
+    held = {}
+    for name in _nested(kind):
+        if value := getattr(answer, name):
+            held[name] = with_values(value)
+    return replace(answer, **held) if held else answer
 
 
 @cache
-def _nested(model: type[models.Model]) -> tuple[str, ...]:
+def _nested(model: type) -> tuple[str, ...]:
     """The fields that may be documents or hold some. Annotations are read as they are written: to evaluate
     them would cost a command more than its request.
     """
+    if not issubclass(model, models.Model):
+        return ()
     written = {
         name: str(hint) for one in reversed(model.__mro__) for name, hint in get_annotations(one).items()
     }

@@ -12,6 +12,7 @@ from tessera.core.errors import IdempotencyConflict, NotFound
 from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.core.names import EFFECT_RANK, LITE
 from tessera.core.states import ENDED
+from tessera.handover import titles
 from tessera.lite import workspace_views
 from tessera.lite.models import LiteTaskSpec
 from tessera.queue import briefs, removed_tasks, requirements, tasks
@@ -49,6 +50,7 @@ def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, ask: Lit
         priority=ask.priority,
         brief=brief,
         sha256=briefs.digest(brief),
+        title=titles.of_brief(brief),
         now=tx.now,
         depends_on=depends_on,
         pending_deps=_unresolved(ask, known),

@@ -28,7 +28,7 @@ def accepted(document: Raw, where: str) -> str:
 
 def digest(brief: str) -> str:
     """The SHA-256 of a brief's canonical bytes, in hex."""
-    return _digest(brief.encode())
+    return hashlib.sha256(brief.encode()).hexdigest()
 
 
 class Brief(Struct, frozen=True):
@@ -40,29 +40,26 @@ class Brief(Struct, frozen=True):
 
 def hashes(tx: Transaction, serials: Sequence[int]) -> dict[int, str]:
     """The hashes that the briefs of some tasks had when they were stored, by serial."""
-    if not serials:
-        return {}
     return {row.serial: row.sha256 for row in tx.all("brief_hashes_of", serials=json_text(serials))}
 
 
 def intact(tx: Transaction, task: TaskRow) -> Brief | None:
     """The task's brief as it was stored; None if it is damaged, so that nobody works on half a brief."""
-    return each_intact(tx, [task]).get(task.serial)
+    stored: BriefRow | None = tx.one("brief_of", serial=task.serial)
+    return None if stored is None else read(stored)
 
 
 def each_intact(tx: Transaction, tasks: Sequence[TaskRow]) -> dict[int, Brief]:
     """The same for several, by serial; a damaged one is left out."""
     if len(tasks) == 1:
-        only = tx.one("brief_of", serial=tasks[0].serial)
-        stored: list[BriefRow] = [] if only is None else [only]
-    else:
-        stored = tx.all("briefs_of", serials=json_text([task.serial for task in tasks]))
+        return {} if (only := intact(tx, tasks[0])) is None else {tasks[0].serial: only}
+    stored: list[BriefRow] = tx.all("briefs_of", serials=json_text([task.serial for task in tasks]))
     return {one.serial: brief for one in stored if (brief := read(one)) is not None}
 
 
 def read(stored: BriefRow | ReadyRow) -> Brief | None:
     """A brief that came with a row; None if it is damaged or not there."""
-    if stored.brief is None or _digest(stored.brief) != stored.sha256:
+    if stored.brief is None or hashlib.sha256(stored.brief).hexdigest() != stored.sha256:
         return None
     return Brief(stored.brief.decode(), stored.traceparent)
 
@@ -77,7 +74,3 @@ def trace_of(tx: Transaction, _runtime: Runtime, task_id: str) -> str | None:
     found = tx.one("traceparent_of", task_id=task_id)
     trace: str | None = None if found is None else found.value
     return trace
-
-
-def _digest(brief: bytes) -> str:
-    return hashlib.sha256(brief).hexdigest()

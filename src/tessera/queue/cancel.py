@@ -57,9 +57,13 @@ def plan_cancellation(tx: Transaction, rows: Sequence[TaskRow]) -> Cancellation:
     below = {one.serial for several in under.values() for one in several}
     roots = [row for row in rows if row.serial not in below]
     family: dict[int, TaskRow | Descendant] = {one.serial: one for row in roots for one in under[row.serial]}
+    # A descendant's parent ends with it, and one that was never leased has no model job.
+    named = [row.serial for row in roots]
+    awaited = sorted([*named, *(one.serial for one in family.values() if one.dependents)])
+    begun = sorted([*named, *(one.serial for one in family.values() if one.fencing_token)])
     family |= {row.serial: row for row in roots}
-    waiters = [one for one in dependencies.awaiting_any(tx, sorted(family)) if one.task.serial not in family]
-    return Cancellation(roots, under, family, waiters, cancelled_jobs.running(tx, sorted(family)))
+    waiters = [one for one in dependencies.awaiting_any(tx, awaited) if one.task.serial not in family]
+    return Cancellation(roots, under, family, waiters, cancelled_jobs.running(tx, begun))
 
 
 def carry_out(

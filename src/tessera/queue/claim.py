@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 from functools import partial
-from itertools import islice
+from itertools import islice, repeat
 
 from msgspec import Struct, structs
 
@@ -54,21 +54,18 @@ class Heads:
 
     def __init__(self, tx: Transaction, asks: Sequence[tuple[Caller, Claim]]) -> None:
         self._tx = tx
+        self._asks = asks
         self._alike: dict[tuple[object, ...], int] = {}  # how much is wanted by claims that look the same
-        for caller, ask in asks:
-            looks = similar_claims.looks(caller, ask)
-            self._alike[looks] = self._alike.get(looks, 0) + similar_claims.limit(ask)
+        self.picks: list[Pick] = []  # of all claims so far
         # A line's first tasks, and whether these are all.
         self._read: dict[Line, tuple[deque[TaskRow], bool]] = {}
         self._briefs: dict[int, Brief] = {}  # of the tasks read, those that are whole
         self._taken: set[int] = set()
         self._keyed: dict[tuple[str | None, str], list[Pick]] = {}
-        self._due: dict[int, int] = {}
         self._openings: dict[int, Openings] = {}  # of queues with limits
         self._starts: dict[int, Start] = {}  # by task, of those found the short way
         self._started: Start | None = None
         self._last: tuple[tuple[object, ...], Sources] | None = None
-        self._is_lone = len(asks) == 1 and similar_claims.limit(asks[0][1]) == 1
 
     def sources(self, runtime: Runtime, caller: Caller, ask: Claim) -> Sources:
         """The queues that a claim may draw from, settled, and what it may take of them; or a refusal. A claim
@@ -85,7 +82,7 @@ class Heads:
         """
         limit = similar_claims.limit(ask)
         if queue.limited:
-            found = self._first_limited(queue, filters, limit, self._alike[similar_claims.looks(caller, ask)])
+            found = self._first_limited(queue, filters, limit, self._wanted(caller, ask, limit))
             new = [
                 task for task in found if not isinstance(task, GroupedRow) and task.serial not in self._briefs
             ]
@@ -94,7 +91,7 @@ class Heads:
             return found
         line = (queue.queue, *filters)
         if line not in self._read:
-            self._look(line, self._alike[similar_claims.looks(caller, ask)])
+            self._look(line, self._wanted(caller, ask, limit))
         while True:
             tasks_, whole = self._read[line]
             while tasks_ and tasks_[0].serial in self._taken:
@@ -106,13 +103,24 @@ class Heads:
                 return free
             self._look(line, limit)
 
+    def _wanted(self, caller: Caller, ask: Claim, limit: int) -> int:
+        """How many tasks a claim may get, together with those that look like it."""
+        if len(self._asks) == 1:
+            return limit
+        if not self._alike:
+            for whose, other in self._asks:
+                looks = similar_claims.looks(whose, other)
+                self._alike[looks] = self._alike.get(looks, 0) + similar_claims.limit(other)
+        return self._alike[similar_claims.looks(caller, ask)]
+
     def _first_limited(self, queue: QueueRow, filters: Filters, limit: int, wanted: int) -> list[TaskRow]:
         """The same where tasks may be held back. A claim that is alone and wants one task has the short
         way.
         """
         openings = self._openings.get(queue.queue)
         if openings is None:
-            if self._is_lone and queue.limited == 1 and (start := first_start(self._tx, queue, filters)):
+            is_lone = len(self._asks) == 1 and limit == 1
+            if is_lone and queue.limited == 1 and (start := first_start(self._tx, queue, filters)):
                 self._starts[start.task.serial] = start
                 if isinstance(start.task, GroupedRow) and (brief := briefs.read(start.task)) is not None:
                     self._briefs[start.task.serial] = brief
@@ -153,10 +161,7 @@ class Heads:
         """Note what a claim has got: for claims after it under the same key, and for when it falls due."""
         if ask.idempotency_key is not None:
             self._keyed.setdefault((caller.key_id, ask.idempotency_key), []).extend(picks)
-        for pick in picks:
-            assert pick.after.expires_at is not None
-            queue, at = pick.queue.queue, pick.after.expires_at
-            self._due[queue] = min(at, self._due.get(queue, at))
+        self.picks += picks
 
     def under(self, caller: Caller, queues: list[QueueRow], claim_key: str) -> list[Pick]:
         """What claims before this one got from these queues under the same key."""
@@ -166,7 +171,8 @@ class Heads:
 
     def due(self, queue: QueueRow) -> int | None:
         """When the first lease of the claims before this one lapses."""
-        return self._due.get(queue.queue)
+        lapses = (pick.after.expires_at for pick in self.picks if pick.queue.queue == queue.queue)
+        return min(filter(None, lapses), default=None)
 
     def passed_over(self, line: Line) -> bool:
         """Whether tasks of a line are ready that could not be read, because others hold them just now."""
@@ -199,15 +205,10 @@ def claims(
     """Several callers' claims, in order; each is answered, or refused, as if it were alone."""
     heads = Heads(tx, asks)
     decided = [refusal_or(_decide, tx, runtime, caller, ask, heads) for caller, ask in asks]
-    picks = [one for some in decided if isinstance(some, list) for one in some if isinstance(one, Pick)]
     runtime.reach("claim.read")
 
-    if picks:
-        before, after = [pick.before for pick in picks], [pick.after for pick in picks]
-        tasks.move_all(tx, before, after, "claimed", [task.key_id for task in after])
-        shown = {(row.queue, row.worker, row.kind): row for pick in picks for row in pick.shown}
-        if shown:
-            tx.save_all("show_instructions", list(shown.values()))
+    if heads.picks:
+        _write(tx, heads.picks)
     heads.write()
     runtime.reach("claim.written")
     return [
@@ -245,6 +246,20 @@ def _decide(
     return picks or _empty(tx, runtime, queues, filters, heads)
 
 
+def _write(tx: Transaction, picks: list[Pick]) -> None:
+    before, after, key_ids = [], [], []
+    shown: dict[tuple[int, str, str], ShownRow] = {}
+    for pick in picks:
+        before.append(pick.before)
+        after.append(pick.after)
+        key_ids.append(pick.after.key_id)
+        for row in pick.shown:
+            shown[row.queue, row.worker, row.kind] = row
+    tasks.move_all(tx, before, after, "claimed", key_ids)
+    if shown:
+        tx.save_all("show_instructions", list(shown.values()))
+
+
 def _sources(tx: Transaction, runtime: Runtime, caller: Caller, ask: Claim) -> Sources:
     queues = [tasks.queue_known(tx, caller, name) for name in _names(ask)]
     for queue in queues:
@@ -262,10 +277,11 @@ def _picked(
     filters: Filters, heads: Heads,
 ) -> list[tuple[TaskRow, QueueRow]]:  # fmt: skip
     """The tasks that go first. Of several queues each draw serves one, in proportion to their weights."""
-    lines = [[] if queue.paused else heads.first(queue, filters, caller, ask) for queue in queues]
     if len(queues) == 1:
-        picked = [(task, queues[0]) for task in lines[0]]
+        line = [] if queues[0].paused else heads.first(queues[0], filters, caller, ask)
+        picked = list(zip(line, repeat(queues[0])))
     else:
+        lines = [[] if queue.paused else heads.first(queue, filters, caller, ask) for queue in queues]
         draws = (runtime.uniform(0.0, 1.0) for _ in range(similar_claims.limit(ask)))
         dealt = queue_shares.deal([queue.weight for queue in queues], [len(line) for line in lines], draws)
         waiting = [iter(line) for line in lines]
@@ -303,12 +319,11 @@ def _with_handover(
 
 
 def _shown(ask: Claim, decided: list[Pick] | list[Lease]) -> Lease | Leases:
-    shown = [_lease(one) if isinstance(one, Pick) else one for one in decided]
-    return Leases(leases=shown) if isinstance(ask, ClaimBatch) else shown[0]
+    return Leases(leases=list(map(_lease, decided))) if isinstance(ask, ClaimBatch) else _lease(decided[0])
 
 
-def _lease(pick: Pick) -> Lease:
-    return leases.shown(pick.queue, pick.after, pick.contents)
+def _lease(one: Pick | Lease) -> Lease:
+    return leases.shown(one.queue, one.after, one.contents) if isinstance(one, Pick) else one
 
 
 def _names(ask: Claim) -> list[str]:

@@ -25,9 +25,10 @@ def heartbeat(tx: Transaction, runtime: Runtime, caller: Caller, ask: Heartbeat)
     then on, and no failure is counted. If that was answered and the answer got lost, asking again under the
     old token gives the new lease.
     """
-    text_sizes.refuse_longer(ask.progress, "progress", PROGRESS_BYTES_MAX)
+    if ask.progress is not None:
+        text_sizes.refuse_longer(ask.progress, "progress", PROGRESS_BYTES_MAX)
     checkpoint = None
-    if bytes(ask.checkpoint) != bytes(NULL):
+    if ask.checkpoint != NULL:
         checkpoint = canonical(ask.checkpoint, "checkpoint", CHECKPOINT_BYTES_MAX)
     again = ask.renew and _was_renewed(tx, ask)
     task, queue = leases.held(tx, caller, ask.task_id, ask.fencing_token + again)

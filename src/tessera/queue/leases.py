@@ -93,6 +93,8 @@ def brief_alone(tx: Transaction, task: TaskRow) -> Contents:
 
 def contents(tx: Transaction, task: TaskRow, brief: Brief) -> Contents:
     """What a new lease carries. A plain task's carries nothing but the brief."""
+    if not (task.children or task.dependencies or task.parks or task.parent):
+        return Contents(brief, None)
     room = LEASE_OUTPUTS_BYTES_MAX
     children: list[Outcome] = []
     dependencies: list[Outcome] = []

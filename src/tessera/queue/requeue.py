@@ -14,7 +14,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidState
 from tessera.core.states import CANCELLED, DEAD
-from tessera.handover import handover
+from tessera.handover import handover, titles
 from tessera.queue import briefs, tasks, unique_tasks
 from tessera.queue.models import Enqueued, TaskRef
 from tessera.queue.rows import TaskRow
@@ -45,7 +45,7 @@ def requeue(tx: Transaction, runtime: Runtime, caller: Caller, ask: TaskRef) -> 
     new = unique_tasks.inherited(tx, [task])
     runtime.reach("requeue.read")
 
-    said = {task.task_id: {"requeued_from": dead.task_id}}
+    said = {task.task_id: json_text({"requeued_from": dead.task_id})}
     tasks.add_all(tx, new, "requeued", caller.key_id, said)
     if progress is not None and progress.checkpoint is not None:
         tx.write("hand_on_checkpoint", task_id=task.task_id, serial=dead.serial)
@@ -69,7 +69,7 @@ def renewed(
         requeued_from=ended.serial,
         requirement=ended.requirement,
         traceparent=brief.traceparent,
-        own_title=title,
+        title=titles.of_task(title, brief.text),
         uses=ended.uses,
     )
 

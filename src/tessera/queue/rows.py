@@ -158,6 +158,7 @@ class Descendant(Row, frozen=True):
     state: int
     fencing_token: int
     uses: str | None
+    dependents: int
     worker: str | None
 
 

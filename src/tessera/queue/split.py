@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from msgspec import structs
-
 from tessera.access import grants
 from tessera.access.grants import Caller
+from tessera.core.canonical_json import json_text
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, ScopeDenied
 from tessera.core.limits import DESCENDANTS_UNFINISHED_MAX, NESTING_LEVELS_MAX
@@ -36,26 +35,23 @@ def split(tx: Transaction, runtime: Runtime, caller: Caller, ask: Split) -> Chil
         raise InvalidRequest(f"children: nesting stops at {NESTING_LEVELS_MAX} levels")
     task_ids = tuple(child.task_id or runtime.new_id("t_") for child in ask.children)
     chosen = [child.task_id for child in ask.children if child.task_id is not None]
-    if tasks.named(tx, task_ids) or removed_tasks.of_tasks(tx, chosen):
+    if tasks.named(tx, chosen) or removed_tasks.of_tasks(tx, chosen):
         raise InvalidRequest("children: a task id is in use already")
     trace = briefs.trace_of(tx, runtime, parent.task_id)
     children = [
-        structs.replace(
-            _child(tx, caller, parent, queue, task_ids, index, child, documents[index]),
-            traceparent=trace,
-        )
+        _child(tx, caller, parent, queue, task_ids, index, child, documents[index], trace)
         for index, child in enumerate(ask.children)
     ]
     _refuse_too_many(tx, parent, len(children))
     lanes = tasks.missing_lanes(tx, {(child.queue, child.kind, child.effect) for child in children})
-    unlimited = task_groups.unlimited(tx, [(child.queue, child.uses) for child in children])
+    unlimited = task_groups.unlimited(tx, children)
     children, asked = requirements.inherited(tx, parent, children)
     runtime.reach("split.read")
 
     tasks.add_lanes(tx, lanes)
     task_groups.limit(tx, unlimited)
     requirements.add(tx, asked)
-    born = {child.task_id: {"parent": parent.task_id} for child in children}
+    born = dict.fromkeys(task_ids, json_text({"parent": parent.task_id}))
     tasks.add_all(tx, children, "enqueued", caller.key_id, born)
     after = transitions.split(parent, tx.now, len(children))
     tasks.move(tx, parent, after, "split", caller.key_id, children=len(children))
@@ -69,7 +65,7 @@ def _briefs(ask: Split) -> list[str]:
     if len(set(named)) < len(named):
         raise InvalidRequest("children: a task id is given twice")
     for index, child in enumerate(ask.children):
-        if any(not 0 <= earlier < index for earlier in child.after):
+        if child.after and any(not 0 <= earlier < index for earlier in child.after):
             raise InvalidRequest(f"children[{index}].after: not the index of an earlier child")
     return [briefs.accepted(child.brief, f"children[{i}].brief") for i, child in enumerate(ask.children)]
 
@@ -84,7 +80,7 @@ def _refuse_too_many(tx: Transaction, parent: TaskRow, children: int) -> None:
 
 def _child(
     tx: Transaction, caller: Caller, parent: TaskRow, queue: QueueRow, task_ids: tuple[str, ...], index: int,
-    child: Child, brief: str,
+    child: Child, brief: str, trace: str | None,
 ) -> NewTask:  # fmt: skip
     """Fill in what the parent supplies, and refuse what it may not hand on."""
     effect = parent.effect if child.effect_class is None else EFFECT_RANK[child.effect_class]
@@ -94,8 +90,9 @@ def _child(
     grants.holds_effect(caller, effect)
     if effect > parent.effect:
         raise ScopeDenied(f"children[{index}].effect_class: broader than the parent's")
-    _refuse_leaving(home, queue, kind, brief, f"children[{index}]")
-    depends_on = tuple(task_ids[earlier] for earlier in dict.fromkeys(child.after))
+    if home.workspace_id or queue.workspace_id:
+        _refuse_leaving(home, queue, kind, brief, f"children[{index}]")
+    depends_on = tuple(map(task_ids.__getitem__, dict.fromkeys(child.after)))
     return NewTask(
         task_id=task_ids[index],
         queue=queue.queue,
@@ -109,7 +106,8 @@ def _child(
         pending_deps=len(depends_on),
         parent=parent.serial,
         depth=parent.depth + 1,
-        own_title=titles.given(child.title),
+        title=titles.of_task(child.title, brief),
+        traceparent=trace,
         uses=_uses(parent, child),
     )
 
@@ -127,8 +125,6 @@ def _refuse_leaving(home: QueueRow, queue: QueueRow, kind: str, brief: str, plac
     """
     if queue.workspace_id != home.workspace_id:
         raise InvalidRequest(f"{place}.queue: belongs to another workspace than its parent's")
-    if home.workspace_id is None:
-        return
     if kind != LITE:
         raise InvalidRequest(f"{place}.kind: in a workspace every task is {LITE}")
     brief_details.of_brief(brief, place)

@@ -612,14 +612,16 @@ select count(*) - 1 as value from family;
 -- name: unfinished_under
 -- row: Descendant
 -- A task's descendants that have not ended, whole generations at a time.
-with recursive family (serial, generation) as (
-  select serial, 1 from tasks where parent = :serial and state < 3
-  union all select t.serial, f.generation + 1
-  from family f cross join tasks t on t.parent = f.serial and t.state < 3
+with recursive family as (
+  select serial, task_id, queue, state, fencing_token, uses, dependents, children, 1 as generation
+  from tasks where parent = :serial and state < 3
+  union all
+  select t.serial, t.task_id, t.queue, t.state, t.fencing_token, t.uses, t.dependents, t.children, f.generation + 1
+  from family f cross join tasks t on t.parent = f.serial and t.state < 3 where f.children > 0
 )
-select t.serial, t.task_id, t.queue, t.state, t.fencing_token, t.uses, h.worker
-from family f cross join tasks t on t.serial = f.serial left join leases h on h.serial = t.serial
-order by f.generation, t.serial;
+select f.serial, f.task_id, f.queue, f.state, f.fencing_token, f.uses, f.dependents, h.worker
+from family f left join leases h on h.serial = f.serial
+order by f.generation, f.serial;
 
 -- name: cancel_tasks
 -- Several tasks that are to be done no more: a JSON array of serials.

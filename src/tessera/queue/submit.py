@@ -45,29 +45,23 @@ class Endings:
     earlier one counts as stored.
     """
 
-    def __init__(self, tx: Transaction, asks: Sequence[Submit]) -> None:
-        self.by_key: dict[str, Ending] = {}
+    def __init__(self, tx: Transaction, asks: Sequence[tuple[Caller, Submit]]) -> None:
+        self.ended: list[Ending] = []
         self.handed_in: set[int] = set()  # tasks, by serial
-        self._tasks = tasks.each_known(tx, [ask.task_id for ask in asks])
-        keys = [ask.idempotency_key for ask in asks if ask.idempotency_key is not None]
-        self._results = _results(tx, keys)
-        self._removed = removed_tasks.under_keys(tx, [key for key in keys if key not in self._results])
+        task_ids, keys = [], []
+        for _, ask in asks:
+            task_ids.append(ask.task_id)
+            if ask.idempotency_key is not None:
+                keys.append(ask.idempotency_key)
+        self.tasks = tasks.each_known(tx, task_ids)  # those that exist, by id
+        self.results = _results(tx, keys)  # by idempotency key
+        new = [key for key in keys if key not in self.results] if self.results else keys
+        self.removed = removed_tasks.under_keys(tx, new)  # results of tasks that are no more, by their keys
 
-    def task(self, task_id: str) -> TaskRow | None:
-        """The task's row; None if there is no such task, or not any more."""
-        return self._tasks.get(task_id)
-
-    def first_result(self, key: str) -> ResultRow | None:
-        """What was stored under an idempotency key."""
-        return self.by_key[key].result if key in self.by_key else self._results.get(key)
-
-    def is_of_removed(self, key: str) -> bool:
-        """Whether a result of a task that was removed since was stored under an idempotency key."""
-        return key in self._removed
-
-    def add(self, key: str, ending: Ending) -> None:
+    def add(self, ending: Ending) -> None:
         """Count one more as stored."""
-        self.by_key[key] = ending
+        self.ended.append(ending)
+        self.results[ending.result.idempotency_key] = ending.result
         self.handed_in.add(ending.before.serial)
 
 
@@ -75,14 +69,15 @@ def submits(
     tx: Transaction, runtime: Runtime, asks: Sequence[tuple[Caller, Submit]]
 ) -> list[Receipt | TesseraError]:
     """Several callers' submits, in order, each standing alone: one that is refused leaves the others be."""
-    endings = Endings(tx, [ask for _, ask in asks])
+    endings = Endings(tx, asks)
     outcomes = [refusal_or(_decide, tx, runtime, caller, ask, endings) for caller, ask in asks]
-    ended = list(endings.by_key.values())
+    ended = endings.ended
     waiters = dependencies.awaiting(tx, [one.after for one in ended if one.after.state in ENDED])
     runtime.reach("submit.read")
 
     if ended:
         _write(tx, ended)
+    if waiters:
         dependencies.release(tx, waiters)
     runtime.reach("submit.written")
     return outcomes
@@ -109,18 +104,19 @@ def _decide(tx: Transaction, runtime: Runtime, caller: Caller, ask: Submit, endi
             "idempotency_key: missing; choose one per submit and keep it for retries (of a single submit "
             "over HTTP it is the header idempotency-key)"
         )
-    text_sizes.refuse_longer(ask.error, "error", ERROR_BYTES_MAX)
+    if ask.error is not None:
+        text_sizes.refuse_longer(ask.error, "error", ERROR_BYTES_MAX)
     output = canonical(ask.output, "output", OUTPUT_BYTES_MAX)
-    task = endings.task(ask.task_id)
+    task = endings.tasks.get(ask.task_id)
     if task is None:
-        return removed_tasks.replayed(tx, caller, ask, is_taken=endings.first_result(key) is not None)
+        return removed_tasks.replayed(tx, caller, ask, is_taken=key in endings.results)
     queue = tasks.queue_of(tx, task)
     if not grants.sees_workspace(caller, queue.workspace_id):
         raise NotFound("no such task")
     grants.covers_task(caller, queue.name, task.kind)
-    if (first := endings.first_result(key)) is not None:
+    if (first := endings.results.get(key)) is not None:
         return _replayed(task, first)
-    if endings.is_of_removed(key):
+    if key in endings.removed:
         raise IdempotencyConflict(_OTHERS_KEY)
     if task.serial in endings.handed_in:
         raise StaleLease
@@ -141,7 +137,7 @@ def _decide(tx: Transaction, runtime: Runtime, caller: Caller, ask: Submit, endi
         submitted_at=tx.now,
         state=after.state,
     )
-    endings.add(key, Ending(caller.key_id, task, after, failure, result))
+    endings.add(Ending(caller.key_id, task, after, failure, result))
     return _receipt(task, result, replayed=False)
 
 
@@ -154,11 +150,16 @@ def _results(tx: Transaction, keys: Sequence[str]) -> dict[str, ResultRow]:
 
 
 def _write(tx: Transaction, endings: list[Ending]) -> None:
-    tx.save_all("insert_result", [ending.result for ending in endings])
-    good = [ending for ending in endings if ending.failure is None]
-    if good:
-        before, after = [one.before for one in good], [one.after for one in good]
-        tasks.move_all(tx, before, after, "submitted", [one.key_id for one in good], ok=True)
+    results, before, after, key_ids = [], [], [], []
+    for ending in endings:
+        results.append(ending.result)
+        if ending.failure is None:
+            before.append(ending.before)
+            after.append(ending.after)
+            key_ids.append(ending.key_id)
+    tx.save_all("insert_result", results)
+    if after:
+        tasks.move_all(tx, before, after, "submitted", key_ids, ok=True)
     for ending in endings:
         if ending.failure is not None:
             event_log.note(tx, "submitted", ending.before, ending.key_id, NOT_OK)

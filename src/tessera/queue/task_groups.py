@@ -9,7 +9,6 @@ Why: docs/decisions/limits.md#a-claim-looks-at-groups
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterable
 from typing import Protocol
 
@@ -39,8 +38,8 @@ class ReadyTask(Protocol):
     def uses(self) -> str | None: ...
 
 
-class Ended(Protocol):
-    """A task whose lease has ended."""
+class Using(Protocol):
+    """A task, as far as what it uses goes."""
 
     @property
     def queue(self) -> int: ...
@@ -81,12 +80,13 @@ class Freed(Struct, frozen=True):
     limit: int = GROUPS_LOOKED_AT_AGAIN
 
 
-def unlimited(tx: Transaction, new: Iterable[tuple[int, str | None]]) -> list[int]:
-    """Queues whose claims look at no limits yet, but have to: some new tasks, each told by its queue and
-    what it uses, are the first that use something.
+def unlimited(tx: Transaction, new: Iterable[Using]) -> list[int]:
+    """Queues whose claims look at no limits yet, but have to: some tasks that are new there are the first
+    that use something.
     """
-    queues = sorted({queue for queue, uses in new if uses is not None})
-    rows: list[QueueRow] = [tx.one("queue_numbered", queue=queue) for queue in queues]
+    if not (queues := {task.queue for task in new if task.uses is not None}):
+        return []
+    rows: list[QueueRow] = [tx.one("queue_numbered", queue=queue) for queue in sorted(queues)]
     return [row.queue for row in rows if not row.limited]
 
 
@@ -121,13 +121,13 @@ def ready(tx: Transaction, tasks: Iterable[ReadyTask]) -> None:
         tx.save_all("open_groups", list(opened.values()))
 
 
-def freed(tx: Transaction, tasks: Iterable[Ended]) -> None:
+def freed(tx: Transaction, tasks: Iterable[Using]) -> None:
     """Leases of some tasks have ended: to be said once of each, in the transaction that ends it."""
-    counts: dict[tuple[int, str], dict[str, int]] = defaultdict(lambda: {TOGETHER: 0, ALONE: 0, INSIDE: 0})
+    counts: dict[tuple[int, str], dict[str, int]] = {}
     for task in tasks:
         if task.uses is not None:
             for mark, name in resources.marked(task.uses):
-                counts[task.queue, name][mark] += 1
+                counts.setdefault((task.queue, name), {TOGETHER: 0, ALONE: 0, INSIDE: 0})[mark] += 1
     if counts:
         rows = [
             Freed(queue, name, one[TOGETHER], one[ALONE], one[INSIDE])

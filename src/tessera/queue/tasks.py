@@ -121,12 +121,14 @@ def move_all(
     said = json_text(data) if data else None
     moved: dict[int, int] = {}
     for old, new, key_id in zip(before, after, key_ids, strict=True):
-        assert (old.state, new.state) == (came_from, goes_to), event
-        moved[new.queue] = moved.get(new.queue, 0) + 1
-        due = new.expires_at if begins else next_due(new)
+        assert old.state == came_from, event
+        assert new.state == goes_to, event
+        queue, held = new.queue, old if ends else new
+        moved[queue] = moved.get(queue, 0) + 1
+        due = new.expires_at if begins else new.due if new.cancel_at is None else next_due(new)
         if due is not None:
-            tx.alarm(new.queue, due)
-        event_log.note(tx, event, old if ends else new, key_id, said)
+            tx.alarm(queue, due)
+        tx.event(event, queue, held.task_id, held.worker, held.fencing_token or None, key_id, said)
     if goes_to == READY:
         task_groups.ready(tx, [task for task in after if task.due is None])
     if ends:
@@ -191,33 +193,41 @@ def add_lanes(tx: Transaction, missing: list[tuple[int, str, int]]) -> None:
 
 
 def add_all(
-    tx: Transaction,
-    new: Sequence[NewTask],
-    event: str,
-    key_id: str | None,
-    data: Mapping[str, Mapping[str, object]],
+    tx: Transaction, new: Sequence[NewTask], event: str, key_id: str | None, data: Mapping[str, str]
 ) -> None:
-    """Insert tasks, ready or waiting for their dependencies, with their briefs, counts and events (and what
-    an event says of a task, by its id). Their lanes exist; what they depend on exists or comes before them.
+    """Insert tasks, ready or waiting for their dependencies, with their briefs, counts and events. `data` is
+    what an event says of a task, as JSON by its id. Their lanes exist; what they depend on exists or comes
+    before them.
     """
     if not new:
         return
     tx.save_all("insert_task", new)
     tx.save_all("insert_brief", new)
-    if unique := [task for task in new if task.unique_key is not None]:
+    unique: list[NewTask] = []
+    using: list[NewTask] = []
+    counted: dict[tuple[int, int], int] = {}
+    for task in new:
+        if task.unique_key is not None:
+            unique.append(task)
+        if task.uses is not None:
+            using.append(task)
+        place = task.queue, task.state
+        counted[place] = counted.get(place, 0) + 1
+        if (task.not_before or task.cancel_at) and (due := next_due(task)) is not None:
+            tx.alarm(task.queue, due)
+        tx.event(event, task.queue, task.task_id, None, None, key_id, data.get(task.task_id))
+    if unique:
         tx.save_all("hold_unique_key", sorted(unique, key=lambda task: (task.queue, task.unique_key)))
-    task_groups.added(tx, new)
-    task_groups.ready(tx, [task for task in new if task.state == READY and task.due is None])
+    if using:
+        task_groups.added(tx, using)
+        task_groups.ready(tx, [task for task in using if task.state == READY and task.due is None])
     for task in new:
         if task.depends_on:
             dependencies = json_text(list(task.depends_on))
             tx.write("mark_dependencies", dependencies=dependencies)
             tx.write("insert_dependencies", task_id=task.task_id, dependencies=dependencies)
-        tx.count(task.queue, NEW, task.state)
-        if (due := next_due(task)) is not None:
-            tx.alarm(task.queue, due)
-        said = data.get(task.task_id)
-        tx.event(event, task.queue, task.task_id, key_id=key_id, data=json_text(said) if said else None)
+    for (queue, state), number in counted.items():
+        tx.count(queue, NEW, state, number)
 
 
 def view(tx: Transaction, caller: Caller, task: TaskRow) -> TaskView:

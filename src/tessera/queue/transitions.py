@@ -1,6 +1,6 @@
 """What a task's row becomes. Pure: the row as it was read goes in, the row as it shall be comes out.
 
-`steps.tasks` writes the result, and only if the row's `revision` is still the one that was read.
+`tasks.py` writes the result, and only if the row's `revision` is still the one that was read.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ class NewTask(Struct, frozen=True):
     priority: int
     brief: str
     sha256: str  # of the brief
+    title: str  # what lists call it
     now: int
     depends_on: tuple[str, ...] = ()
     pending_deps: int = 0
@@ -34,22 +35,10 @@ class NewTask(Struct, frozen=True):
     requirement: int | None = None  # what it asks of an agent, in a workspace
     uses: str | None = None  # see `resources`
     traceparent: str | None = None  # the trace it was enqueued in
-    own_title: str | None = None
     cancel_at: int | None = None  # when it ends by itself, if nobody has ended it by then
     unique_key: str | None = None
-    unique_after: int | None = (
-        None  # for how long after its end it stands for that key, as `unique_keys` has it
-    )
+    unique_after: int | None = None  # for how long after its end it stands for that key; see `unique_keys`
     unique_before: int = 0  # the task that stood for the key before
-
-    @property
-    def title(self) -> str:
-        """What lists call it: its own title, else one from its brief."""
-        if self.own_title is not None:
-            return self.own_title
-        from tessera.handover import titles  # here, for only a new task is given one
-
-        return titles.of_brief(self.brief)
 
     @property
     def created_at(self) -> int:
@@ -131,31 +120,29 @@ def voided(task: TaskRow, now: int) -> TaskRow:
 
 def done(task: TaskRow, now: int) -> TaskRow:
     """A lease that ended well."""
-    return replace(_free(task, now), state=DONE)
+    return _free(task, now, DONE)
 
 
 def failed(task: TaskRow, queue: QueueRow, now: int, u: float, error: str | None) -> TaskRow:
     """A lease that failed or lapsed: tried again after a backoff, or dead at the last attempt."""
     failures = task.failures + 1
     if failures >= queue.max_attempts:
-        return replace(_free(task, now), state=DEAD, failures=failures, last_error=error)
+        return replace(_free(task, now, DEAD), failures=failures, last_error=error)
     start = _later(now + retry_delay.delay_us(queue, failures, u), now)
-    return replace(
-        _free(task, now), state=READY, failures=failures, last_error=error, due=start, not_before=start
-    )
+    return replace(_free(task, now, READY), failures=failures, last_error=error, due=start, not_before=start)
 
 
 def released(task: TaskRow, now: int, delay_seconds: float) -> TaskRow:
     """A lease given back unharmed."""
     start = _later(now + int(delay_seconds * SECOND_US), now)
-    return replace(_free(task, now), state=READY, due=start, not_before=start)
+    return replace(_free(task, now, READY), due=start, not_before=start)
 
 
 def parked(task: TaskRow, now: int, reason: str, by: str | None, resume_within: float | None) -> TaskRow:
     """A lease given back until somebody supplies input, or until its time is up."""
     due = None if resume_within is None else now + int(resume_within * SECOND_US)
     return replace(
-        _free(task, now), state=WAITING, wait_reason=INPUT, due=due, parks=task.parks + 1,
+        _free(task, now, WAITING), wait_reason=INPUT, due=due, parks=task.parks + 1,
         park_reason=reason, parked_by=by,
     )  # fmt: skip
 
@@ -163,7 +150,7 @@ def parked(task: TaskRow, now: int, reason: str, by: str | None, resume_within: 
 def split(task: TaskRow, now: int, children: int) -> TaskRow:
     """A lease given back until its children have ended."""
     return replace(
-        _free(task, now), state=WAITING, wait_reason=CHILDREN, pending_children=children,
+        _free(task, now, WAITING), wait_reason=CHILDREN, pending_children=children,
         children=task.children + children,
     )  # fmt: skip
 
@@ -180,7 +167,7 @@ def resolved(task: TaskRow, now: int, children: int, dependencies: int) -> TaskR
 def started(task: TaskRow, now: int) -> TaskRow:
     """A waiting task that nothing holds back any more, unless its own delay does."""
     due = None if task.not_before is None else _later(task.not_before, now)
-    return replace(_free(task, now), state=READY, due=due)
+    return replace(_free(task, now, READY), due=due)
 
 
 def edited(
@@ -201,7 +188,7 @@ def edited(
 
 def cancelled(task: TaskRow, now: int, reason: str) -> TaskRow:
     """A task that is to be done no more."""
-    return replace(_free(task, now), state=CANCELLED, cancel_reason=reason)
+    return replace(_free(task, now, CANCELLED), cancel_reason=reason)
 
 
 def dismissed(task: TaskRow, reason: str | None) -> TaskRow:
@@ -211,15 +198,15 @@ def dismissed(task: TaskRow, reason: str | None) -> TaskRow:
 
 def unreadable(task: TaskRow, now: int, error: str) -> TaskRow:
     """A ready task whose brief cannot be handed out."""
-    return replace(_free(task, now), state=DEAD, last_error=error)
+    return replace(_free(task, now, DEAD), last_error=error)
 
 
-def _free(task: TaskRow, now: int) -> TaskRow:
+def _free(task: TaskRow, now: int, state: int) -> TaskRow:
     """A task that nobody holds and that waits for nothing: where most moves begin."""
     return replace(
-        task, revision=task.revision + 1, updated_at=now, due=None, wait_reason=None, park_reason=None,
-        parked_by=None, worker=None, key_id=None, claim_key=None, claimed_at=None, expires_at=None,
-        hard_expires_at=None,
+        task, revision=task.revision + 1, updated_at=now, state=state, due=None, wait_reason=None,
+        park_reason=None, parked_by=None, worker=None, key_id=None, claim_key=None, claimed_at=None,
+        expires_at=None, hard_expires_at=None,
     )  # fmt: skip
 
 

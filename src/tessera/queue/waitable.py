@@ -14,13 +14,9 @@ FIELDS: Final = ("wait_seconds", "wait")  # of requests that may wait
 
 def seconds(ask: Model) -> float:
     """For how long a request may wait; 0 for one that never does."""
-    match ask:
-        case Claim():
-            return ask.wait_seconds
-        case AskTask() | PollFeed():
-            return ask.wait
-        case _:
-            return 0
+    if isinstance(ask, Claim):
+        return ask.wait_seconds
+    return ask.wait if isinstance(ask, (AskTask, PollFeed)) else 0
 
 
 def is_enough(answer: Any) -> bool:

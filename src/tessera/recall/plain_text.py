@@ -82,7 +82,9 @@ def cut(text: str, bytes_max: int) -> str:
 
 def line(text: str) -> str:
     """A text as one line, without what cannot be seen."""
-    return " ".join(_UNSEEN.sub(" ", text).split())
+    if not text.isprintable() or "\ufffd" in text:  # a tenth of what the pattern takes to find nothing
+        text = _UNSEEN.sub(" ", text)
+    return " ".join(text.split())
 
 
 def _decoded(data: bytes, whole: bool, content_type: str) -> str:

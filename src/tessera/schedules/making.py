@@ -112,9 +112,9 @@ def plan(tx: Transaction, runtime: Runtime, caller: Caller, row: ScheduleRow, ta
         for task_id in wanted:
             specs.append(spec_of(row.task, task_id, previous))
             previous = task_id if row.overlap == "wait" else None
-        new = enqueue.plan(tx, runtime, caller, specs, ["" for _ in specs])
+        new = enqueue.plan(tx, runtime, caller, specs)
     except TesseraError as refusal:
-        nothing = enqueue.plan(tx, runtime, caller, [], [])
+        nothing = enqueue.plan(tx, runtime, caller, [])
         return Made(nothing, row.last_task_id, skipped=task_ids, refusal=refusal)
     cancelled = None
     if row.overlap == "cancel" and before is not None and new.tasks:

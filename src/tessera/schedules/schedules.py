@@ -17,7 +17,7 @@ from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.core.models import NULL, ListNames
 from tessera.core.paging import page_of
 from tessera.core.timestamps import rfc3339_or_none
-from tessera.queue import briefs, tasks
+from tessera.queue import briefs, tasks, unique_tasks
 from tessera.queue.enqueue import queue_for
 from tessera.queue.models import Enqueued, EnqueuedBefore
 from tessera.schedules import making
@@ -38,6 +38,7 @@ def define_schedule(tx: Transaction, runtime: Runtime, caller: Caller, ask: Defi
     after = _changed(before, ask, runtime.now_us())
     spec = making.spec_of(after.task)
     briefs.accepted(spec.brief, "task.brief")
+    unique_tasks.refuse_unclear(spec)
     after = replace(after, queue=queue_for(tx, caller, spec).queue)
     runtime.reach("define_schedule.read")
 

@@ -15,7 +15,7 @@ LATE_US = SLOT_LATE_SECONDS * SECOND_US
 def settled(tx: Transaction, runtime: Runtime, queue: int) -> None:
     """Go on only if no schedule of the queue has a slot to settle."""
     clock: SlotClock = tx.one("slot_clock", queue=queue)
-    if is_due(clock, wall_clock(runtime)):
+    if (clock.next_at is not None or clock.settled_at is not None) and is_due(clock, wall_clock(runtime)):
         raise Overdue(partial(_settle, queue))
 
 

@@ -67,6 +67,10 @@ def run_grouped(jobs: list[Job], run: Callable[[Job, Verb, tuple[Any, ...]], Any
     callers run as one, on behalf of the first. `run` gives one outcome for all of them, or a list with one
     for each.
     """
+    if len(jobs) == 1:
+        (job,) = jobs
+        job.outcome = run(job, job.verb, job.args)
+        return
     for verb, alike in grouped(jobs):
         if len(alike) == 1:
             alike[0].outcome = run(alike[0], alike[0].verb, alike[0].args)

@@ -75,7 +75,7 @@ def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: Requeu
     inheriting = unique_tasks.inherited(tx, list(new.values()))
     runtime.reach("requeue_tasks.read")
 
-    said = {task.task_id: {"change": change_id, "requeued_from": old} for old, task in new.items()}
+    said = {task.task_id: json_text({"change": change_id, "requeued_from": old}) for old, task in new.items()}
     tasks.add_all(tx, inheriting, "requeued", caller.key_id, said)
     for task in inheriting:
         if task.requeued_from in checkpoints:

@@ -75,7 +75,7 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: EditTasks
     passed_over |= {task_id: f"{other} has its unique key in that queue" for task_id, other in taken.items()}
     edits = [one for one in edits if one.after.task_id not in taken]
     lanes = tasks.missing_lanes(tx, {(one.after.queue, one.after.kind, one.after.effect) for one in edits})
-    unlimited = task_groups.unlimited(tx, [(one.after.queue, one.after.uses) for one in edits])
+    unlimited = task_groups.unlimited(tx, [one.after for one in edits])
     told = {one.before.serial: _with_queue(tx, one) for one in edits}
     runtime.reach("edit_tasks.read")
 

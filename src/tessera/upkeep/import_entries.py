@@ -102,7 +102,7 @@ def import_entries(tx: Transaction, runtime: Runtime, caller: Caller, ask: Impor
     grants.is_admin(caller)
     batch = _Batch(tx, caller, [_read(one, place) for place, one in enumerate(ask.entries)])
     writes = batch.plan()
-    unlimited = task_groups.unlimited(tx, [(task.queue, task.uses) for task in batch.tasks])
+    unlimited = task_groups.unlimited(tx, batch.tasks)
     waiting = tx.all("parents_of_none", limit=TASKS_PER_CHANGE_MAX) if ask.finish else []
     ends = ask.finish and len(waiting) < TASKS_PER_CHANGE_MAX
     held = [row.value for row in tx.all("held_queues")] if ends else []
@@ -233,7 +233,7 @@ class _Batch:
         sha256 = briefs.digest(brief)
         stored = dict(
             task_id=one.task_id, sha256=sha256, brief=brief, traceparent=one.traceparent,
-            title=titles.given(one.title) or titles.of_brief(brief),
+            title=titles.of_task(one.title, brief),
         )  # fmt: skip
         dependencies = json_text([id_ for id_ in dict.fromkeys(one.depends_on) if self._is_here(id_)])
         checkpoint = _text(one.checkpoint, "checkpoint", CHECKPOINT_BYTES_MAX)

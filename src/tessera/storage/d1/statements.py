@@ -32,7 +32,7 @@ _TELLING: Final[Mapping[type[Row], tuple[str, ...]]] = {
     TaskRow: ("serial", "revision", "expires_at"),
     ResultRow: ("result",),
     NamedTask: ("serial", "state"),
-    Descendant: ("serial", "state", "fencing_token"),
+    Descendant: ("serial", "state", "fencing_token", "dependents"),
 }
 # Statements whose answer may change before the verb writes. What they answer with is compared when it is
 # written (`save_task`), or was true at the verb's instant and harms nobody later.

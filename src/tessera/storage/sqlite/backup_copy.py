@@ -81,7 +81,7 @@ class Target:
         self.outlived = Outlived()
         self.moved_aside: str | None = None
 
-    def put(self, made: str, reach: Callable[[str], None]) -> None:
+    def put(self, made: str, reach: Callable[[str], object]) -> None:
         """Give a synced file the store's name."""
         store_files.refuse_taken(self.path)
         for end in store_files.SIDECARS:  # of a store that is gone: SQLite would take them for the new one's
@@ -100,7 +100,7 @@ class Held(Target):
         with suppress(apsw.SQLError, apsw.CorruptError):  # of an older version, or damaged
             self.outlived = _outlived(connection)
 
-    def put(self, made: str, reach: Callable[[str], None]) -> None:
+    def put(self, made: str, reach: Callable[[str], object]) -> None:
         """Replace what the store holds in one transaction: whatever happens, it is the old or the new."""
         fresh = connect_to_look(made)
         try:
@@ -117,7 +117,7 @@ class Held(Target):
 class Damaged(Target):
     """A file that SQLite cannot read. It is put aside, with what SQLite kept beside it."""
 
-    def put(self, made: str, reach: Callable[[str], None]) -> None:
+    def put(self, made: str, reach: Callable[[str], object]) -> None:
         """Keep the damaged file under another name, then give its name to the new one."""
         number = 1
         while os.path.lexists(aside := f"{self.path}.damaged-{number}"):

@@ -55,9 +55,6 @@ class Prepared:
 
     def save_all(self, rows: Sequence[Any]) -> int:
         """Run once for each row; returns how many rows of the table have changed."""
-        if len(rows) == 1:
-            self.save(rows[0])
-            return self.connection.changes()
         assert self.bind_row is not None, f"{self.name} has too few parameters for a row"
         before = self.connection.total_changes()
         self.executemany(self.text, map(self.bind_row, rows))

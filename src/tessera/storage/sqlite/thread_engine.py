@@ -142,7 +142,7 @@ class DirectEngine:
         patience = self._writer.wal.meter.sync_us / SECOND_US  # who goes alone pays one sync more
         try:
             others = self._meeting.take(own, patience)
-            jobs = [job, *(place.job for place in others if place.job is not None)]
+            jobs = [job, *(place.job for place in others if place.job is not None)] if others else [job]
             try:
                 self._run_all(jobs)
             finally:

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any
+from itertools import chain
+from typing import Any, Final
 
 import apsw
 
@@ -31,6 +32,7 @@ from tessera.storage.sqlite.wal import Wal
 from tessera.storage.verb_jobs import AGAIN, Job, run_grouped
 
 log = logger("tessera.storage")
+_AT_ONCE: Final = 16  # events in one statement: to look a statement up takes a third of a row's time
 
 
 class SqliteTransaction(PendingTransaction):
@@ -77,7 +79,12 @@ class SqliteTransaction(PendingTransaction):
 
     def save_all(self, name: str, rows: Sequence[Any]) -> None:
         self.wrote = True
-        if self._prepared[name].save_all(rows) != len(rows):
+        if len(rows) == 1:
+            self._prepared[name].save(rows[0])
+            changed = self._changes()
+        else:
+            changed = self._prepared[name].save_all(rows)
+        if changed != len(rows):
             raise LostRace(name)
 
     def save_any(self, name: str, rows: Sequence[Any]) -> None:
@@ -120,6 +127,7 @@ class Writer:
             raise refusal_of(error) from error
         self._change_counts = self.prepared["change_counts"].text_for(*STATES, "queue")
         self._append_event = self.prepared["append_event"].text_for(*EVENT_FIELDS)
+        self._append_events = self._append_event + f",({','.join('?' * len(EVENT_FIELDS))})" * (_AT_ONCE - 1)
         self.gathered = Pending()
         self.watch: Callable[[News], None] | None = None
         self._foreign = False  # another process has written, and nobody has been told
@@ -240,8 +248,13 @@ class Writer:
             return False
         for queue, changes in self.gathered.counts.items():
             self.execute(self._change_counts, (*changes, queue))
-        if events:
-            self.execute_all(self._append_event, events)
+        if len(events) == 1:
+            self.execute(self._append_event, events[0])
+        elif events:
+            rest = len(events) - len(events) % _AT_ONCE
+            for first in range(0, rest, _AT_ONCE):
+                self.execute(self._append_events, list(chain.from_iterable(events[first : first + _AT_ONCE])))
+            self.execute_all(self._append_event, events[rest:])
         else:  # an event would tell the instant
             self.prepared["set_meta"].write({"name": "last_instant", "value": self._transaction.now})
         return True
