@@ -127,6 +127,24 @@ def test_what_is_in_the_way(project: Project, tmp_path: Path, obstacle: str, sai
     assert project.store.question(question.question_id).answered_at is not None
 
 
+def test_a_check_that_fails_anyway(project: Project) -> None:
+    """The agent has one try at it. Then a person is asked, whose answer gives it another one."""
+    land = (*LAND, "--check", "cat missing")
+    finished(project)
+    project.run(*land)
+    project.run(*PLAIN, "touch", "b.txt")
+    project.run(*land)
+    (question,) = project.store.questions(open=True).questions
+    assert "fails without the branch too" in question.question
+    assert "cat: missing" in question.question
+    assert project.store.counts().queues["fixes"].ready == 0
+
+    project.store.answer(question.question_id, "Try again")
+    project.store.edit_tasks(["land:again1:a"], delay_seconds=0)
+    project.run(*land)
+    assert project.outputs("land:again1:a")[0]["sent_back_as"] == "again2:a"
+
+
 @pytest.mark.parametrize("answer", ["allow", "refuse"])
 def test_work_that_began_on_another_branch(project: Project, answer: str) -> None:
     """The commits of that branch would land with it, so a person is asked."""

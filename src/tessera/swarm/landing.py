@@ -36,8 +36,10 @@ NOT_PUSHED: Final = "has not taken it"  # in the error of a landing, after the r
 SENT_BACK_MAX: Final = 5  # how often a task comes back before somebody has to look
 LINE_CHARS_MAX: Final = 200
 QUESTION_CHARS_MAX: Final = 1_500
+PRINTED_CHARS_MAX: Final = 800  # of a check, in a question
 MOVED_MAX: Final = 10  # how often in a row the branch may get other commits meanwhile
 IN_THE_WAY_SECONDS: Final = 15.0  # before the next look whether the user's own changes still are
+FAILS_ANYWAY: Final = "fails without the branch too"  # in a question
 TASK_ID_CHARS_MAX: Final = 128
 
 
@@ -74,6 +76,10 @@ def bases_of(work: Mapping[str, Any]) -> list[str]:
 
 class _InTheWay(Exception):
     """Something of the user's keeps a branch from landing."""
+
+    def __init__(self, what: str, seconds: float = IN_THE_WAY_SECONDS) -> None:
+        super().__init__(what)
+        self.seconds = seconds  # until the next look
 
 
 class LandingHandler:
@@ -127,6 +133,9 @@ class LandingHandler:
         if not isinstance(done, dict) or not done.get("commit"):
             return {"landed": None, "why": "the task's result names no commit"}
         branch, commit = done["branch"], done["commit"]
+        has_tried = bool(parted(task.brief)[1]) and not any(
+            FAILS_ANYWAY in one.question and one.answered_at for one in context.handover.questions
+        )
         for _ in range(MOVED_MAX):
             before = repository.commit_of(into)
             if repository.has_commit(commit, in_branch=into):
@@ -136,11 +145,11 @@ class LandingHandler:
             context.progress(f"merging {branch}")
             message = f"Merge {branch}\n\n{context.handover.title}\nTask: {task.task_id}"
             try:
-                if why := await self._merge(before, commit, message, context):
+                if why := await self._merge(before, commit, message, context, has_tried=has_tried):
                     return await asyncio.to_thread(_send_back, context, lease, task, done, why)
             except _InTheWay as obstacle:
                 if repository.commit_of(into) == before:  # else somebody has committed: merge and check again
-                    return await asyncio.to_thread(self._wait, context, branch, str(obstacle))
+                    return await asyncio.to_thread(self._wait, context, branch, obstacle)
         raise Failed(f"{into} got new commits during each of {MOVED_MAX} checks")
 
     def _hold_for_foreign_commits(self, lease: Lease, done: dict[str, Any], target: str) -> Any:
@@ -159,7 +168,9 @@ class LandingHandler:
         self._say(f"{lease.task_id} waits for an answer (`tessera questions`): {question}")
         return Park(question[:QUESTION_CHARS_MAX], input_schema=ANSWER_SCHEMA)
 
-    async def _merge(self, before: str, commit: str, message: str, context: Context) -> str | None:
+    async def _merge(
+        self, before: str, commit: str, message: str, context: Context, *, has_tried: bool
+    ) -> str | None:
         """Merge, check, and move the target. Says what is wrong with the branch if it cannot land. Raises
         `_InTheWay` for what is not the branch's fault.
         """
@@ -174,30 +185,48 @@ class LandingHandler:
         if self._check is not None:
             if obstacle := await asyncio.to_thread(self._target.obstacle, before, merged):
                 raise _InTheWay(obstacle)
-            context.progress(f"running {self._check}"[:LINE_CHARS_MAX])
-            check = partial(landing_check.run, self._check, repository, folder, context)
-            code, printed = await check()
-            if code in landing_check.CANNOT_RUN:
-                await asyncio.to_thread(self._worktree, before)
-                if (await check())[0] == code:
-                    raise _InTheWay(
-                        f"the check `{self._check}` cannot run, with the branch or without: {printed}\n"
-                        f"It runs in {folder}, without the files that git ignores: name those by a full path."
-                    )
-            if code:
-                return f"`{self._check}` fails on the merged state:\n\n{printed}\n(exit code {code})"
+            if why := await self._checked(self._check, folder, before, context, has_tried=has_tried):
+                return why
         if obstacle := self._target.forward(before, merged):
             raise _InTheWay(obstacle)
         return None
 
-    def _wait(self, context: Context, branch: str, obstacle: str) -> Release:
+    async def _checked(
+        self, check: str, folder: Path, before: str, context: Context, *, has_tried: bool
+    ) -> str | None:
+        """Why the check fails on the merged state, if it does. If it fails without the branch too, the agent
+        has one try at it, for that may be its task. Then a person is asked, since each try costs money.
+        """
+        context.progress(f"running {check}"[:LINE_CHARS_MAX])
+        run = partial(landing_check.run, check, self._repository, folder, context)
+        began = asyncio.get_running_loop().time()
+        code, printed = await run()
+        if not code:
+            return None
+        if has_tried or code in landing_check.CANNOT_RUN:
+            await asyncio.to_thread(self._worktree, before)
+            code_without, printed_without = await run()
+            if code_without == code and code in landing_check.CANNOT_RUN:
+                raise _InTheWay(
+                    f"the check `{check}` cannot run, with the branch or without: {printed}\n"
+                    f"It runs in {folder}, without the files that git ignores: name those by a full path."
+                )
+            if code_without and has_tried:
+                raise _InTheWay(
+                    f"the check {FAILS_ANYWAY}. Any answer sends the task back to its agent.\n"
+                    f"`{check}` on {self._into}: {printed_without[-PRINTED_CHARS_MAX:]}",
+                    max(IN_THE_WAY_SECONDS, asyncio.get_running_loop().time() - began),
+                )
+        return f"`{check}` fails on the merged state:\n\n{printed}\n(exit code {code})"
+
+    def _wait(self, context: Context, branch: str, obstacle: _InTheWay) -> Release:
         """Tell a person, once, and look again later."""
-        told = f"{branch} cannot land: {obstacle[:QUESTION_CHARS_MAX]}\n{self._into} is unchanged."
+        told = f"{branch} cannot land: {str(obstacle)[:QUESTION_CHARS_MAX]}\n{self._into} is unchanged."
         told += " Can you mend that? Then it lands by itself."
         if not any(one.answered_at is None or one.question == told for one in context.handover.questions):
             context.ask(told)
             self._say(told)
-        return Release(IN_THE_WAY_SECONDS)
+        return Release(obstacle.seconds)
 
     def _landed(self, task: TaskView, branch: str, commit: str) -> dict[str, Any]:
         """Remove the task's branches that are merged by now, push, and tell which commit the work became."""
