@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import time
+
 from agents.live_scenes import LiveScenes, Swarm
 from agents.scripts import say
 from agents.terminals import Terminal
+from tessera.swarm.live.task import LOOK_SECONDS, STILL_LOOKS
 
 
 class TestClaude(LiveScenes):
@@ -34,3 +37,24 @@ class TestClaude(LiveScenes):
 
 class TestCodex(LiveScenes):
     program = "codex"
+
+    def test_a_new_conversation_is_no_answer(self, swarm: Swarm) -> None:
+        """The question stays open. Its answer waits for a first message, and comes with the task."""
+        swarm.task("five", say("Which one?"))
+        question = swarm.question()
+        screen = Terminal(swarm.home)
+        screen.enter("tessera open five")
+        screen.until("Which one")
+        screen.enter("/new")
+        screen.until("Use current Git worktree")
+        screen.enter("")
+        screen.wait(lambda: "Which one" not in screen.screen(), "a new conversation")
+        time.sleep(2 * STILL_LOOKS * LOOK_SECONDS)
+        assert swarm.question().question_id == question.question_id
+        swarm.store.answer(question.question_id, "Go on")
+        assert "first message" in swarm.question().question
+        screen.enter("Hello")
+        swarm.until(lambda: swarm.home.model.times_seen('has answered: "Go on"'), "the answer to arrive")
+        swarm.until(lambda: "Which one?" in swarm.question().question, "what is said to the task's prompt")
+        swarm.store.cancel("five", "It has shown enough.")
+        screen.close()

@@ -42,6 +42,7 @@ class LiveTask:
         self._seen: tuple[Any, ...] = ()
         self._same_looks = 0
         self._question: str | None = None  # that is open
+        self._answers: list[str] = []  # that the session has not been told
         self._waits = False  # for a person
 
     @property
@@ -72,11 +73,20 @@ class LiveTask:
         said = await asyncio.to_thread(self._look)
         if said is None and self._question is not None:
             asked = await asyncio.to_thread(self._context.store.question, self._question)
-            if asked.answered_at is not None and await self._say(
-                f"A person has answered: {json_text(asked.answer)}"
-            ):
-                self._question = None
+            if asked.answered_at is not None:
+                self._answers.append(f"A person has answered: {json_text(asked.answer)}")
+                self._question, self._waits = None, False
+        if said is None and self._answers:
+            await self._pass_on_answers()
         return said
+
+    async def _pass_on_answers(self) -> None:
+        """They are kept until the session takes them. Codex takes none in a conversation that is empty."""
+        if self._session.activity.status == "unknown":
+            what = "its conversation is new, and takes the answer only after a first message at its terminal"
+            await asyncio.to_thread(self._ask, what)
+        elif await self._say("\n".join(self._answers)):
+            self._answers.clear()
 
     def end(self, *, is_over: bool) -> None:
         """Note what the task has used. A session that is still at it is ended, with all that it has
