@@ -1,6 +1,6 @@
 # Everything a developer or a newcomer runs. `make` alone lists it.
 .DEFAULT_GOAL := help
-.PHONY: help demo test tmux postgres browser pictures typescript agent-programs cloudflare agents mcp-conformance check format docs \
+.PHONY: help demo test programs tmux postgres chromium browser pictures typescript agent-programs cloudflare agents mcp-conformance check format docs \
 	suite edge suite-stub lock-suite bench bench-peers bench-postgres soak chaos clean
 
 PYTHON ?= python3
@@ -9,7 +9,7 @@ BACKEND ?= store
 # Hundreds of processes start here: each would compile all it loads if none may keep that.
 unexport PYTHONDONTWRITEBYTECODE
 # Most tests wait for another process, a terminal or a disk, so a few more than there are cores.
-PROCESSES ?= 3
+PROCESSES ?= 5
 # How often `make agents` runs each scene.
 TIMES ?= 50
 # A service elsewhere is restarted by the suite, so by default its tests run one after another.
@@ -32,7 +32,8 @@ help:  ## this list
 demo: .venv/base  ## a small swarm studies Python's standard library: about half a minute once installed
 	$(BIN)/python -m examples.stdlib_swarm
 
-test: check tmux postgres browser typescript agent-programs cloudflare  ## everything that must hold, in its short form
+test:  ## everything that must hold, in its short form
+	$(MAKE) --no-print-directory --jobs 4 check programs .venv/axe typescript agent-programs cloudflare
 	$(BIN)/python -m pytest tests --numprocesses $(PROCESSES) --dist loadfile --no-loadscope-reorder \
 		$(addprefix --ignore ,$(CHECKED))
 	$(MAKE) --no-print-directory suite SUITE_PROCESSES=$(PROCESSES)
@@ -41,6 +42,10 @@ test: check tmux postgres browser typescript agent-programs cloudflare  ## every
 	$(MAKE) --no-print-directory suite BACKEND=edge SUITE="$(THROUGH_THE_EDGE)"
 	$(MAKE) --no-print-directory suite BACKEND=d1 SUITE="$(ON_D1)"
 
+# One after another, for apt-get takes a lock.
+programs:
+	$(MAKE) --no-print-directory --jobs 1 tmux postgres chromium
+
 tmux:
 	$(call needs,the wake tests,tmux vim nano less)
 
@@ -48,7 +53,9 @@ postgres:
 	@command -v initdb > /dev/null || ls /usr/lib/postgresql/*/bin/initdb > /dev/null 2>&1 || { test "$$(id -u)" = 0 && apt-get update -qq && apt-get install -qq -y postgresql > /dev/null; } \
 		|| { echo "the tests need a PostgreSQL server: install it (apt-get install postgresql, brew install postgresql)"; exit 1; }
 
-browser: .venv/dev .venv/axe
+browser: .venv/dev .venv/axe chromium
+
+chromium:
 	$(call needs,the tests of the pages,chromium)
 
 pictures: browser  ## take the pictures of the pages anew that the guide shows
