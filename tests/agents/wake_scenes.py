@@ -14,6 +14,7 @@ from agents.homes import Home
 from agents.model import Model
 from agents.scripts import Script, call, long_turn, say
 from agents.terminals import READY, Terminal
+from agents.waiting import until
 from tessera.wake.client import Client
 
 PLACES = ["plain", "tmux", "wake run"]
@@ -104,6 +105,7 @@ class Scenes:
     def served_home(cls, home: Home) -> Home:
         """A home with a wake service, whose agents have our hooks."""
         home.start("tessera", "wake", "serve")
+        until((home.path / "run" / "tessera-wake" / "wake.sock").exists, "the service")
         if cls.program != "opencode":  # it tells what it took by its server
             home.run("tessera", "wake", "install-hooks", cls.program, "--yes")
         return home
