@@ -12,12 +12,13 @@ import subprocess
 import sys
 import time
 from pathlib import Path
+from statistics import median
 from tempfile import TemporaryDirectory
 
 import tessera
 from tessera.testing import serving
 
-ROUNDS = 15
+ROUNDS = 41
 TESSERA = str(Path(sys.executable).parent / "tessera")
 COMMANDS = {
     'python -c "import click"': [sys.executable, "-c", "import click"],
@@ -27,7 +28,6 @@ COMMANDS = {
     "tessera claim, a file": [TESSERA, "claim", "q", "--worker", "w", "--idempotency-key", "k"],
     "tessera claim, a service": [TESSERA, "claim", "q", "--worker", "w", "--idempotency-key", "s"],
     "tessera mcp stdio": [TESSERA, "mcp", "stdio", "--short"],
-    'python -c "import mcp.server"': [sys.executable, "-c", "import mcp.server"],
 }
 ASKED = "".join(
     json.dumps({"jsonrpc": "2.0", "id": number, "method": method, "params": params}) + "\n"
@@ -49,7 +49,7 @@ def middle(times: list[float]) -> float:
 
 
 def main() -> None:
-    """Measure in turns; print the medians of each and the ratios."""
+    """Measure in turns; print the medians of each, and of its ratios within a round."""
     with TemporaryDirectory() as folder, serving(f"{folder}/served.db") as service:
         for path, key in ((f"{folder}/own.db", ""), (f"{folder}/served.db", "TESSERA_KEY")):
             with tessera.open(path) as store:
@@ -69,10 +69,11 @@ def measure(stores: dict[str, str], other: str) -> None:
             start, before = time.perf_counter(), spent()
             subprocess.run(command, input=ASKED, stdout=subprocess.DEVNULL, check=True, env=environ)
             measured[name].append((time.perf_counter() - start, spent() - before))
-    base = middle([used for _, used in measured['python -c "import click"']])
+    base = [used for _, used in measured['python -c "import click"']]
     for name, times in measured.items():
         took, used = middle([one for one, _ in times]), middle([one for _, one in times])
-        sys.stdout.write(f"{name:31} {took:6.1f} ms   processor {used:6.1f} ms   {used / base:5.2f} x\n")
+        ratio = median(one / beside for (_, one), beside in zip(times, base, strict=True))
+        sys.stdout.write(f"{name:31} {took:6.1f} ms   processor {used:6.1f} ms   {ratio:5.2f} x\n")
 
 
 if __name__ == "__main__":

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import json
 import os
 import subprocess
 import sys
-from typing import Any
 
 import pytest
 
@@ -20,12 +18,12 @@ SLOW = {
 ALWAYS = {"cli", "core", "handover", "library", "queue"}  # with models that the library names
 ON_A_FILE = ALWAYS | {"access", "lite", "records", "schedules", "storage"}
 TELLS = """
-import json, sys
+import sys
 from tessera.cli.main import main
 try:
     main(sys.argv[1:], prog_name="tessera")
 finally:
-    print("\\n" + json.dumps(sorted(sys.modules)))
+    print("\\n" + " ".join(sys.modules))
 """
 
 
@@ -35,9 +33,9 @@ def loaded(store: str, *command: str, **variables: str) -> tuple[set[str], set[s
         [sys.executable, "-c", TELLS, *command], stdout=subprocess.PIPE, text=True, check=True,
         env={**os.environ, "TESSERA_STORE": store, **variables},
     )  # fmt: skip
-    modules: list[Any] = json.loads(done.stdout.splitlines()[-1])
+    modules = done.stdout.splitlines()[-1].split()
     features = {name.split(".")[1] for name in modules if name.count(".") > 1 and name.startswith("tessera.")}
-    return SLOW.intersection(modules), features
+    return (SLOW | ({"json"} if command[0] == "claim" else set())).intersection(modules), features
 
 
 @pytest.mark.parametrize(

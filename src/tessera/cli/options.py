@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import json
 import math
 import os
 from collections.abc import Callable
@@ -12,8 +11,6 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 
 import click
 
-from tessera.cli.json_documents import documents
-from tessera.core.exact_json import document
 from tessera.core.limits import (
     DOCUMENT_FILE_BYTES_MAX,
     KEY_FILE_BYTES_MAX,
@@ -176,6 +173,8 @@ class Document(click.ParamType[Any]):
             self.fail(f"not JSON: {error}{hint}", param, ctx)
 
     def _read(self, value: str) -> Any:
+        from tessera.core.exact_json import document  # here, for a claim is given none
+
         if value != "-" and not value.startswith("@"):
             return document(value)
         return document(_content(value.removeprefix("@"), DOCUMENT_FILE_BYTES_MAX))
@@ -192,6 +191,8 @@ class Documents(Document):
         self._most = most
 
     def _read(self, value: str) -> Any:
+        from tessera.cli.json_documents import documents
+
         with cast(BinaryIO, click.open_file(value.removeprefix("@"), "rb")) as file:
             return [one for _, one in islice(documents(TextReader(file).read), self._most + 1)]
 
@@ -304,7 +305,8 @@ def _present_token(ctx: click.Context, param: click.Parameter, given: int) -> in
     path = os.environ.get("TESSERA_LEASE_FILE")
     if path is None or known != (ctx.params.get("task_id"), str(given)):
         return given
-    from pathlib import Path  # here, for only such a command has a lease file
+    import json  # here, for only such a command has a lease file
+    from pathlib import Path
 
     try:
         lease = json.loads(Path(path).read_bytes())

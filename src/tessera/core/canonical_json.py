@@ -11,7 +11,6 @@ Why: docs/decisions/json.md#canonical-json
 from __future__ import annotations
 
 import codecs
-import json
 import re
 from collections.abc import Callable
 from decimal import Decimal
@@ -45,7 +44,6 @@ def _refuse(value: object) -> object:
 _encode = msgspec.json.Encoder(order="deterministic", enc_hook=_refuse).encode
 _encode_as_ordered = msgspec.json.Encoder().encode
 _decode_as_python = msgspec.json.Decoder().decode
-_dumps = json.JSONEncoder(ensure_ascii=False, allow_nan=False, sort_keys=True, separators=(",", ":")).encode
 
 _KEPT = b',:[]{}"'  # in a string or around it they stay in the text, but where a name is given twice
 _DIGITS_AS_ZERO = bytes(0x30 if 0x30 <= byte <= 0x39 else 0x20 for byte in range(256))
@@ -142,6 +140,12 @@ def _strict_json(value: object, where: str, is_new_stack: bool = False) -> bytes
             raise
         fault = ("nested too deeply, or inside itself", [])
     raise _at(where, fault)
+
+
+def _dumps(value: object) -> str:
+    import json  # here, for few values need it
+
+    return json.dumps(value, ensure_ascii=False, allow_nan=False, sort_keys=True, separators=(",", ":"))
 
 
 def json_text(value: object) -> str:
@@ -243,6 +247,8 @@ def _refusal(document: bytes, where: str, reason: str) -> InvalidRequest:
     """The refusal of a document, naming the path of its first fault where one can be found: the standard
     library's parser is lenient where msgspec's is not. Otherwise it gives `reason`.
     """
+    import json
+
     if document.startswith(codecs.BOM_UTF8):
         return _at(where, ("starts with a byte order mark", []))
     if len(document) > _PATH_BYTES_MAX:
@@ -285,7 +291,7 @@ def _first_fault(value: object) -> _Fault | None:
             reason = _leaf_fault(key)
             fault = (reason, []) if reason is not None else _first_fault(item)
             if fault is not None:
-                fault[1].append(f".{key}" if key.isascii() and key.isidentifier() else f"[{json.dumps(key)}]")
+                fault[1].append(_step_to(key))
                 return fault
         return None
     if isinstance(value, (list, tuple)):
@@ -297,6 +303,12 @@ def _first_fault(value: object) -> _Fault | None:
         return None
     reason = _leaf_fault(value)
     return None if reason is None else (reason, [])
+
+
+def _step_to(key: str) -> str:
+    import json
+
+    return f".{key}" if key.isascii() and key.isidentifier() else f"[{json.dumps(key)}]"
 
 
 def _leaf_fault(value: object) -> str | None:

@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import os
 import random
-import struct
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -60,9 +59,6 @@ def _draw_anew() -> None:
 os.register_at_fork(after_in_child=_draw_anew)
 
 
-_halves = struct.Struct(">QQ").pack
-
-
 def _ids() -> Callable[[str], str]:
     """UUIDv7 in hex (RFC 9562 §5.7): 48 bits of milliseconds, a 12-bit count within one, 62 random bits."""
     chance = random.Random(os.urandom(32))  # noqa: S311 - ids are names, not secrets
@@ -76,7 +72,8 @@ def _ids() -> Callable[[str], str]:
             last_ms, count = now_ms, 0
         elif (count := count + 1) > 0xFFF:
             last_ms, count = last_ms + 1, 0
-        return prefix + _halves(last_ms << 16 | 0x7000 | count, 1 << 63 | chance.getrandbits(62)).hex()
+        head, tail = last_ms << 16 | 0x7000 | count, 1 << 63 | chance.getrandbits(62)
+        return prefix + (head << 64 | tail).to_bytes(16).hex()
 
     return new_id
 
