@@ -13,7 +13,7 @@ from tessera.wake import states
 from tessera.wake.endpoints import screen_judge
 from tessera.wake.endpoints.screen_judge import Manner
 from tessera.wake.foreground import Discipline
-from tessera.wake.limits import HOLD_US, LOOK_SECONDS, QUIET_SECONDS, SECOND_MS
+from tessera.wake.limits import HOLD_US, LOOK_US, QUIET_SECONDS, SECOND_MS
 from tessera.wake.message_text import one_line
 from tessera.wake.states import Result
 from tessera.wake.submission import Do, Look, Submission
@@ -27,7 +27,6 @@ _UNTYPED: Final = re.compile(
 Value = TypeVar("Value")
 REMEMBERED_MAX: Final = 64  # wakes; far more than one terminal is asked for while an attempt runs out
 QUIET_US: Final = QUIET_SECONDS * 1_000_000
-LOOK_US: Final = int(LOOK_SECONDS * 1_000_000)
 
 
 @dataclass

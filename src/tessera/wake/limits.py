@@ -54,9 +54,12 @@ TMUX_SECONDS_MAX: Final = 3.0  # of one call
 QUIET_SECONDS: Final = 4  # since somebody's last key in a pane
 PROVE_US: Final = 1_500_000
 ENTER_PAUSES_US: Final = (300_000, 1_200_000, 2_000_000, 4_000_000)  # before each Enter behind a wake
+# Before the first one in a pane of another program than Claude Code and Codex, which are known to need more.
+QUICK_ENTER_US: Final = 150_000
 GONE_US: Final = 150_000  # how long a composer is seen without the wake before that counts
 HOLD_US: Final = 3_000_000  # how long the keys of a user wait for a wake that is being typed
 LOOK_SECONDS: Final = 0.05
+LOOK_US: Final = int(LOOK_SECONDS * 1_000_000)
 HOOK_SECONDS_MAX: Final = 10.0  # of an agent's own command
 
 DROPS_MAX: Final = 1_000  # acknowledgement files looked at in one sweep

@@ -11,7 +11,7 @@ from enum import Enum
 from tessera.wake import states
 from tessera.wake.endpoints import screen_judge
 from tessera.wake.endpoints.screen_judge import Manner, Screen
-from tessera.wake.limits import ENTER_PAUSES_US, GONE_US, PROVE_US
+from tessera.wake.limits import ENTER_PAUSES_US, GONE_US, LOOK_US, PROVE_US
 from tessera.wake.states import Result
 
 
@@ -40,8 +40,12 @@ class Submission:
     longer pause.
     """
 
-    def __init__(self, message_id: str, text: str, manner: Manner, *, earlier: tuple[str, ...] = ()) -> None:
+    def __init__(
+        self, message_id: str, text: str, manner: Manner, *, earlier: tuple[str, ...] = (),
+        pause_us: int = ENTER_PAUSES_US[0],
+    ) -> None:  # fmt: skip
         self._message_id, self._manner = message_id, manner
+        self._pause_us = pause_us  # before the first Enter
         self._texts = (text, *earlier)
         self._may_stand = bool(earlier)  # from an earlier attempt, or since this one has pasted it
         self._pasted_us: int | None = None
@@ -63,7 +67,7 @@ class Submission:
             return self.refused(screen_judge.NOT_AT_PROMPT) if late else Do.WAIT
         if stands == "alone" and self._may_stand:
             self._proven_us = now_us if self._proven_us is None else self._proven_us
-            return Do.ENTER if now_us - self._proven_us >= ENTER_PAUSES_US[0] else Do.WAIT
+            return Do.ENTER if now_us - self._proven_us >= self._pause_us else Do.WAIT
         self._proven_us = None
         if self._pasted_us is None:
             reason = screen_judge.why_not(look.screen, self._manner)
@@ -71,6 +75,15 @@ class Submission:
         if now_us - self._pasted_us < PROVE_US:
             return Do.WAIT
         return Result(states.STAGED, "draft_before_wake" if stands == "mixed" else "composer_not_proven")
+
+    def wait_us(self, now_us: int) -> int:
+        """How long after a `WAIT` the next look is due: sooner while a paste is about to show, and never
+        after the time for its Enter.
+        """
+        if self._entered_us is None and self._proven_us is not None:
+            return max(0, min(LOOK_US, self._proven_us + self._pause_us - now_us))
+        is_fresh = self._pasted_us is not None and now_us - self._pasted_us < LOOK_US
+        return LOOK_US // 10 if is_fresh else LOOK_US
 
     def refused(self, reason: str) -> Result:
         """How an attempt ends that may not go on."""

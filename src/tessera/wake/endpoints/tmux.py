@@ -23,7 +23,14 @@ from tessera.wake.endpoints import screen_judge
 from tessera.wake.endpoints.protocol import HERE, Gate, Result, Standing
 from tessera.wake.endpoints.screen_judge import Manner, Screen
 from tessera.wake.foreground import SHELLS as SHELLS
-from tessera.wake.limits import LOOK_SECONDS, PLAIN_LINE_BYTES_MAX, QUIET_SECONDS, TMUX_SECONDS_MAX
+from tessera.wake.limits import (
+    ENTER_PAUSES_US,
+    LOOK_SECONDS,
+    PLAIN_LINE_BYTES_MAX,
+    QUICK_ENTER_US,
+    QUIET_SECONDS,
+    TMUX_SECONDS_MAX,
+)
 from tessera.wake.message_text import frame, one_line
 from tessera.wake.rows import EndpointRow, MessageRow
 from tessera.wake.submission import Do, Look, Submission
@@ -125,6 +132,7 @@ class TmuxEndpoint:
         self._target = msgspec.convert(msgspec.json.decode(row.target), TmuxTarget)
         self._runtime = runtime
         self._bracketed = self._target.bracketed or row.harness in ("claude", "codex")
+        self._pause_us = QUICK_ENTER_US if row.harness == "other" else ENTER_PAUSES_US[0]
         self._manner = Manner(promptless=self._target.promptless, shell=self._target.allow_shell)
 
     async def identify(self) -> Standing:
@@ -169,7 +177,9 @@ class TmuxEndpoint:
             if not self._bracketed and len(text.encode()) > PLAIN_LINE_BYTES_MAX:
                 return Result(states.NOT_READY, "too_long_for_one_line")
             earlier = (self._text(message),) if delivery.typed_before else ()
-            submission = Submission(message.message_id, text, self._manner, earlier=earlier)
+            submission = Submission(
+                message.message_id, text, self._manner, earlier=earlier, pause_us=self._pause_us
+            )
             while True:
                 if (reason := self._closed(seen)) is not None:
                     return submission.refused(reason)
@@ -181,7 +191,7 @@ class TmuxEndpoint:
                 if isinstance(step, Result):
                     return step
                 if step is Do.WAIT:
-                    await asyncio.sleep(LOOK_SECONDS)
+                    await asyncio.sleep(submission.wait_us(_now_us()) / 1e6)
                 elif step is not allowed:  # what takes a while comes first; then another look, and the step
                     if not await (gate.typing() if step is Do.PASTE else gate.typed()):
                         return submission.refused("lease_lost")
