@@ -58,7 +58,13 @@ def test_verbs_of_a_turn_share_a_commit(
 
     async def scene(engine: LoopEngine) -> None:
         before, syncs = commits(world), world.reached.count("commit.synced")
-        answers = await asyncio.gather(*(engine.submit(enqueue, OWNER, SPEC) for _ in range(100)))
+        ran = threading.Event()  # a real sync may end before a busy loop comes to the second half
+        monkeypatch.setattr(wal, "fdatasync", lambda _: ran.wait(30))
+        asked = asyncio.gather(*(engine.submit(enqueue, OWNER, SPEC) for _ in range(100)))
+        while world.reached.count("enqueue.written") < 100:
+            await asyncio.sleep(0)
+        ran.set()
+        answers = await asked
         assert len({answer.task_id for answer in answers}) == 100
         assert commits(world) == before + 2
         assert world.reached.count("commit.synced") == syncs + 2
