@@ -10,9 +10,6 @@ BACKEND ?= store
 unexport PYTHONDONTWRITEBYTECODE
 # Most tests wait for another process, a terminal or a disk, so a few more than there are cores.
 PROCESSES ?= 4
-# Where there is room, `make test` keeps the files of tests/ in memory. The suite and the long forms use the disk.
-IN_MEMORY ?= $(shell df -Pk /dev/shm 2> /dev/null | awk 'NR == 2 && $$4 > 4000000' | grep -q . \
-	&& ! grep -q ' /dev/shm .*noexec' /proc/mounts && echo TMPDIR=/dev/shm)
 # How often `make agents` runs each scene.
 TIMES ?= 50
 # A service elsewhere is restarted by the suite, so by default its tests run one after another.
@@ -37,7 +34,7 @@ demo: .venv/base  ## a small swarm studies Python's standard library: about half
 
 test:  ## everything that must hold, in its short form
 	$(MAKE) --no-print-directory --jobs 4 check programs .venv/axe typescript agent-programs cloudflare
-	$(IN_MEMORY) $(BIN)/python -m pytest tests --numprocesses $(PROCESSES) --dist loadfile --no-loadscope-reorder \
+	$(BIN)/python -m pytest tests --numprocesses $(PROCESSES) --dist loadfile --no-loadscope-reorder \
 		$(addprefix --ignore ,$(CHECKED))
 	$(MAKE) --no-print-directory suite SUITE_PROCESSES=$(PROCESSES)
 	$(MAKE) --no-print-directory suite SUITE_PROCESSES=$(PROCESSES) BACKEND=http
