@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
-
-from tessera.core.exact_json import refuse_constant
 
 
 def json_value(text: str) -> Any:
     """The value of exactly one JSON document. Raises ValueError or RecursionError for anything else; NaN and
     infinities, which Python's parser would let through, are something else.
     """
+    import json  # here, for a claim reads none
+
+    from tessera.core.exact_json import refuse_constant
+
     return json.loads(text, parse_constant=refuse_constant)
 
 
