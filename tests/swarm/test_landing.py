@@ -133,6 +133,10 @@ def test_a_check_that_fails_anyway(project: Project) -> None:
     finished(project)
     project.run(*land)
     project.run(*PLAIN, "touch", "b.txt")
+    (project.path / "b.txt").write_text("In the way, which is asked about first.")
+    project.run(*land)
+    (project.path / "b.txt").unlink()
+    project.store.edit_tasks(["land:again1:a"], delay_seconds=0)
     project.run(*land)
     (question,) = project.store.questions(open=True).questions
     assert "fails without the branch too" in question.question

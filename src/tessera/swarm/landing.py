@@ -205,6 +205,7 @@ class LandingHandler:
             return None
         if has_tried or code in landing_check.CANNOT_RUN:
             await asyncio.to_thread(self._worktree, before)
+            await asyncio.to_thread(submodules.check_out, self._repository, folder, before)
             code_without, printed_without = await run()
             if code_without == code and code in landing_check.CANNOT_RUN:
                 raise _InTheWay(
@@ -223,7 +224,11 @@ class LandingHandler:
         """Tell a person, once, and look again later."""
         told = f"{branch} cannot land: {str(obstacle)[:QUESTION_CHARS_MAX]}\n{self._into} is unchanged."
         told += " Can you mend that? Then it lands by itself."
-        if not any(one.answered_at is None or one.question == told for one in context.handover.questions):
+        asked = context.handover.questions
+        is_news = FAILS_ANYWAY in told and not any(FAILS_ANYWAY in one.question for one in asked)
+        if is_news:  # what was in the way before is so no more
+            _close_questions(context)
+        if is_news or not any(one.answered_at is None or one.question == told for one in asked):
             context.ask(told)
             self._say(told)
         return Release(obstacle.seconds)

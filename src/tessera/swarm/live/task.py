@@ -75,18 +75,20 @@ class LiveTask:
             asked = await asyncio.to_thread(self._context.store.question, self._question)
             if asked.answered_at is not None:
                 self._answers.append(f"A person has answered: {json_text(asked.answer)}")
-                self._question, self._waits = None, False
+                self._question = None
         if said is None and self._answers:
             await self._pass_on_answers()
         return said
 
     async def _pass_on_answers(self) -> None:
         """They are kept until the session takes them. Codex takes none in a conversation that is empty."""
-        if self._session.activity.status == "unknown":
+        if self._session.activity.status != "unknown":
+            if await self._say("\n".join(self._answers)):
+                self._answers.clear()
+        elif self._question is None:
+            self._waits = False
             what = "its conversation is new, and takes the answer only after a first message at its terminal"
             await asyncio.to_thread(self._ask, what)
-        elif await self._say("\n".join(self._answers)):
-            self._answers.clear()
 
     def end(self, *, is_over: bool) -> None:
         """Note what the task has used. A session that is still at it is ended, with all that it has
