@@ -1,6 +1,6 @@
 # Everything a developer or a newcomer runs. `make` alone lists it.
 .DEFAULT_GOAL := help
-.PHONY: help demo test programs tmux postgres chromium browser pictures typescript agent-programs cloudflare agents mcp-conformance check format docs \
+.PHONY: help demo test system-programs tmux postgres chromium browser pictures typescript agent-programs cloudflare agents mcp-conformance check format docs \
 	suite edge suite-stub lock-suite bench bench-peers bench-postgres soak chaos clean
 
 PYTHON ?= python3
@@ -33,7 +33,7 @@ demo: .venv/base  ## a small swarm studies Python's standard library: about half
 	$(BIN)/python -m examples.stdlib_swarm
 
 test:  ## everything that must hold, in its short form
-	$(MAKE) --no-print-directory --jobs 4 check programs .venv/axe typescript agent-programs cloudflare
+	$(MAKE) --no-print-directory --jobs 4 check system-programs .venv/axe typescript agent-programs cloudflare
 	$(BIN)/python -m pytest tests --numprocesses $(PROCESSES) --dist loadfile --no-loadscope-reorder \
 		$(addprefix --ignore ,$(CHECKED))
 	$(MAKE) --no-print-directory suite SUITE_PROCESSES=$(PROCESSES)
@@ -43,7 +43,7 @@ test:  ## everything that must hold, in its short form
 	$(MAKE) --no-print-directory suite BACKEND=d1 SUITE="$(ON_D1)"
 
 # One after another, for apt-get takes a lock.
-programs:
+system-programs:
 	$(MAKE) --no-print-directory --jobs 1 tmux postgres chromium
 
 tmux:

@@ -35,7 +35,8 @@ def loaded(store: str, *command: str, **variables: str) -> tuple[set[str], set[s
     )  # fmt: skip
     modules = done.stdout.splitlines()[-1].split()
     features = {name.split(".")[1] for name in modules if name.count(".") > 1 and name.startswith("tessera.")}
-    return (SLOW | ({"json"} if command[0] == "claim" else set())).intersection(modules), features
+    unwanted = SLOW | {"json"} if command[0] == "claim" else SLOW  # a claim is given no document to parse
+    return unwanted.intersection(modules), features
 
 
 @pytest.mark.parametrize(

@@ -32,4 +32,7 @@ def fsync(file: int) -> None:
 
 def fdatasync(file: int) -> None:
     """The same for a file's bytes and size; its times may be lost. macOS does not tell them apart."""
-    getattr(os, "fdatasync", fsync)(file)
+    if hasattr(os, "fdatasync"):
+        os.fdatasync(file)
+    else:
+        fsync(file)

@@ -83,8 +83,9 @@ def decode(document: bytes, model: type[AnyModel], elsewhere: Collection[str] = 
         said = lone_surrogate(error, document) or _said(*expected(error, model, elsewhere=elsewhere))
         raise InvalidRequest(said) from error
     # One byte is found much sooner than several, and most documents have neither of the first ones.
-    is_odd = (0x5C in document and b"\\u" in document) or (0xEF in document and b"\xef\xb7\x90" in document)
-    return _kept(found) if is_odd else found
+    has_escape = 0x5C in document and b"\\u" in document
+    has_fdd0 = 0xEF in document and b"\xef\xb7\x90" in document
+    return _kept(found) if has_escape or has_fdd0 else found
 
 
 def convert(fields: dict[str, str], model: type[AnyModel]) -> AnyModel:

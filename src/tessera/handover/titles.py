@@ -29,7 +29,7 @@ def given(title: str | None) -> str | None:
 
 def of_task(title: str | None, brief: str) -> str:
     """The title that was chosen, else one from the brief."""
-    return (title and given(title)) or of_brief(brief)
+    return given(title) or of_brief(brief)
 
 
 def of_brief(brief: str) -> str:

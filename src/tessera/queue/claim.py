@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 from functools import partial
-from itertools import islice, repeat
+from itertools import islice
 
 from msgspec import Struct, structs
 
@@ -279,7 +279,7 @@ def _picked(
     """The tasks that go first. Of several queues each draw serves one, in proportion to their weights."""
     if len(queues) == 1:
         line = [] if queues[0].paused else heads.first(queues[0], filters, caller, ask)
-        picked = list(zip(line, repeat(queues[0])))
+        picked = [(task, queues[0]) for task in line]
     else:
         lines = [[] if queue.paused else heads.first(queue, filters, caller, ask) for queue in queues]
         draws = (runtime.uniform(0.0, 1.0) for _ in range(similar_claims.limit(ask)))

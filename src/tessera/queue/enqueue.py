@@ -176,8 +176,7 @@ def _planned(
     tx: Transaction, runtime: Runtime, caller: Caller, spec: TaskSpec, brief: str, known: _Known
 ) -> NewTask | NamedTask:
     """The task to add, or the one that is there already or stands for its unique key; or a refusal."""
-    if spec.unique_until is not None or spec.unique_seconds:
-        unique_tasks.refuse_unclear(spec)
+    unique_tasks.refuse_unclear(spec)
     asked = spec.queue, spec.kind, spec.effect_class
     if (queue := known.queues.get(asked)) is None:
         queue = known.queues[asked] = queue_for(tx, caller, spec)

@@ -25,8 +25,7 @@ def heartbeat(tx: Transaction, runtime: Runtime, caller: Caller, ask: Heartbeat)
     then on, and no failure is counted. If that was answered and the answer got lost, asking again under the
     old token gives the new lease.
     """
-    if ask.progress is not None:
-        text_sizes.refuse_longer(ask.progress, "progress", PROGRESS_BYTES_MAX)
+    text_sizes.refuse_longer(ask.progress, "progress", PROGRESS_BYTES_MAX)
     checkpoint = None
     if ask.checkpoint != NULL:
         checkpoint = canonical(ask.checkpoint, "checkpoint", CHECKPOINT_BYTES_MAX)

@@ -90,9 +90,8 @@ def _child(
     grants.holds_effect(caller, effect)
     if effect > parent.effect:
         raise ScopeDenied(f"children[{index}].effect_class: broader than the parent's")
-    if home.workspace_id or queue.workspace_id:
-        _refuse_leaving(home, queue, kind, brief, f"children[{index}]")
-    depends_on = tuple(map(task_ids.__getitem__, dict.fromkeys(child.after)))
+    _refuse_leaving(home, queue, kind, brief, f"children[{index}]")
+    depends_on = tuple(task_ids[earlier] for earlier in dict.fromkeys(child.after))
     return NewTask(
         task_id=task_ids[index],
         queue=queue.queue,
@@ -125,6 +124,8 @@ def _refuse_leaving(home: QueueRow, queue: QueueRow, kind: str, brief: str, plac
     """
     if queue.workspace_id != home.workspace_id:
         raise InvalidRequest(f"{place}.queue: belongs to another workspace than its parent's")
+    if home.workspace_id is None:
+        return
     if kind != LITE:
         raise InvalidRequest(f"{place}.kind: in a workspace every task is {LITE}")
     brief_details.of_brief(brief, place)

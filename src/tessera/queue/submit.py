@@ -77,7 +77,6 @@ def submits(
 
     if ended:
         _write(tx, ended)
-    if waiters:
         dependencies.release(tx, waiters)
     runtime.reach("submit.written")
     return outcomes
@@ -104,8 +103,7 @@ def _decide(tx: Transaction, runtime: Runtime, caller: Caller, ask: Submit, endi
             "idempotency_key: missing; choose one per submit and keep it for retries (of a single submit "
             "over HTTP it is the header idempotency-key)"
         )
-    if ask.error is not None:
-        text_sizes.refuse_longer(ask.error, "error", ERROR_BYTES_MAX)
+    text_sizes.refuse_longer(ask.error, "error", ERROR_BYTES_MAX)
     output = canonical(ask.output, "output", OUTPUT_BYTES_MAX)
     task = endings.tasks.get(ask.task_id)
     if task is None:

@@ -123,12 +123,11 @@ def move_all(
     for old, new, key_id in zip(before, after, key_ids, strict=True):
         assert old.state == came_from, event
         assert new.state == goes_to, event
-        queue, held = new.queue, old if ends else new
-        moved[queue] = moved.get(queue, 0) + 1
-        due = new.expires_at if begins else new.due if new.cancel_at is None else next_due(new)
+        moved[new.queue] = moved.get(new.queue, 0) + 1
+        due = new.expires_at if begins else next_due(new)
         if due is not None:
-            tx.alarm(queue, due)
-        tx.event(event, queue, held.task_id, held.worker, held.fencing_token or None, key_id, said)
+            tx.alarm(new.queue, due)
+        event_log.note(tx, event, old if ends else new, key_id, said)
     if goes_to == READY:
         task_groups.ready(tx, [task for task in after if task.due is None])
     if ends:
