@@ -6,6 +6,7 @@ import gzip
 import os
 import socket
 import time
+from contextlib import suppress
 
 import pytest
 from service.running import Aside, Running, reply_on
@@ -182,7 +183,11 @@ def test_h01_a_client_that_leaves_in_the_middle_leaves_nothing(service: Running)
 
 def _connections(service: Running) -> list[str]:
     folder = f"/proc/{service.process.pid}/fd"
-    return [fd for fd in os.listdir(folder) if os.readlink(f"{folder}/{fd}").startswith("socket:")]
+    files = []
+    for fd in os.listdir(folder):
+        with suppress(FileNotFoundError):  # closed since it was listed
+            files.append(os.readlink(f"{folder}/{fd}"))
+    return [file for file in files if file.startswith("socket:")]
 
 
 def test_h14_slow_clients_are_dropped_and_disturb_nobody(service: Running) -> None:
