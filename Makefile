@@ -9,7 +9,7 @@ BACKEND ?= store
 # Hundreds of processes start here: each would compile all it loads if none may keep that.
 unexport PYTHONDONTWRITEBYTECODE
 # Most tests wait for another process, a terminal or a disk, so a few more than there are cores.
-PROCESSES ?= 4
+PROCESSES ?= 3
 # How often `make agents` runs each scene.
 TIMES ?= 50
 # A service elsewhere is restarted by the suite, so by default its tests run one after another.
