@@ -65,7 +65,9 @@ def main(commit: str) -> None:
     print(f"{'':36}{'instructions':>14}{f'by {commit}':>14}{'bytes written':>16}{f'by {commit}':>14}")
     for name, (instructions, written) in now.items():
         by_work = instructions / before[name][0]
-        by_bytes = f"{written / before[name][1]:.2f}" if before[name][1] else ""
+        by_bytes = (
+            f"{written / before[name][1]:.2f}" if before[name][1] > 4_096 else ""
+        )  # reads write no page
         print(f"{name:36}{instructions:14,.0f}{by_work:14.2f}{written:16,.0f}{by_bytes:>14}")
 
 
