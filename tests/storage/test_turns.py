@@ -15,7 +15,12 @@ from tessera.models import Raw
 from tessera.queue.claim import claim
 from tessera.queue.enqueue import enqueue
 from tessera.queue.models import Claim, Heartbeat, Submit
-from tessera.storage.sqlite.loop_engine import SPLIT_VERBS_MIN, SPOT_SYNC_US_MAX, LoopEngine
+from tessera.storage.sqlite.loop_engine import (
+    CLAIMS_BESIDE_HEARTBEATS_MAX,
+    SPLIT_VERBS_MIN,
+    SPOT_SYNC_US_MAX,
+    LoopEngine,
+)
 from tessera.surface import SURFACE
 from tessera.testing import World
 
@@ -50,6 +55,24 @@ def test_a_heartbeat_runs_where_it_arrives(tmp_path: Path, world: World) -> None
         late = engine.submit(run, OWNER, ask)
         assert not late.done()
         await late
+
+    play(tmp_path, world.runtime(), scene)
+
+
+def test_a_heartbeat_in_line_waits_for_no_more_claims(tmp_path: Path, world: World) -> None:
+    """A heartbeat that could not run where it arrived is answered after one turn, of few claims."""
+    beat, take = SURFACE["heartbeat"].run(), SURFACE["claim"].run()
+
+    async def scene(engine: LoopEngine) -> None:
+        await asyncio.gather(*(engine.submit(enqueue, OWNER, SPEC) for _ in range(50)))
+        lease = await engine.submit(claim, OWNER, Claim(queue="q", worker="w"))
+        claims = [engine.submit(take, OWNER, Claim(queue="q", worker="w")) for _ in range(40)]
+        ask = Heartbeat(lease.task_id, lease.fencing_token)
+        _, second = (engine.submit(beat, OWNER, ask) for _ in range(2))
+        await asyncio.sleep(0)
+        assert second.done()
+        assert sum(one.done() for one in claims) == CLAIMS_BESIDE_HEARTBEATS_MAX
+        await asyncio.gather(*claims)
 
     play(tmp_path, world.runtime(), scene)
 

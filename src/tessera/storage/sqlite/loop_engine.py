@@ -12,7 +12,8 @@ else nobody would be left to run while the disk works.
 
 Patient verbs, which are claims, run after the others of their turn and are answered after them, and no turn
 runs many: what arrives meanwhile is read before the rest. A verb that presses, as a heartbeat does, runs as
-it arrives and is synced on the spot; one of them between two turns, so that many still share a commit.
+it arrives and is synced on the spot; one of them between two turns, so that many still share a commit. The
+others are committed with the turn in which they run.
 
 Why: docs/decisions/sqlite.md#one-connection-writes-and-callers-share-commits
 """
@@ -44,7 +45,7 @@ from tessera.storage.verb_jobs import AGAIN, Job, answer, resolve
 BUSY_RETRY_SECONDS = 0.001
 SPOT_SYNC_US_MAX = 2_000  # a slower disk is left to the thread, or the loop would stand still for it
 GATHER_VERBS_MAX = 64  # from here on a transaction waits for no further turn
-CLAIMS_BESIDE_HEARTBEATS_MAX = 8  # of the turn after one: where they come densely, the next is near
+CLAIMS_BESIDE_HEARTBEATS_MAX = 4  # of the turn after one: where they come densely, the next is near
 SPLIT_VERBS_MIN = 16  # of a turn; below it a second sync costs more than it hides
 # A thread that wants the interpreter asks for it after so long. The sync thread, which wants it for
 # microseconds to say that the disk is done, would else wait for longer than for the disk.
@@ -172,7 +173,7 @@ class LoopEngine:
         before = len(self._batch)
         self._run_line(due)
         if self._syncing is None:
-            if self._is_quick and before + 1 < len(self._batch) < GATHER_VERBS_MAX:
+            if self._gathers(before):
                 self._plan_turn()  # in between the loop reads what has come
                 return
             self._flush()
@@ -185,6 +186,14 @@ class LoopEngine:
     @property
     def _is_quick(self) -> bool:
         return self.meter.sync_us <= SPOT_SYNC_US_MAX
+
+    def _gathers(self, before: int) -> bool:
+        """Whether the transaction, which had so many verbs before this turn, waits for the next turn's."""
+        return (
+            self._is_quick
+            and before + 1 < len(self._batch) < GATHER_VERBS_MAX
+            and not any(job.presses for job in self._batch[before:])
+        )
 
     def _run_on_the_spot(self, job: Job) -> None:
         """Run a verb where it arrives, and sync it with whatever was committed before it."""
