@@ -250,12 +250,7 @@ def test_the_check_imports_the_merged_code(project: Project, folder: str) -> Non
 
 def test_submodules(project: Project, tmp_path: Path) -> None:
     """The check has them. What an agent writes into one stays, and no commit lands that only it has."""
-    project.env |= {
-        "GIT_CONFIG_COUNT": "1", "GIT_CONFIG_KEY_0": "protocol.file.allow", "GIT_CONFIG_VALUE_0": "always",
-    }  # fmt: skip
-    project.git("clone", "--quiet", ".", str(tmp_path / "lib"))
-    project.git("submodule", "add", str(tmp_path / "lib"), "lib")
-    project.git("commit", "--message", "Add lib")
+    add_submodule(project, tmp_path)
     finished(project)
     project.run(*LAND, "--check", "test -e lib/README")
     assert project.holds("main:a.txt")
@@ -272,6 +267,15 @@ def test_submodules(project: Project, tmp_path: Path) -> None:
     assert "a commit of a submodule that cannot be fetched" in project.run(*LAND)
 
 
+def test_the_check_without_the_branch_has_submodules(project: Project, tmp_path: Path) -> None:
+    """A branch removes the one that the check needs. That is its agent's to mend, and no person is asked."""
+    add_submodule(project, tmp_path)
+    project.task("a")
+    project.run(*PLAIN, "git", "rm", "lib")
+    assert "It goes back as again1:a" in project.run(*LAND, "--check", "test -e lib/README || exit 127")
+    assert project.store.questions().questions == []
+
+
 def test_files_that_git_ignores(project: Project) -> None:
     """A person is told if a task has written nothing else, or if the check may be among them."""
     project.commit(".gitignore", "tool")
@@ -285,3 +289,13 @@ def finished(project: Project) -> None:
     """A task `a` whose branch waits to land."""
     project.task("a")
     project.run(*PLAIN, "touch", "a.txt")
+
+
+def add_submodule(project: Project, folder: Path) -> None:
+    """Commit a submodule `lib`, which has a README."""
+    project.env |= {
+        "GIT_CONFIG_COUNT": "1", "GIT_CONFIG_KEY_0": "protocol.file.allow", "GIT_CONFIG_VALUE_0": "always",
+    }  # fmt: skip
+    project.git("clone", "--quiet", ".", str(folder / "lib"))
+    project.git("submodule", "add", str(folder / "lib"), "lib")
+    project.git("commit", "--message", "Add lib")
