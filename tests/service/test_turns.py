@@ -8,7 +8,7 @@ from pathlib import Path
 
 from service.running import Running, reply_on, serving
 
-from tessera.service.lifecycle import ACCEPTS_PER_TURN
+from tessera.service.lifecycle import ACCEPTS_PER_TURN, YOUNG_OBJECTS_MAX
 
 BUSY_AFTERWARDS = """
 import pathlib, sys, time
@@ -46,6 +46,22 @@ def test_a_heartbeat_is_answered_where_it_arrives(tmp_path: Path) -> None:
         heard.touch()
         service.get("/healthz")
         assert "the client has it" in service.log.read_text()
+
+
+TELLS_OF_GARBAGE = """
+import atexit, gc, sys
+from tessera.cli.main import main
+
+atexit.register(lambda: print("young objects:", gc.get_threshold()[0], file=sys.stderr))
+main()
+"""
+
+
+def test_garbage_is_looked_for_in_small_steps(tmp_path: Path) -> None:
+    """A service does not keep the rare and long searches with which every command starts."""
+    with serving(tmp_path, program=[sys.executable, "-c", TELLS_OF_GARBAGE, "serve"]) as service:
+        assert service.stop() == 0
+    assert f"young objects: {YOUNG_OBJECTS_MAX}\n" in service.log.read_text()
 
 
 SLOW_TURNS = """

@@ -55,6 +55,9 @@ SWEEP_SECONDS: Final = 1.0
 # The loop takes one new connection of a listener in each of its turns. A crowd that comes at once, as after a
 # restart, would stand at the door for as many turns: so the door is watched as often.
 ACCEPTS_PER_TURN: Final = 16
+# Python looks for garbage among so many new objects at once. A command takes more, and would hold every
+# request up for 15 ms.
+YOUNG_OBJECTS_MAX: Final = 2_000
 
 
 class Tls(Struct, frozen=True):
@@ -164,6 +167,7 @@ class _Serving:
         try:
             await self._until_started(server, serving)
             gc.freeze()  # a search for garbage among all that is loaded would hold every request up
+            gc.set_threshold(YOUNG_OBJECTS_MAX)
             self._started(self._url(listeners[0]))
             await asyncio.wait(
                 (serving, loop.create_task(self._stop.wait())), return_when=asyncio.FIRST_COMPLETED
