@@ -98,7 +98,8 @@ def loosened(wanted: list[Phrase]) -> list[Phrase]:
 
 def folded(text: str) -> str:
     """A text without what does not count when texts are compared: case, accents, spaces, controls."""
-    return " ".join(_CONTROLS.sub(" ", _plain(text)).split())
+    plain = _plain(text)
+    return " ".join((plain if plain.isprintable() else _CONTROLS.sub(" ", plain)).split())
 
 
 def parts(words: list[str]) -> list[str]:

@@ -75,8 +75,8 @@ def of_bytes(beginning: bytes, whole: bool, content_type: str, key: str) -> Told
 
 def cut(text: str, bytes_max: int) -> str:
     """The beginning of a text: at most so many bytes of UTF-8, and never half a character."""
-    if len(text) * 4 <= bytes_max:
-        return text
+    if text.isascii() or len(text) * 4 <= bytes_max:
+        return text[:bytes_max]
     return text.encode()[:bytes_max].decode(errors="ignore")
 
 
