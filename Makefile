@@ -10,6 +10,10 @@ BACKEND ?= store
 unexport PYTHONDONTWRITEBYTECODE
 # Most tests wait for another process, a terminal or a disk, so a few more than there are cores.
 PROCESSES ?= 3
+# Syncs and new files take a fifth of the tests' processor time. So where there is room, `make test` keeps the files
+# of tests/ in memory. The suite and the long forms use the disk.
+IN_MEMORY ?= $(shell df -Pk /dev/shm 2> /dev/null | awk 'NR == 2 && $$4 > 4000000' | grep -q . \
+	&& ! grep -q ' /dev/shm .*noexec' /proc/mounts && echo TMPDIR=/dev/shm)
 # How often `make agents` runs each scene.
 TIMES ?= 50
 # A service elsewhere is restarted by the suite, so by default its tests run one after another.
@@ -34,7 +38,7 @@ demo: .venv/base  ## a small swarm studies Python's standard library: about half
 
 test:  ## everything that must hold, in its short form
 	$(MAKE) --no-print-directory --jobs 4 check system-programs .venv/axe typescript agent-programs cloudflare
-	$(BIN)/python -m pytest tests --numprocesses $(PROCESSES) --dist loadfile --no-loadscope-reorder \
+	$(IN_MEMORY) $(BIN)/python -m pytest tests --numprocesses $(PROCESSES) --dist loadfile --no-loadscope-reorder \
 		$(addprefix --ignore ,$(CHECKED))
 	$(MAKE) --no-print-directory suite SUITE_PROCESSES=$(PROCESSES)
 	$(MAKE) --no-print-directory suite SUITE_PROCESSES=$(PROCESSES) BACKEND=http

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import signal
 import sqlite3
 import time
 from collections.abc import Callable
@@ -156,9 +157,14 @@ def test_who_hung_up_at_the_last_moment_gives_back(service: Running) -> None:
         f"POST /v1/tasks/claim HTTP/1.1\r\nhost: h\r\nauthorization: Bearer {service.admin}\r\n"
         f"content-length: {len(body)}\r\n\r\n"
     ).encode()
-    for _ in range(30):
-        service.raw(head + body).close()
+    service.process.send_signal(signal.SIGSTOP)  # or an answer may be quicker than the client's hanging up
+    try:
+        for _ in range(30):
+            service.raw(head + body).close()
+    finally:
+        service.process.send_signal(signal.SIGCONT)
 
+    eventually(lambda: any(task["attempts"] for task in service.get("/v1/tasks?queue=late").json["tasks"]))
     eventually(lambda: service.get("/v1/counts").json["queues"]["late"]["leased"] == 0)
     tasks = service.get("/v1/tasks?queue=late").json["tasks"]
     assert {task["failures"] for task in tasks} == {0}
