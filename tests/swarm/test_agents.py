@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+import shlex
 from pathlib import Path
 
 from agents.waiting import until
 from swarm.project import AGENT, Project
 
 from tessera.core.timestamps import instant_us
+from tessera.swarm.programs import TESSERA
 
 WORK = ("work", "fixes", "--worker", "w", "--agent", AGENT, "--poll", "0.05")
 
@@ -58,6 +60,19 @@ def test_from_tasks_to_branches(project: Project) -> None:
     assert project.worktrees() == []
     assert "tessera/answers/1" not in project.git("branch")
     assert project.git("status", "--porcelain") == ""
+
+
+def test_an_agent_that_ends_its_lease_itself(project: Project) -> None:
+    """The worker's line says what the agent has done."""
+    own = f"{shlex.join(TESSERA)} {{}} $TESSERA_TASK_ID $TESSERA_FENCING_TOKEN {{}} >&2"
+    children = project.path.parent / "children.json"
+    children.write_text('[{"queue": "later", "brief": {}}]')
+    project.store.define_queue("later")
+    project.task("parks", f"run {own.format('park', 'why')}")
+    project.task("splits", f"run {own.format('split', f'@{children}')}")
+    with project.start(*WORK, "--allow", "execute", "--parallel", "2") as worker:
+        said = sorted(worker.stderr.readline().partition(" (")[0] for _ in range(2))
+    assert said == ["parked by the agent: parks", "split by the agent: splits"]
 
 
 def test_what_a_task_may_cost(project: Project) -> None:

@@ -165,7 +165,7 @@ def work(
                     poll_seconds=poll_seconds,
                 )
             )  # fmt: skip
-            swarm.handles(*kinds)(handler)
+            swarm.handles(*kinds)(handler if agents["agent"] is None else lines.of_agent(handler))
             swarm.ask_before_claims(may_claim)
         if threading.current_thread() is threading.main_thread():
             former = signal.signal(signal.SIGUSR1, lambda *_: swarm.finish() or sys.exit(0))

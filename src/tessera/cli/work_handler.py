@@ -6,6 +6,7 @@ import asyncio
 import errno
 import os
 import signal
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final
 
@@ -27,6 +28,7 @@ HINTS: Final = {
     errno.ENOEXEC: "; if it is a script, does it begin with #!/bin/sh (or another #! line)?",
     errno.ENOENT: "; if it is a script, is the program of its #! line installed?",
 }
+_Handler = Callable[[Lease, Context], Awaitable[Any]]
 
 
 class Carry:
@@ -149,6 +151,17 @@ def _is_live(store: Tessera, lease: Lease) -> bool:
     return True
 
 
+def _own_end(store: Tessera, lease: Lease) -> str:
+    """The word for how a holder has ended its lease, as far as the task still shows it."""
+    with suppress(TesseraError):
+        task = store.task(lease.task_id)
+        if task.attempts == lease.attempts and task.parks > lease.parks:
+            return reports.PARKED
+        if task.attempts == lease.attempts and task.pending_children:
+            return reports.SPLIT
+    return reports.HANDED_BACK
+
+
 async def _end(program: Program, ended: asyncio.Future[Any]) -> None:
     """Ask the command to end, and wait for it as long as the grace lasts. What is left, `Program` kills."""
     program.signal(signal.SIGTERM)
@@ -169,6 +182,21 @@ class Lines:
     def __init__(self, quiet: bool) -> None:
         self._quiet = quiet
         self._lost_claim: str | None = None
+        self._holder = "command"
+        self._own_ends: dict[tuple[str, int], str] = {}  # what agents have done, by task and attempt
+
+    def of_agent(self, handler: _Handler) -> _Handler:
+        """The same handler, whose agent is named in the lines if it has parked or split its task."""
+        self._holder = "agent"
+
+        async def watched(lease: Lease, context: Context) -> Any:
+            outcome = await handler(lease, context)
+            if isinstance(outcome, Release) and not context.stopping:
+                word = await asyncio.to_thread(_own_end, context.store, lease)
+                self._own_ends[lease.task_id, lease.attempts] = word
+            return outcome
+
+        return watched
 
     @property
     def result_lost(self) -> bool:
@@ -181,8 +209,9 @@ class Lines:
             self._lost_claim = report.lease.claimed_at
         elif report.word == reports.DONE and report.lease.claimed_at > (self._lost_claim or ""):
             self._lost_claim = None
+        own_end = self._own_ends.pop((report.lease.task_id, report.lease.attempts), reports.HANDED_BACK)
         if not self._quiet or report.word in (reports.LOST, reports.FAILED):
-            click.echo(self._line(report), err=True)
+            click.echo(self._line(report, own_end), err=True)
 
     def cannot_claim(self, trouble: TesseraError) -> None:
         """The store does not answer; the worker asks again."""
@@ -197,9 +226,8 @@ class Lines:
             err=True,
         )
 
-    @staticmethod
-    def _line(report: Report) -> str:
-        word = "handed back by the command" if report.word == reports.HANDED_BACK else report.word
+    def _line(self, report: Report, own_end: str) -> str:
+        word = f"{own_end} by the {self._holder}" if report.word == reports.HANDED_BACK else report.word
         lease = report.lease
         line = f"{word}: {lease.task_id} ({lease.kind}, attempt {lease.attempts}, {report.seconds:.1f} s)"
         return f"{line}: {shortened(report.why, LINE_CHARS)}" if report.why else line
