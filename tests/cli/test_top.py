@@ -133,6 +133,20 @@ def test_a_new_question_is_chosen_by_itself(store: Tessera, enqueue, url: str, l
     top.until("> asks", "a answer")
 
 
+def test_the_queue_of_agent_limits_is_not_offered_for_a_pause(store: Tessera, url: str, look) -> None:
+    """That would stop no agent, only the questions about budgets. One that is paused can be resumed."""
+    store.define_queue("agent-limits", paused=True)
+    top = look(url)
+    top.until("> q", "p pause q")
+    top.press("\x1b[B")
+    top.until("> agent-limits", "p resume agent-limits")
+    top.press("p")
+    top.until("gives tasks away again", "q quit", without="agent-limits   q quit")
+    top.press("p")
+    assert top.end() == 0
+    assert not any(queue.paused for queue in store.queues())
+
+
 def test_a_person_acts_from_the_terminal(swarm: Tessera, tmp_path: Path, look) -> None:
     """On a service that goes away for a moment: answer, requeue, pause and open a task, by keys."""
     with serving(tmp_path) as service:

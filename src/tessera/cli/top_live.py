@@ -25,6 +25,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.exact_json import document
 from tessera.core.limits import SECOND_US
 from tessera.library import Tessera
+from tessera.swarm import agent_limits
 from tessera.swarm.open_session import sit_down
 
 LOOK_US: Final = 2 * SECOND_US  # between two looks at the store
@@ -88,6 +89,14 @@ class LiveView:
         """The live session or the task whose agent can be opened on the chosen line."""
         return "" if self._root is None else self._line.session or self._line.task_id
 
+    @property
+    def _may_pause(self) -> bool:
+        """Whether the chosen line has a queue to pause or resume. A pause of the queue for the agents' limits
+        would stop no agent, only the questions about budgets.
+        """
+        queue = self._line.queue
+        return queue in self._picture.paused or queue not in ("", agent_limits.QUEUE)
+
     def _look(self) -> None:
         began_us = self._elapsed_us()
         try:
@@ -133,7 +142,7 @@ class LiveView:
             self._attempt(self._open)
         elif key == "r" and line.dead:
             self._attempt(self._requeue)
-        elif key == "p" and line.queue:
+        elif key == "p" and self._may_pause:
             self._attempt(self._pause)
 
     def _attempt(self, act: Callable[[], None]) -> None:
@@ -208,7 +217,7 @@ class LiveView:
             ("a", "answer" if line.question_id else ""),
             ("o", "open session" if self._session else ""),
             ("r", "requeue" if line.dead else ""),
-            ("p", f"{pauses} {line.queue}" if line.queue else ""),
+            ("p", f"{pauses} {line.queue}" if self._may_pause else ""),
             ("q", "quit"),
         )
         return "   ".join(f"{key} {does}" for key, does in keys if does)

@@ -162,10 +162,13 @@ def _working(store: Tessera, workers: Sequence[models.WorkerView], now_us: int) 
 
 
 def _queues(queues: list[models.QueueConfig], counts: models.Counts, costs: models.Costs) -> Iterator[Line]:
-    """The queues, those with most to do first."""
+    """The queues, those with most to do first, and the one for the agents' limits last."""
     spent = {one.name: one.cost_usd for one in costs.queues}
     known = [(queue, counts.queues[queue.name]) for queue in queues if queue.name in counts.queues]
-    for queue, has in sorted(known, key=lambda one: -(one[1].leased + one[1].ready + one[1].waiting)):
+    known.sort(
+        key=lambda one: (one[0].name == agent_limits.QUEUE, -(one[1].leased + one[1].ready + one[1].waiting))
+    )
+    for queue, has in known:
         numbers = map(str, (has.leased, has.ready, has.waiting, has.dead, has.done))
         state = "paused" if queue.paused else ""
         yield Line(
