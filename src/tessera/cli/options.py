@@ -46,7 +46,12 @@ def looks_at_store(body: Body) -> Body:
     return _with_store(body, makes=False, retries=1)
 
 
-def _with_store(body: Body, *, makes: bool, retries: int | None = None) -> Body:
+def takes_store_of_agents(body: Body) -> Body:
+    """The same as `takes_store` for a command that is of use only after agents were started."""
+    return _with_store(body, makes=False, of_agents=True)
+
+
+def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agents: bool = False) -> Body:
     @click.option(
         "--key-file", envvar="TESSERA_KEY_FILE", metavar="FILE", type=click.Path(exists=True, dir_okay=False),
         help="Act under the key that this file holds.",
@@ -57,13 +62,16 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None) -> Body:
         from tessera.cli.queue_names import suggesting_queues
 
         key = key_file and key_in(key_file)
-        with opened(url, key, makes=makes, retries=retries) as store, suggesting_queues(store):
+        store = opened(url, key, makes=makes, retries=retries, of_agents=of_agents)
+        with store, suggesting_queues(store):
             body(store, *args, **options)
 
     return command
 
 
-def opened(url: str, key: str | None, *, makes: bool, retries: int | None = None) -> Tessera:
+def opened(
+    url: str, key: str | None, *, makes: bool, retries: int | None = None, of_agents: bool = False
+) -> Tessera:
     """The store. Each kind loads what it needs: a service no engine, a file no client. `retries` is how often
     a service is asked again, by default as often as the client does it.
     """
@@ -73,11 +81,29 @@ def opened(url: str, key: str | None, *, makes: bool, retries: int | None = None
         from tessera.client import Client
 
         return Client(url, key, **given(retries=retries))
-    from tessera.app import existing, open
+    from tessera.app import open
 
     if not makes:
-        existing(url)
+        _require_store(url, of_agents=of_agents)
     return open(url, key=key)
+
+
+def _require_store(url: str, *, of_agents: bool) -> None:
+    """Refuse a file that is not there. That of a swarm is for `tessera up` to make, with its queues."""
+    from tessera.app import existing
+    from tessera.core.errors import NotFound
+    from tessera.core.store_urls import file_of
+
+    try:
+        existing(url)
+    except NotFound as refusal:
+        path = file_of(url)
+        folder, name = os.path.split(path)
+        is_beside_swarm = name == "tessera.db" and os.path.exists(os.path.join(folder, "swarm.toml"))
+        if not (is_beside_swarm or of_agents):
+            raise
+        how = "tessera up" if is_beside_swarm else "tessera init, then tessera up"
+        raise NotFound(f"there is no store at {path}: name another, or start the agents ({how})") from refusal
 
 
 def key_in(name: str) -> str:

@@ -175,7 +175,7 @@ def down(url: str, finish: bool, undo: bool) -> None:
 
 @click.command()
 @click.argument("name", metavar="SESSION_OR_TASK")
-@options.takes_store
+@options.takes_store_of_agents
 def open(store: Tessera, name: str) -> None:
     """Sit down at a live session, or open the conversation of a task's agent.
 

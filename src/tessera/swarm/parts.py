@@ -24,13 +24,21 @@ Commands = dict[str, list[str]]  # by the name of the worker, or of the service
 def agents(swarm: Swarm, root: Path, into: str) -> Commands:
     """A worker for each block of agents, or for each of its live sessions."""
     found = {}
+    for name, one in named_agents(swarm):
+        worker = _worker(name, root)
+        where = _options(worker=worker, repository=root, base=into)
+        found[worker] = ["work", one.all_queues[0], "--land", *where, *_how(one, swarm)]
+    return found
+
+
+def named_agents(swarm: Swarm) -> Iterator[tuple[str, Agents]]:
+    """The names of those workers as `tessera top` shows them, each with its block."""
     for number, one in enumerate(swarm.agents, start=1):
         name = f"{_program(one)}-{number}"
-        names = [f"{name}-{seat + 1}" for seat in range(one.count)] if one.live and one.count > 1 else [name]
-        for worker in (_worker(name, root) for name in names):
-            where = _options(worker=worker, repository=root, base=into)
-            found[worker] = ["work", one.all_queues[0], "--land", *where, *_how(one, swarm)]
-    return found
+        if one.live and one.count > 1:
+            yield from ((f"{name}-{seat + 1}", one) for seat in range(one.count))
+        else:
+            yield name, one
 
 
 def landers(swarm: Swarm, root: Path, into: str) -> Commands:

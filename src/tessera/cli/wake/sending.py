@@ -46,7 +46,7 @@ def send(
     """
     from tessera.core.clock_and_chance import real_runtime
     from tessera.core.text_decoding import NotText, TooLong, read
-    from tessera.wake.errors import BodyTooLarge
+    from tessera.wake.errors import BodyTooLarge, NoService, UnknownRepo
     from tessera.wake.limits import BODY_BYTES_MAX
 
     if (text is None) == (file is None):
@@ -57,10 +57,15 @@ def send(
         raise BodyTooLarge(limit=BODY_BYTES_MAX) from error
     except NotText as error:
         raise click.UsageError(f"the file is {error}") from error
-    answer = client.call(
-        "send", client_id="cli", idempotency_key=key or real_runtime().new_id("cli_"), sender_repo=sender,
-        target_repo=repo, body=body, endpoint_id=endpoint_id, provenance="cli",
-    )  # fmt: skip
+    try:
+        answer = client.call(
+            "send", client_id="cli", idempotency_key=key or real_runtime().new_id("cli_"), sender_repo=sender,
+            target_repo=repo, body=body, endpoint_id=endpoint_id, provenance="cli",
+        )  # fmt: skip
+    except (NoService, UnknownRepo) as refusal:
+        if refusal.extra.get("repo", repo) == repo and (advice := _advice_for_agent(repo)):
+            raise type(refusal)(advice, **refusal.extra) from refusal
+        raise
     if wanted is None:
         say(answer, f"{answer['message_id']} {answer['state']}")
         _require_a_way(answer["message_id"], answer)
@@ -69,6 +74,17 @@ def send(
     say(message, lambda: _outcome(client, message))
     if message["state"] == "failed" or message["state"] not in REACHED[wanted]:
         raise click.exceptions.Exit(1)
+
+
+def _advice_for_agent(name: str) -> str | None:
+    """How to reach the agent of this name, if there is one here and no repository is called so."""
+    from tessera.core.clock_and_chance import real_runtime
+    from tessera.swarm.agent_names import how_to_reach
+    from tessera.wake.gita_registry import Registry, registry_path
+
+    if Registry(registry_path(), real_runtime()).paths(name):
+        return None
+    return how_to_reach(name, Path.cwd())
 
 
 def _require_a_way(message_id: str, answer: dict[str, Any]) -> None:

@@ -1,0 +1,69 @@
+"""What commands advise in a repository with agents."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from cli.conftest import Cli
+
+from tessera.swarm import strays
+from tessera.swarm.live import listing
+from tessera.wake.client import Client
+from tessera.wake.errors import UnknownRepo
+
+AGENTS = """
+[[agents]]
+program = "claude"
+[[agents]]
+program = "codex"
+live = true
+count = 2
+"""
+
+
+def test_before_the_first_up(tmp_path: Path) -> None:
+    """A swarm's store is made by `tessera up`, with the queues that its agents need."""
+    cli = Cli(str(tmp_path / "tessera.db"))
+    said = cli("open", "claude-1", code=1).stderr
+    assert "not_found: there is no store at" in said
+    assert "(tessera init, then tessera up)" in said
+    assert "queues define" in cli("top", code=1).stderr
+
+    (tmp_path / "swarm.toml").write_text(AGENTS)
+    for words in (["open", "claude-1"], ["top"]):
+        assert "start the agents (tessera up)" in cli(*words, code=1).stderr
+    assert "queues define" in cli("top", "--store", "other.db", code=1).stderr
+
+
+def test_a_wake_for_an_agent(cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its name is no repository's, so neither a service nor an entry in gita would help."""
+    cli.env |= {"TESSERA_WAKE_SOCKET": str(tmp_path / "none"), "TESSERA_WAKE_GITA_DIR": str(tmp_path)}
+    (tmp_path / "swarm.toml").write_text(AGENTS)
+
+    def refusal(name: str, *more: str) -> str:
+        return cli("wake", "send", name, "-m", "Hello", *more, code=1).stderr
+
+    assert "no_service: claude-1 is an agent" in refusal("claude-1")
+    assert "tessera wake serve" in refusal("api")
+    (tmp_path / "repos.csv").write_text(f"{tmp_path},claude-1,,\r\n")
+    assert "tessera wake serve" in refusal("claude-1")
+    (tmp_path / "repos.csv").unlink()
+
+    def refuse(_client: Client, _op: str, *, target_repo: str, sender_repo: str, **_: object) -> None:
+        raise UnknownRepo("gita add PATH", repo=target_repo if sender_repo == "cli" else sender_repo)
+
+    monkeypatch.setattr(Client, "call", refuse)
+    said = refusal("claude-1")
+    assert "unknown_repo: claude-1 is an agent" in said
+    assert "tessera enqueue tasks" in said
+    assert "gita" not in said
+    assert "tessera open codex-2-1" in refusal("codex-2-1")
+    assert "gita add" in refusal("api")
+    assert "gita add" in refusal("claude-1", "--sender", "web")
+
+    (tmp_path / "swarm.toml").write_text("damaged")
+    (tmp_path / ".tessera").mkdir()
+    (tmp_path / ".tessera" / ".gitignore").touch()
+    listing.write(tmp_path, listing.Entry("mine", "mine", strays.owner(), ""))
+    assert "tessera open mine" in refusal("mine")
