@@ -60,6 +60,15 @@ def test_a_table_is_the_same_however_it_was_saved(cli, store, saved) -> None:
     assert answer.stderr == "The briefs have: thread, due, note\n"
 
 
+@pytest.mark.parametrize("rows", ["unique_key,thread\nz,1\n", '{"unique_key": "z", "thread": "1"}'])
+def test_a_field_of_a_task_in_a_brief_is_told(cli, store, rows: str) -> None:
+    """`unique_key` in a row makes no task unique, and the command says so."""
+    answer = cli("enqueue-batch", "-", "--queue", "q", "--kind", "k", input=rows)
+
+    assert store.task(answer.stdout.strip()).brief == {"unique_key": "z", "thread": "1"}
+    assert "warning: unique_key goes into the briefs" in answer.stderr
+
+
 @pytest.mark.parametrize(
     ("rows", "why"),
     [

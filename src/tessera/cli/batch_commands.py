@@ -34,7 +34,7 @@ def _known_encoding(_ctx: click.Context, _param: click.Parameter, name: str | No
 @click.argument("name", metavar="FILE")
 @click.option("--encoding", metavar="NAME", callback=_known_encoding,
               help="Of a file in an old code page, such as cp1252. Left out: UTF-8 or UTF-16.")  # fmt: skip
-@click.option("--queue", help="The queue of tasks that name none.")
+@click.option("--queue", shell_complete=options.complete_queues, help="The queue of tasks that name none.")
 @click.option("--kind", help="The kind of tasks that name none.")
 @click.option("--effect", "effect_class", type=options.EFFECT, help="What tasks may change that do not say.")
 @click.option("--continue", "mark", type=Mark(), metavar="MARK",
@@ -50,7 +50,8 @@ def enqueue_batch(
     (CSV); - is standard input. A task has queue, kind and brief, and, if wanted, effect_class, priority,
     task_id, depends_on, delay_seconds and traceparent. It may depend on one further up by its task_id. Of a
     table, the other columns make the brief. With --queue, --kind or --effect these may be left out of the
-    file, and a JSON object without a brief is read like a row of a table.
+    file, and a JSON object without a brief is read like a row of a table. Beside a brief, JSON may also have
+    title, unique_key, uses, alone and cancel_after_seconds.
 
     Up to 1,000 tasks are stored all or none, more of them batch by batch.
 
@@ -75,6 +76,9 @@ def enqueue_batch(
             raise InvalidRequest(f"there is no task in the file{rows}")
         if found.table is not None:
             click.echo(f"The briefs have: {', '.join(found.table.brief_names) or 'nothing'}", err=True)
+        if names := ", ".join(found.mistaken):
+            how = 'To set that of a task, write JSON and put it beside "brief".'
+            click.echo(f"warning: {names} goes into the briefs, where it has no effect. {how}", err=True)
         sender = Sender(store)
         if mark is None and len(first) <= TASKS_PER_BATCH_MAX:
             say(models.EnqueuedBatch(sender.send(ready(first))))

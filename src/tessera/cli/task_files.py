@@ -11,6 +11,10 @@ from tessera.cli.task_tables import FIELDS, Table, has_header
 from tessera.core.text_decoding import NotText, TextReader
 
 TABLES: Final = (".csv", ".tsv", ".tab")
+# Fields of a task that count only beside a brief in JSON. In a row, such a name is the brief's.
+ONLY_BESIDE_A_BRIEF: Final = frozenset(
+    {"alone", "cancel_after_seconds", "unique_key", "unique_seconds", "unique_until", "uses"}
+)
 
 
 class Written(NamedTuple):
@@ -31,6 +35,13 @@ class TaskFile:
         self.text = TextReader(file, encoding)
         self._name = name
         self.table: Table | None = None
+        self._in_briefs: set[str] = set()
+
+    @property
+    def mistaken(self) -> list[str]:
+        """Fields of a task that went into briefs, as far as the file is read."""
+        names = self._in_briefs if self.table is None else self.table.brief_names
+        return sorted(ONLY_BESIDE_A_BRIEF.intersection(names))
 
     def tasks(self) -> Iterator[Written]:
         """The tasks in their order; of a file that is large only the next ones are in memory."""
@@ -56,6 +67,7 @@ class TaskFile:
         if "brief" in document:
             return {**self._defaults, **document}
         brief = {name: value for name, value in document.items() if name not in FIELDS}
+        self._in_briefs |= brief.keys() & ONLY_BESIDE_A_BRIEF
         fields = {name: value for name, value in document.items() if name in FIELDS}
         return {**self._defaults, **fields, "brief": brief}
 
