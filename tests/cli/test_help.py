@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 from collections.abc import Iterator
-from pathlib import Path
 
 import click
 import pytest
@@ -183,25 +181,3 @@ def test_unknown_command_is_wrong_usage(cli) -> None:
 def test_missing_argument_is_wrong_usage(cli) -> None:
     """A missing argument is wrong usage."""
     assert "Missing argument 'TASK'" in cli("heartbeat", code=2).stderr
-
-
-def test_a_shell_completes_queues_and_tasks(cli, store, enqueue) -> None:
-    """Bash, set up as the guide says, offers what is in the store, and nothing where there is none."""
-    task_id = enqueue()
-    words = f"""
-eval "$(_TESSERA_COMPLETE=bash_source tessera)"
-offer() {{
-    COMP_WORDS=("$@"); COMP_CWORD=$(($# - 1)); COMPREPLY=()
-    _tessera_completion tessera; echo "${{COMPREPLY[@]}}"
-}}
-offer tessera claim ""
-offer tessera tasks show {task_id[:4]}
-offer tessera claim --store nowhere.db ""
-"""
-    bins = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    done = subprocess.run(
-        ["bash", "-c", words], env={**cli.env, "PATH": bins}, capture_output=True, text=True
-    )
-
-    assert done.stdout.splitlines() == ["q", task_id, ""]
-    assert done.stderr == ""

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 @click.command("export")
-@click.argument("queues", metavar="[QUEUE]...", nargs=-1)
+@click.argument("queues", metavar="[QUEUE]...", nargs=-1, shell_complete=options.complete_queues)
 @click.option("--output", "target", type=click.Path(dir_okay=False), default=files.STANDARD, metavar="FILE",
               help="Where to write. Left out: standard output.")  # fmt: skip
 @click.option("--records/--no-records", default=None,

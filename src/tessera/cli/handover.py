@@ -13,8 +13,19 @@ if TYPE_CHECKING:
 
 _QUESTION = click.argument("question_id", metavar="QUESTION")
 _TEXT = click.argument("text", type=options.TEXT)
-_OF_TASK = click.option("--task", "task_id", metavar="TASK", help="The task that it is about.")
-_OF_QUEUE = click.option("--queue", metavar="QUEUE", help="The queue that it is about, as a whole.")
+_OF_TASK = click.option(
+    "--task",
+    "task_id",
+    metavar="TASK",
+    shell_complete=options.complete_tasks,
+    help="The task that it is about.",
+)
+_OF_QUEUE = click.option(
+    "--queue",
+    metavar="QUEUE",
+    shell_complete=options.complete_queues,
+    help="The queue that it is about, as a whole.",
+)
 
 
 @click.group()
@@ -47,8 +58,15 @@ def add(store: Tessera, say: Any, text: str, **about: Any) -> None:
 
 
 @notes.command("list")
-@click.option("--task", "task_id", metavar="TASK", help="Only this task.")
-@click.option("--queue", metavar="QUEUE", help="Only this queue, with its tasks.")
+@click.option(
+    "--task", "task_id", metavar="TASK", shell_complete=options.complete_tasks, help="Only this task."
+)
+@click.option(
+    "--queue",
+    metavar="QUEUE",
+    shell_complete=options.complete_queues,
+    help="Only this queue, with its tasks.",
+)
 @options.paged("note", "ID")
 @options.prints
 @options.takes_store
@@ -121,7 +139,9 @@ def show(store: Tessera, say: Any, question_id: str) -> None:
 
 
 @questions.command("list")
-@click.option("--task", "task_id", metavar="TASK", help="Only this task.")
+@click.option(
+    "--task", "task_id", metavar="TASK", shell_complete=options.complete_tasks, help="Only this task."
+)
 @click.option("--queue", metavar="QUEUE", shell_complete=options.complete_queues, help="Only this queue.")
 @click.option("--open", "open", is_flag=True, help="Only those that wait for an answer.")
 @options.paged("question", "ID")

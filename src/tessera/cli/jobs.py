@@ -69,7 +69,7 @@ def update(store: Tessera, say: Any, job_id: str, **news: Any) -> None:
 
 
 @jobs.command("list")
-@click.argument("task_id", metavar="TASK", required=False)
+@click.argument("task_id", metavar="TASK", required=False, shell_complete=options.complete_tasks)
 @options.paged("job", "JOB_ID")
 @options.prints
 @options.takes_store

@@ -127,6 +127,16 @@ class Commands(Table):
     def __init__(self, **attributes: Any) -> None:
         super().__init__(COMMANDS, **attributes)
 
+    def main(self, *args: Any, **options: Any) -> Any:
+        """Run a command, or answer a shell that completes one."""
+        if "_TESSERA_COMPLETE" in os.environ:
+            from click.shell_completion import add_completion_class
+
+            from tessera.cli.bash_completion import WholeWords
+
+            add_completion_class(WholeWords)
+        return super().main(*args, **options)
+
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:

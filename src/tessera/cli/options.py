@@ -140,13 +140,13 @@ def takes_url(body: Body) -> Body:
     def command(*args: Any, url: str, **options: Any) -> None:
         ctx = click.get_current_context()
         if ctx.get_parameter_source("url") is click.core.ParameterSource.DEFAULT:
-            url = ctx.params["url"] = _of_swarm(url)
+            url = ctx.params["url"] = of_swarm(url)
         body(url, *args, **options)
 
     return command
 
 
-def _of_swarm(path: str) -> str:
+def of_swarm(path: str) -> str:
     """In any folder of a repository with a `swarm.toml`, the usual store is the one beside that file."""
     here = folder = os.getcwd()
     while not os.path.exists(path) and folder != os.path.dirname(folder):

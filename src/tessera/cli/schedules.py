@@ -34,7 +34,7 @@ def schedules() -> None:
 @click.option(
     "--every", "every_seconds", type=options.WHOLE_SECONDS, metavar="SECONDS", help="Or every so often: 15m."
 )
-@click.option("--queue", help="The queue of the tasks.")
+@click.option("--queue", shell_complete=options.complete_queues, help="The queue of the tasks.")
 @click.option("--kind", help="Their kind.")
 @click.option("--brief", type=options.DOCUMENT, help="Their brief: JSON, @FILE or -.")
 @click.option("--effect", "effect_class", type=options.EFFECT, help="What they may change. New: read.")

@@ -25,7 +25,13 @@ if TYPE_CHECKING:
     "--effect", "effect_class", type=options.EFFECT, help="What the task may change. Left out: read."
 )
 @click.option("--priority", type=int, help="High goes first, -1000 to 1000. Left out: 0.")
-@click.option("--depends-on", multiple=True, metavar="ID", help="Wait for this task; may be repeated.")
+@click.option(
+    "--depends-on",
+    multiple=True,
+    metavar="ID",
+    shell_complete=options.complete_tasks,
+    help="Wait for this task; may be repeated.",
+)
 @click.option(
     "--task-id", metavar="ID", help="The task's id; one that the queue has already changes nothing."
 )

@@ -33,7 +33,13 @@ def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, 
 @click.command()
 @options.queue
 @options.worker
-@click.option("--also", multiple=True, metavar="QUEUE", help="Take tasks of this queue too. Repeatable.")
+@click.option(
+    "--also",
+    multiple=True,
+    metavar="QUEUE",
+    shell_complete=options.complete_queues,
+    help="Take tasks of this queue too. Repeatable.",
+)
 @options.kinds
 @click.option("--effect", "effect_classes", multiple=True, type=options.EFFECT,
               help="Take only tasks of this effect class. Repeatable.  [default: all that the key"
