@@ -116,7 +116,7 @@ def test_heartbeats_and_submits_do_not_wait_behind_claims(tmp_path: Path) -> Non
 
         idle = asyncio.run(protected(service, held, 2.5))
         taken = asyncio.run(crowded(service, held, told))
-        after = asyncio.run(protected(service, held, 1))
+        after = asyncio.run(protected(service, held, 2.5))
 
         assert taken[len(taken) // 2] <= 3 * idle[len(idle) // 2]
         assert told.statuses[200] > 4 * CLAIMS_AT_ONCE  # how many more is for the machine to say

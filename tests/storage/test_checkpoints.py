@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import time
 from pathlib import Path
 from queue import SimpleQueue
 from typing import Any
@@ -19,7 +20,7 @@ from tessera.core.clock_and_chance import real_runtime
 from tessera.queue import queries
 from tessera.queue.enqueue import enqueue
 from tessera.queue.models import AskCounts
-from tessera.storage.sqlite import checkpoints
+from tessera.storage.sqlite import checkpoints, wal
 from tessera.storage.sqlite.checkpoints import Checkpointer
 from tessera.storage.sqlite.loop_engine import LoopEngine
 
@@ -29,6 +30,7 @@ def test_a_long_log_starts_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.RESTART_PAGES", 100)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_BYTES", 1 << 16)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_SECONDS", 0.01)
+    monkeypatch.setattr(wal, "fdatasync", lambda _: time.sleep(0.001))  # whatever the tests' disk is
     log = tmp_path / "s.db-wal"
 
     async def scene(engine: LoopEngine) -> None:
