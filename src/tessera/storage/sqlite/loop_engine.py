@@ -45,7 +45,7 @@ from tessera.storage.verb_jobs import AGAIN, Job, answer, resolve
 BUSY_RETRY_SECONDS = 0.001
 SPOT_SYNC_US_MAX = 2_000  # a slower disk is left to the thread, or the loop would stand still for it
 GATHER_VERBS_MAX = 64  # from here on a transaction waits for no further turn
-CLAIMS_BESIDE_HEARTBEATS_MAX = 4  # of the turn after one: where they come densely, the next is near
+CLAIMS_BESIDE_HEARTBEATS_MAX = 6  # of the turn after one: where they come densely, the next is near
 SPLIT_VERBS_MIN = 16  # of a turn; below it a second sync costs more than it hides
 # A thread that wants the interpreter asks for it after so long. The sync thread, which wants it for
 # microseconds to say that the disk is done, would else wait for longer than for the disk.
