@@ -5,6 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 
 import click
 import pytest
@@ -84,6 +85,19 @@ except SystemExit:
 assert not {"apsw", "msgspec", "rich", "tessera.library"} & set(sys.modules)
 """
     subprocess.run([sys.executable, "-c", code], check=True, stdout=subprocess.DEVNULL)
+
+
+def test_the_wake_service_loads_no_websockets_without_a_codex(tmp_path: Path) -> None:
+    """It looks for Codex's server without the package that would talk to one."""
+    code = f"""
+import contextlib, pathlib, sys
+import tessera.wake.daemon
+from tessera.wake.sessions.codex_server import NoServer, connected
+with contextlib.suppress(NoServer), connected(pathlib.Path({str(tmp_path)!r})):
+    pass
+assert "websockets" not in sys.modules
+"""
+    subprocess.run([sys.executable, "-c", code], check=True)
 
 
 def test_table_says_what_the_commands_say() -> None:

@@ -55,7 +55,8 @@ QUIET_SECONDS: Final = 4  # since somebody's last key in a pane
 PROVE_US: Final = 1_500_000
 ENTER_PAUSES_US: Final = (300_000, 1_200_000, 2_000_000, 4_000_000)  # before each Enter behind a wake
 # Before the first one in a pane of another program than Claude Code and Codex, which are known to need more.
-QUICK_ENTER_US: Final = 150_000
+# With the two looks that follow it, the Enter comes some 150 ms behind the text.
+QUICK_ENTER_US: Final = 130_000
 GONE_US: Final = 150_000  # how long a composer is seen without the wake before that counts
 HOLD_US: Final = 3_000_000  # how long the keys of a user wait for a wake that is being typed
 LOOK_SECONDS: Final = 0.05

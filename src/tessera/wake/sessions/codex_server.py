@@ -10,18 +10,19 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import count
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 from urllib.parse import urlsplit
 
 import msgspec
-from websockets.exceptions import WebSocketException
-from websockets.sync.client import ClientConnection, unix_connect
 
 from tessera.core.names import VERSION
 from tessera.wake.errors import Forbidden
 from tessera.wake.limits import SOCKET_SECONDS_MAX
 from tessera.wake.sessions.session import Status
 from tessera.wake.socket import check_peer
+
+if TYPE_CHECKING:  # the package loads once there is a server: it would take a fifth of the service's start
+    from websockets.sync.client import ClientConnection
 
 TERMINAL_TOOLS: Final = "codex_tui"  # the tool server that each terminal offers to its conversation
 _ANSWER_BYTES_MAX: Final = 16 << 20
@@ -153,6 +154,8 @@ class Server:
         return _as(_as(self._call(method, **params), _Page).data, kind)
 
     def _call(self, method: str, **params: Any) -> Any:
+        from websockets.exceptions import WebSocketException
+
         number = next(self._ids)
         self._send({"id": number, "method": method, "params": params})
         while True:  # notices to every client come in between
@@ -166,6 +169,8 @@ class Server:
                 raise Refused(f"{method}: {told.get('error')}")
 
     def _send(self, line: dict[str, Any]) -> None:
+        from websockets.exceptions import WebSocketException
+
         try:
             self._connection.send(msgspec.json.encode(line).decode())
         except (OSError, WebSocketException) as error:
@@ -182,9 +187,13 @@ def _as(told: Any, kind: type[_T]) -> _T:
 @contextmanager
 def connected(home: Path) -> Iterator[Server]:
     """The server of a configuration folder. Raises `NoServer` if there is none; none is started."""
-    path = os.path.realpath(
-        socket_path(home)
-    )  # Codex links to a shorter one where a socket's name has no room
+    # Codex links to a shorter one where a socket's name has no room.
+    path = os.path.realpath(socket_path(home))
+    if not os.path.exists(path):
+        raise NoServer(f"{path}: there is no such socket")
+    from websockets.exceptions import WebSocketException
+    from websockets.sync.client import unix_connect
+
     try:
         connection = unix_connect(
             path, compression=None, open_timeout=SOCKET_SECONDS_MAX, ping_interval=None,
