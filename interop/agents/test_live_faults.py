@@ -84,6 +84,12 @@ def test_a_turn_without_an_end(swarm: Swarm) -> None:
     assert swarm.store.costs("tasks").tokens >= 100
 
     swarm.home.model.script_for = lambda _: say("DONE")
-    swarm.store.resume("one", "allow")
-    swarm.until((swarm.home.project / "0.txt").exists, "the branch to land")
+
+    def landed() -> bool:
+        """A yes allows as much again, and this quick model may have spent several times that."""
+        if swarm.store.task("one").park_reason:
+            swarm.store.resume("one", "allow")
+        return (swarm.home.project / "0.txt").exists()
+
+    swarm.until(landed, "the branch to land")
     assert swarm.store.task("one").failures == 0
