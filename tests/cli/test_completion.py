@@ -65,6 +65,7 @@ def tab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Tab]:
         ("tessera hear", "tbeat "),
         ("tessera claim --wor", "ker "),
         ("tessera claim ", "mail "),
+        ("true | A=1 tessera claim ", "mail "),
         ("tessera tasks find --queue=ma", "il "),
         ("tessera tasks find --queue=", "mail "),
         ("tessera tasks show imp", "ort:2026-1"),

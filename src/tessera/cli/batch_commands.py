@@ -76,9 +76,9 @@ def enqueue_batch(
             raise InvalidRequest(f"there is no task in the file{rows}")
         if found.table is not None:
             click.echo(f"The briefs have: {', '.join(found.table.brief_names) or 'nothing'}", err=True)
-        if names := ", ".join(found.mistaken):
-            how = 'To set that of a task, write JSON and put it beside "brief".'
-            click.echo(f"warning: {names} goes into the briefs, where it has no effect. {how}", err=True)
+        for field in found.task_fields_in_briefs:
+            how = f'To set it for the task, write JSON: {{"{field}": ..., "brief": {{...}}}}'
+            click.echo(f"warning: {field} goes into the briefs, which only workers read. {how}", err=True)
         sender = Sender(store)
         if mark is None and len(first) <= TASKS_PER_BATCH_MAX:
             say(models.EnqueuedBatch(sender.send(ready(first))))

@@ -38,7 +38,7 @@ class TaskFile:
         self._in_briefs: set[str] = set()
 
     @property
-    def mistaken(self) -> list[str]:
+    def task_fields_in_briefs(self) -> list[str]:
         """Fields of a task that went into briefs, as far as the file is read."""
         names = self._in_briefs if self.table is None else self.table.brief_names
         return sorted(ONLY_BESIDE_A_BRIEF.intersection(names))
