@@ -123,13 +123,13 @@ _ROWS: tuple[Row, ...] = (
         "queue.queries.backlog", "QueueRef", "Backlog", "/v1/queues/{name}/backlog", _QUEUE,
         "queues backlog", "GET",
     ),
-    Row("queue.queue_limits.limits", "AskLimits", "Limits", "/v1/limits", _QUEUE, "limits show", "GET"),
+    Row("limits.queue_limits.limits", "AskLimits", "Limits", "/v1/limits", _QUEUE, "limits show", "GET"),
     Row(
-        "queue.queue_limits.define_limit", "DefineLimit", "QueueLimit", "/v1/limits/define", "admin",
+        "limits.queue_limits.define_limit", "DefineLimit", "QueueLimit", "/v1/limits/define", "admin",
         "limits define",
     ),
     Row(
-        "queue.queue_limits.pause_starts", "PauseStarts", "PausedStarts", "/v1/limits/pause",
+        "limits.queue_limits.pause_starts", "PauseStarts", "PausedStarts", "/v1/limits/pause",
         "key for the queue and the kind; admin for more than an hour, and to end a pause", "limits pause",
     ),
     Row(

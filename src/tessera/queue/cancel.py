@@ -15,7 +15,8 @@ from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidState
 from tessera.core.limits import REASON_BYTES_MAX
 from tessera.core.states import CANCELLED, ENDED, LEASED, STATES
-from tessera.queue import cancelled_jobs, dependencies, task_groups, tasks, transitions
+from tessera.limits import task_groups
+from tessera.queue import cancelled_jobs, dependencies, tasks, transitions
 from tessera.queue.dependencies import Waiter
 from tessera.queue.models import Cancel, TaskView
 from tessera.queue.rows import Descendant, TaskRow

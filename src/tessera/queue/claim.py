@@ -17,6 +17,8 @@ from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import RETRY_AFTER_SECONDS_MAX, RETRY_HELD_SECONDS
 from tessera.core.many_callers import only, refusal_or
 from tessera.handover.rows import ShownRow
+from tessera.limits.openings import Filters, Openings, Start, first_start
+from tessera.limits.rows import GroupedRow
 from tessera.queue import (
     briefs,
     leases,
@@ -30,8 +32,7 @@ from tessera.queue import (
 from tessera.queue.briefs import Brief
 from tessera.queue.leases import Contents
 from tessera.queue.models import Claim, ClaimBatch, Empty, Lease, Leases
-from tessera.queue.openings import Filters, Openings, Start, first_start
-from tessera.queue.rows import GroupedRow, QueueRow, TaskRow
+from tessera.queue.rows import QueueRow, TaskRow
 from tessera.schedules import slot_clock
 from tessera.storage.port import Overdue, Transaction
 

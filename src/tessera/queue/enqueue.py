@@ -17,7 +17,8 @@ from tessera.core.names import EFFECT_RANK
 from tessera.core.states import ENDED
 from tessera.core.trace_context import well_formed
 from tessera.handover import titles
-from tessera.queue import briefs, removed_tasks, resources, task_groups, tasks, unique_tasks
+from tessera.limits import resources, task_groups
+from tessera.queue import briefs, removed_tasks, tasks, unique_tasks
 from tessera.queue.models import (
     Enqueued,
     EnqueuedBatch,

@@ -14,14 +14,13 @@ from tessera.core.canonical_json import json_text
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import DUE_PER_SETTLE_MAX, NEVER_US
 from tessera.core.states import DEAD, LEASED, READY, WAITING
+from tessera.limits import queue_limits, task_groups
 from tessera.queue import (
     cancel,
     cancelled_jobs,
     dependencies,
     event_log,
     failures,
-    queue_limits,
-    task_groups,
     tasks,
     transitions,
 )

@@ -14,7 +14,8 @@ from tessera.core.names import EVENT_TYPES, VERSION
 from tessera.core.paging import page_of
 from tessera.core.states import STATE_NUMBER, STATES
 from tessera.core.timestamps import rfc3339
-from tessera.queue import leases, queue_limits, stored_results
+from tessera.limits import queue_limits
+from tessera.queue import leases, stored_results
 from tessera.queue import tasks as task_rows
 from tessera.queue.define_queue import shown
 from tessera.queue.models import (

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from tessera.access.grants import Caller
 from tessera.core.clock_and_chance import Runtime
-from tessera.queue import cancelled_jobs, leases, queue_limits, tasks, transitions
+from tessera.limits import queue_limits
+from tessera.queue import cancelled_jobs, leases, tasks, transitions
 from tessera.queue.models import Release, TaskView
 from tessera.storage.port import Transaction
 

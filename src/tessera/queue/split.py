@@ -10,14 +10,13 @@ from tessera.core.errors import InvalidRequest, ScopeDenied
 from tessera.core.limits import DESCENDANTS_UNFINISHED_MAX, NESTING_LEVELS_MAX
 from tessera.core.names import EFFECT_RANK, LITE
 from tessera.handover import titles
+from tessera.limits import resources, task_groups
 from tessera.queue import (
     brief_details,
     briefs,
     leases,
     removed_tasks,
     requirements,
-    resources,
-    task_groups,
     tasks,
     transitions,
 )

@@ -87,36 +87,3 @@ from json_each(:lanes) j
     order by priority desc, created_at, task_id limit :limit)
   cross join lanes l on l.lane = t.lane left join briefs b on b.serial = t.serial
 order by t.priority desc, t.created_at, t.task_id limit :limit;
-
--- name: add_limit_state
--- rows: as arrays
--- Rows for what may be limited, where there are none yet.
-insert into limit_states (queue, resource, kind) select :queue, :resource, :kind from given_rows j where true
-on conflict (queue, resource, kind) do nothing;
-
--- name: mark_group
--- rows: as arrays
--- When groups were served last, and what lets none of them start (see the statement for one).
-update task_groups set turn = case when :turn is null then turn else max(:turn, coalesce((
-  select 1 + o.turn from task_groups o
-  where o.lane = task_groups.lane and o.priority = task_groups.priority and o.held is null
-  order by o.turn desc limit 1), 0)) end, held = coalesce(:held, case when (
-  select 1 from tasks t where t.lane = task_groups.lane and t.uses = task_groups.uses
-    and t.priority = task_groups.priority and t.state = 0 and t.due is null and t.uses is not null limit 1) is null
-  then '' end)
-from given_rows j where task_groups.task_group = :task_group;
-
--- name: first_in_groups
--- row: ReadyRow
--- The first ready tasks of some groups, each with its brief unless all of them may be too long.
-select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null as claimed_at,
-  null as expires_at, null as hard_expires_at, b.sha256,
-  case when octet_length(b.brief) * :limit * json_array_length(:groups) <= 4194304 then b.brief end as brief,
-  b.traceparent
-from json_each(:groups) j cross join task_groups g on g.task_group = j.value
-  cross join tasks t on t.serial in (
-    select serial from tasks i where i.lane = g.lane and i.uses = g.uses and i.priority = g.priority and i.state = 0
-      and i.due is null and i.uses is not null
-    order by i.created_at, i.task_id limit :limit)
-  cross join lanes l on l.lane = t.lane left join briefs b on b.serial = t.serial
-order by t.priority desc, t.created_at, t.task_id;

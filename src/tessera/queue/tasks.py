@@ -18,7 +18,8 @@ from tessera.core.models import NULL
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.states import ENDED, INPUT, LEASED, NEW, READY, WAITING
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
-from tessera.queue import briefs, event_log, removed_tasks, task_groups
+from tessera.limits import task_groups
+from tessera.queue import briefs, event_log, removed_tasks
 from tessera.queue.models import TaskView
 from tessera.queue.rows import NamedTask, QueueRow, TaskRow
 from tessera.queue.transitions import NewTask

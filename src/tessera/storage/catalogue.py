@@ -35,6 +35,7 @@ PACKAGE = Path(__file__).parent.parent
 FEATURES = (
     "access",
     "queue",
+    "limits",
     "schedules",
     "handover",
     "records",

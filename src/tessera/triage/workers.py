@@ -20,7 +20,8 @@ from tessera.core.names import EVENT_NUMBER
 from tessera.core.states import LEASED
 from tessera.core.timestamps import rfc3339
 from tessera.handover.rows import OverviewRow
-from tessera.queue import resources, tasks
+from tessera.limits import resources
+from tessera.queue import tasks
 from tessera.queue.page_queries import first_line_at
 from tessera.queue.rows import EventRow, TaskRow
 from tessera.storage.port import Transaction

@@ -20,7 +20,8 @@ from tessera.core.names import EFFECT_CLASSES, TOMBSTONES
 from tessera.core.states import INPUT, STATES, WAIT_REASONS, WAITING
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.handover import handover, titles
-from tessera.queue import briefs, resources, tasks
+from tessera.limits import resources
+from tessera.queue import briefs, tasks
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 from tessera.upkeep.entries import (

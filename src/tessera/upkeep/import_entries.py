@@ -48,7 +48,8 @@ from tessera.core.states import (
 )
 from tessera.core.timestamps import instant_us
 from tessera.handover import titles
-from tessera.queue import briefs, failures, removed_tasks, resources, task_groups, tasks, transitions
+from tessera.limits import resources, task_groups
+from tessera.queue import briefs, failures, removed_tasks, tasks, transitions
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.recall import index
 from tessera.records.rows import RecordRow

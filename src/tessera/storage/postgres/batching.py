@@ -10,7 +10,8 @@ from typing import Any
 
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import REMEMBERED_ROWS_MAX, ROWS_SENT_AHEAD
-from tessera.queue.rows import BriefRow, Descendant, GroupedRow, NamedTask, ReadyRow, TaskRow
+from tessera.limits.rows import GroupedRow
+from tessera.queue.rows import BriefRow, Descendant, NamedTask, ReadyRow, TaskRow
 from tessera.storage.postgres.array_parameters import arrays_of
 from tessera.storage.postgres.connection import Prepared
 from tessera.storage.postgres.database import Database

@@ -15,7 +15,12 @@ from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied
 from tessera.core.limits import HELD_BACK_COUNTED_MAX, REASON_BYTES_MAX, SECOND_US, WORKER_PAUSE_SECONDS_MAX
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
-from tessera.queue import resources, tasks
+from tessera.limits import resources
+from tessera.limits.openings import Rules, usage_of
+from tessera.limits.resources import TOGETHER
+from tessera.limits.rows import LimitStateRow
+from tessera.limits.task_groups import Freed, Known
+from tessera.queue import tasks
 from tessera.queue.models import (
     AskLimits,
     DefineLimit,
@@ -25,10 +30,7 @@ from tessera.queue.models import (
     PauseStarts,
     QueueLimit,
 )
-from tessera.queue.openings import Rules, usage_of
-from tessera.queue.resources import TOGETHER
-from tessera.queue.rows import LimitStateRow, QueueRow, TaskRow
-from tessera.queue.task_groups import Freed, Known
+from tessera.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Transaction
 
 

@@ -15,8 +15,8 @@ from typing import Protocol
 from msgspec import Struct
 
 from tessera.core.limits import GROUPS_LOOKED_AT_AGAIN
-from tessera.queue import resources
-from tessera.queue.resources import ALONE, INSIDE, TOGETHER
+from tessera.limits import resources
+from tessera.limits.resources import ALONE, INSIDE, TOGETHER
 from tessera.queue.rows import QueueRow
 from tessera.storage.port import Transaction
 

@@ -15,16 +15,14 @@ from msgspec import Struct, structs
 from tessera.core.canonical_json import json_text
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import GROUPS_CLOSED_EACH_MAX, GROUPS_LOOKED_AT_MORE, NEVER_US, SECOND_US
-from tessera.queue import resources
-from tessera.queue.resources import ALONE, INSIDE, TOGETHER
+from tessera.limits import resources
+from tessera.limits.resources import ALONE, INSIDE, TOGETHER
+from tessera.limits.rows import GroupedRow, GroupRow, LimitStateRow
+from tessera.limits.task_groups import Freed, Known
 from tessera.queue.rows import (
-    GroupedRow,
-    GroupRow,
-    LimitStateRow,
     QueueRow,
     TaskRow,
 )
-from tessera.queue.task_groups import Freed, Known
 from tessera.storage.port import Overdue, Transaction
 
 Thing = tuple[str, str]  # what may be limited: a kind and a resource; one of them is empty, for a queue both
