@@ -155,9 +155,11 @@ where t.state = 0 and t.due is null and t.uses is not null and not exists (
 select 'task ' || task_id as thing, 'keeps ' || kept || ' open children and dependencies, counted ' || counted as says
 from (
   select t.task_id, t.pending_children || ' and ' || t.pending_deps as kept,
-    (select count(*) from tasks c where c.parent = t.serial and c.state < 3) || ' and ' ||
+    ((select count(*) from tasks c where c.parent = t.serial and c.state < 3) +
+     (select count(*) from task_deps d cross join tasks o on o.serial = d.dependency
+      where d.dependent = t.serial and d.is_child = 1 and o.state < 3)) || ' and ' ||
     (select count(*) from task_deps d cross join tasks o on o.serial = d.dependency
-     where d.dependent = t.serial and o.state < 3) as counted
+     where d.dependent = t.serial and d.is_child = 0 and o.state < 3) as counted
   from tasks t where t.state < 3
 ) w where kept <> counted;
 
@@ -169,8 +171,9 @@ select 'task ' || task_id as thing,
   'keeps ' || kept || ' (children, dependencies, dependents, depth), counted ' || counted as says
 from (
   select t.task_id, t.children || ', ' || t.dependencies || ', ' || t.dependents || ', ' || t.depth as kept,
-    (select count(*) from tasks c where c.parent = t.serial) || ', ' ||
-    (select count(*) from task_deps d where d.dependent = t.serial) || ', ' ||
+    ((select count(*) from tasks c where c.parent = t.serial) +
+     (select count(*) from task_deps d where d.dependent = t.serial and d.is_child = 1)) || ', ' ||
+    (select count(*) from task_deps d where d.dependent = t.serial and d.is_child = 0) || ', ' ||
     (select count(*) from task_deps d where d.dependency = t.serial) || ', ' ||
     coalesce((select p.depth + 1 from tasks p where p.serial = t.parent), 0) as counted
   from tasks t

@@ -85,6 +85,12 @@ from (
   where not exists (select 1 from tasks t where t.serial = d.dependency)
      or not exists (select 1 from tasks t where t.serial = d.dependent)
   union all
+  select 'task_keys row ' || k.serial, 'tasks' from task_keys k
+  where not exists (select 1 from tasks t where t.serial = k.serial)
+  union all
+  select 'missing_inputs row ' || m.serial, 'tasks' from missing_inputs m
+  where not exists (select 1 from tasks t where t.serial = m.serial)
+  union all
   select 'task_inputs row ' || i.serial || ' ' || i.park, 'tasks' from task_inputs i
   where not exists (select 1 from tasks t where t.serial = i.serial)
   union all
