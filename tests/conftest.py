@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -26,6 +27,21 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Put the long files first; within a file, and among the others, nothing moves."""
     order = {TESTS / name: place for place, name in enumerate(LONG_ONES)}
     items.sort(key=lambda item: order.get(item.path, len(order)))
+
+
+@pytest.fixture
+def default_signals() -> Iterator[None]:
+    """Start child processes with the default handling of SIGINT and SIGHUP, even under `nohup … &`.
+
+    A child inherits an ignored signal, but not a handler. A handler that does nothing therefore resets the
+    signal for children and still protects this process.
+    """
+    ignored = [one for one in (signal.SIGINT, signal.SIGHUP) if signal.getsignal(one) is signal.SIG_IGN]
+    for number in ignored:
+        signal.signal(number, lambda *_: None)
+    yield
+    for number in ignored:
+        signal.signal(number, signal.SIG_IGN)
 
 
 @pytest.fixture

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import select
-import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -44,13 +43,10 @@ class Cli:
 
     @contextmanager
     def process(self, *args: str) -> Iterator[subprocess.Popen[str]]:
-        """A process of its own, killed at the end if it is still there. Ctrl-C works in it even where the
-        tests run in the background.
-        """
+        """A process of its own, killed at the end if it is still there."""
         with subprocess.Popen(
             [sys.executable, "-m", "tessera.cli.main", *args], env=self.env, text=True,
             stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-            preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
         ) as process:  # fmt: skip
             try:
                 yield process
@@ -138,7 +134,7 @@ def store(url: str) -> Iterator[Tessera]:
 
 
 @pytest.fixture
-def cli(url: str, store: Tessera) -> Cli:
+def cli(url: str, store: Tessera, default_signals: None) -> Cli:
     return Cli(url)
 
 

@@ -6,7 +6,6 @@ import fcntl
 import os
 import pty
 import select
-import signal
 import struct
 import subprocess
 import sys
@@ -39,8 +38,7 @@ class Terminal:
         )  # fmt: skip
 
     def _belong(self) -> None:
-        """Make this the terminal of the process, in which Ctrl-C works even if it is ignored here."""
-        signal.signal(signal.SIGINT, signal.SIG_DFL)
+        """Make this the terminal of the process."""
         os.login_tty(self._slave)
 
     def resize(self, columns: int, rows: int) -> None:
@@ -79,7 +77,7 @@ class Terminal:
 
 
 @pytest.fixture
-def look() -> Iterator[Callable[..., Terminal]]:
+def look(default_signals: None) -> Iterator[Callable[..., Terminal]]:
     made: list[Terminal] = []
 
     def start(url: str, **env: str) -> Terminal:

@@ -99,6 +99,7 @@ def test_demo(tmp_path: Path) -> None:
         )  # fmt: skip
 
 
+@pytest.mark.usefixtures("default_signals")
 def test_interrupted_and_run_again(tmp_path: Path) -> None:
     """Ctrl-C ends the demo with all its workers, lets go of the folder, and a second run starts afresh."""
     for _ in range(2):

@@ -59,6 +59,7 @@ def test_up_again_after_kills(project: Project) -> None:
     assert "no agents were up" in project.run("down")
 
 
+@pytest.mark.usefixtures("default_signals")
 def test_a_closed_terminal(project: Project) -> None:
     """It hangs up, and takes no more text. The task at hand is given back, and nothing goes on running."""
     project.run("init", "--agent", AGENT, "--count", "1")

@@ -107,6 +107,7 @@ def test_the_command_says_what_it_did(here: Town, postgres: str) -> None:
     assert again.stderr.startswith("error: invalid_request: the database holds a store already")
 
 
+@pytest.mark.usefixtures("default_signals")
 def test_ctrl_c_says_how_to_go_on(here: Town, dsn: str) -> None:
     """A move that is interrupted says in one line that the same command goes on, and no more; and it does."""
     with here.open() as store:
