@@ -18,15 +18,19 @@ def run_alone(writer: Writer, job: Job) -> None:
     """One verb, a transaction of its own, run again if it loses a race; whatever goes wrong becomes its
     outcome, so one bad verb cannot take its neighbours with it.
     """
-    job.settled = job.settled if job.outcome is AGAIN else 0
-    for _ in range(LOST_RACES_MAX):
+    settled = job.settled if job.outcome is AGAIN else 0
+    races = 0
+    while races < LOST_RACES_MAX:
         try:
             job.outcome = AGAIN
             while job.outcome is AGAIN:
+                job.settled = settled
                 writer.begin()
                 writer.attempt([job])
                 job.number = writer.commit()
+                settled, races = job.settled, 0  # only consecutive failures count
         except LostRace:
+            races += 1
             writer.rollback()
             job.outcome = Unavailable("the rows kept changing under the verb; try again", definite=True)
         except TesseraError as refusal:

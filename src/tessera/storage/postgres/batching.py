@@ -4,7 +4,7 @@ and their writes, which travel with the next thing asked.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from operator import attrgetter
 from typing import Any
 
@@ -15,6 +15,7 @@ from tessera.queue.rows import BriefRow, Descendant, NamedTask, ReadyRow, TaskRo
 from tessera.storage.postgres.array_parameters import arrays_of
 from tessera.storage.postgres.connection import Prepared
 from tessera.storage.postgres.database import Database
+from tessera.storage.postgres.missing_locks import LockKey, MissingLocks
 from tessera.storage.postgres.statements import Asked, Link
 
 TASKS = (
@@ -33,23 +34,11 @@ SKIPPING = frozenset(
         "first_in_groups",
         "lapsed_in_queue",
         "due_in_queue",
+        "expired_in_queue",
     }
 )
 # Statements that say whether these have passed over anything.
 PASSED_OVER = frozenset({"passed_over", "passed_over_in_lanes", "groups_passed_over"})
-
-
-class Unlocked(Exception):
-    """A verb has read what its transaction has not locked: lock it, then run the verb again."""
-
-    def __init__(
-        self, serials: Iterable[int] = (), *, lock: tuple[str, tuple[object, ...], Prepared] | None = None,
-        not_before: int = 0,
-    ) -> None:  # fmt: skip
-        super().__init__("not locked yet")
-        self.serials = list(serials)
-        self.lock = lock
-        self.not_before = not_before  # an instant that a row has seen
 
 
 class Batching:
@@ -64,7 +53,8 @@ class Batching:
         self.passed_over = False  # whether a claim has found nothing but what others hold
         self.writes: list[Asked] = []  # to be looked at
         self.locked: set[int] = set()  # tasks, by serial
-        self.locks: set[tuple[str, tuple[object, ...]]] = set()  # what else: by statement and parameters
+        self.locks: set[LockKey] = set()  # what else: by statement and parameters
+        self.missing = MissingLocks(stop_early=True)  # of the current run
         self.seen: dict[tuple[str, tuple[object, ...]], list[Any]] = {}  # since the last write
         self.memory: dict[str, dict[tuple[object, ...], Any]] = {}
 
@@ -130,7 +120,7 @@ class Batching:
         key = statement.name, statement.bind(params)
         rows = self.seen.get(key)
         if rows is None:
-            self._refuse_unlocked(statement, params)
+            self._require_lock(statement, params)
             asked = self.ask(statement, key[1])
             self.flush()
             rows = asked.rows
@@ -176,22 +166,21 @@ class Batching:
             self.memory.pop(forgotten, None)
             self.memory_is_void = True  # and with the commit everybody else's memory
 
-    def _refuse_unlocked(self, statement: Prepared, params: dict[str, object]) -> None:
+    def _require_lock(self, statement: Prepared, params: dict[str, object]) -> None:
         if statement.lock is None:
             return
         bound = statement.lock.bind(params)
         if (statement.name, bound) not in self.locks:
-            raise Unlocked(lock=(statement.name, bound, statement.lock))
+            self.missing.add_statement((statement.name, bound), statement.lock)
 
     def _check(self, name: str, rows: Sequence[Any]) -> None:
         """A verb may go on only with tasks that are locked, and not before the last change of any of them."""
         if name in SKIPPING:
             self.locked.update(row.serial for row in rows)
-        elif missing := [row.serial for row in rows if row.serial not in self.locked]:
-            raise Unlocked(missing)
+        unlocked = [row.serial for row in rows if row.serial not in self.locked]
         changed = max((row.updated_at for row in rows if isinstance(row, TaskRow)), default=0)
-        if changed > self.now:
-            raise Unlocked(not_before=changed)
+        if unlocked or changed > self.now:
+            self.missing.add_tasks(unlocked, changed if changed > self.now else 0)
 
     def recall(self, name: str, params: dict[str, object]) -> Any:
         """What is remembered of a statement, or None."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from tessera.storage.pending import PendingTransaction
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 class PostgresTransaction(PendingTransaction):
     """Reads are answered at once; writes travel with what comes after them, and are looked at before the
-    commit.
+    commit. A run that has read unlocked rows is aborted before it has any effect.
     """
 
     __slots__ = ("_writer", "now")
@@ -40,6 +40,7 @@ class PostgresTransaction(PendingTransaction):
         return self._writer.all(name, params)
 
     def write(self, name: str, /, **params: object) -> None:
+        self._writer.missing.abort_if_any()
         self.wrote = True
         self._writer.write(name, params)
 
@@ -47,12 +48,33 @@ class PostgresTransaction(PendingTransaction):
         self.save_all(name, [row])
 
     def save_all(self, name: str, rows: Sequence[Any]) -> None:
+        self._writer.missing.abort_if_any()
         self.wrote = True
         self._writer.save_all(name, rows)
 
     def save_any(self, name: str, rows: Sequence[Any]) -> None:
+        self._writer.missing.abort_if_any()
         self.wrote = True
         self._writer.save_all(name, rows, looks=False)
+
+    def count(self, queue: int, came_from: int | None, goes_to: int | None, tasks: int = 1) -> None:
+        self._writer.missing.abort_if_any()
+        super().count(queue, came_from, goes_to, tasks)
+
+    def event(
+        self, type_name: str, queue: int | None = None, task_id: str | None = None, worker: str | None = None,
+        fencing_token: int | None = None, key_id: str | None = None, data: str | None = None,
+    ) -> None:  # fmt: skip
+        self._writer.missing.abort_if_any()
+        super().event(type_name, queue, task_id, worker, fencing_token, key_id, data)
+
+    def pass_over(self, queue: int) -> None:
+        self._writer.missing.abort_if_any()
+        super().pass_over(queue)
+
+    def after_commit(self, tell: Callable[[], None]) -> None:
+        self._writer.missing.abort_if_any()
+        super().after_commit(tell)
 
     def alarm(self, queue: int, at: int) -> None:
         """Another node may make something fall due, so nobody here keeps a timer."""

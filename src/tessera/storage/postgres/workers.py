@@ -252,7 +252,7 @@ class Runner:
 
     def _run_alone(self, job: Job) -> None:
         """One verb, a transaction of its own, run again if it loses a race or its connection."""
-        job.settled = job.settled if job.outcome is AGAIN else 0
+        settled = job.settled if job.outcome is AGAIN else 0
         runtime = self._database.runtime
         if job.until is None:
             job.until = runtime.elapsed_us() + PATIENCE_SECONDS_MAX * SECOND_US
@@ -264,7 +264,11 @@ class Runner:
             try:
                 job.outcome = AGAIN
                 while job.outcome is AGAIN:
+                    job.settled = settled
                     self._writer.run([job])
+                    # Only consecutive failures count, however many transactions the operation needs.
+                    settled, races, losses = job.settled, 0, 0
+                    job.until = runtime.elapsed_us() + PATIENCE_SECONDS_MAX * SECOND_US
                 self._gone = None
                 return
             except LostRace as race:

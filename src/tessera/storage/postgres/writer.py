@@ -26,10 +26,11 @@ from tessera.core.states import STATES
 from tessera.storage.pending import Pending
 from tessera.storage.port import LostRace, Overdue
 from tessera.storage.postgres.array_parameters import arrays_of
-from tessera.storage.postgres.batching import Batching, Unlocked
+from tessera.storage.postgres.batching import Batching
 from tessera.storage.postgres.commit_status import committed
 from tessera.storage.postgres.connection import Lost, conflict_of, is_lost
 from tessera.storage.postgres.database import Database
+from tessera.storage.postgres.missing_locks import MissingLocks
 from tessera.storage.postgres.notifications import encoded
 from tessera.storage.postgres.prefetch import Read, reads_ahead
 from tessera.storage.postgres.row_locks import Named
@@ -134,17 +135,16 @@ class Writer(Batching):
         until = min((job.until for job in jobs if job.until is not None), default=now)
         return max(0, until - now) / SECOND_US
 
-    def _relock(self, found: Unlocked) -> None:
-        """Lock what a verb has met; read the clock again."""
+    def _relock(self, missing: MissingLocks) -> None:
+        """Take the missing locks in one round trip, in the same order on every node, and reread the clock."""
         self.seen.clear()
         locking = []
-        if found.serials:
-            locking.append(self._lock_tasks([], set(), sorted(found.serials)))
-        if found.lock is not None:
-            name, bound, statement = found.lock
-            self.ask(statement, bound)
-            self.locks.add((name, bound))
-        self._read_clock(locking, found.not_before)
+        if missing.serials:
+            locking.append(self._lock_tasks([], set(), sorted(missing.serials)))
+        for key in sorted(missing.statements, key=str):
+            self.ask(missing.statements[key], key[1])
+        self.locks.update(missing.statements)
+        self._read_clock(locking, missing.not_before)
 
     def _lock_tasks(self, task_ids: list[str], ending: set[str], serials: list[int]) -> Asked:
         named = arrays_of([(task_id, task_id in ending) for task_id in task_ids] or [(None, None)])
@@ -187,15 +187,27 @@ class Writer(Batching):
         return AGAIN
 
     def _locking(self, job: Job, step: Callable[[], Any]) -> Any:
-        """Run a verb or a settle, again for as long as it meets something that is not locked."""
+        """Run an operation or a settle step until it reads only locked rows.
+
+        Three runs are enough for any number of rows. More are needed only if other transactions change which
+        rows it reads.
+        """
         tx = self._transaction
-        for _ in range(RELOCKS_MAX):
+        for run in range(RELOCKS_MAX):
             tx.renew(job.settled)
+            self.missing = missing = MissingLocks(stop_early=run == 0)
             try:
-                return step()
-            except Unlocked as found:
-                assert not tx.wrote, "a verb may not meet something unlocked after its first write"
-                self._relock(found)
+                outcome = step()
+                if not missing:
+                    return outcome
+            except psycopg.Error:
+                raise
+            except Exception:
+                # Unlocked rows may be inconsistent with each other, so an error based on them is discarded.
+                if not missing:
+                    raise
+            assert not tx.wrote, "a verb may not meet something unlocked after its first write"
+            self._relock(missing)
         raise LostRace("locks")
 
     def _commit(self) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import starmap
 from operator import attrgetter
 from typing import Any
@@ -54,13 +54,25 @@ class Prepared:
             remembered.rows.clear()
 
     def save_all(self, rows: Sequence[Any]) -> int:
-        """Run once for each row; returns how many rows of the table have changed."""
-        assert self.bind_row is not None, f"{self.name} has too few parameters for a row"
-        before = self.connection.total_changes()
-        self.executemany(self.text, map(self.bind_row, rows))
+        """Run the statement once for each row. Return the number of runs that changed something.
+
+        Each run is checked separately, because `total_changes()` also counts the writes of the search index,
+        which FTS5 defers until a later statement starts.
+        """
+        bind, changes, changed = self.bind_row, self.connection.changes, 0
+        assert bind is not None, f"{self.name} has too few parameters for a row"
+
+        def bindings() -> Iterator[Any]:
+            nonlocal changed
+            for row in rows:
+                yield bind(row)
+                if changes():
+                    changed += 1
+
+        self.executemany(self.text, bindings())
         for remembered in self.forgets:
             remembered.rows.clear()
-        return self.connection.total_changes() - before
+        return changed
 
     def text_for(self, *params: str) -> str:
         """The statement's text, for whoever binds its parameters by position, in this order."""

@@ -1,0 +1,54 @@
+"""The locks that an operation turned out to need while it was reading.
+
+An operation may only act on rows that were locked before it started to read. If it reads any other row, the
+run is discarded, the row is locked and the operation runs again. Stopping at every such row would cost one
+run per row. So only the first run stops early, because most operations need a single lock. A later run
+continues until it tries to write, return or raise, and all the locks it missed are then taken together.
+
+Why: docs/decisions/postgres.md#a-verb-decides-only-by-rows-that-it-has-locked
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from tessera.storage.postgres.connection import Prepared
+
+LockKey = tuple[str, tuple[object, ...]]  # the reading statement's name and the lock's parameters
+
+
+class Unlocked(Exception):
+    """Aborts a run that has read rows which its transaction has not locked."""
+
+
+class MissingLocks:
+    """What one run of an operation has read without a lock. False if the run is valid so far."""
+
+    __slots__ = ("_stop_early", "not_before", "serials", "statements")
+
+    def __init__(self, *, stop_early: bool) -> None:
+        self._stop_early = stop_early
+        self.serials: set[int] = set()
+        self.statements: dict[LockKey, Prepared] = {}
+        self.not_before = 0  # the latest change to a row, if it is later than the transaction's clock
+
+    def __bool__(self) -> bool:
+        return bool(self.serials or self.statements or self.not_before)
+
+    def add_tasks(self, serials: Iterable[int], not_before: int) -> None:
+        """Record tasks that are not locked, or that changed after the clock was read."""
+        self.serials.update(serials)
+        self.not_before = max(self.not_before, not_before)
+        if self._stop_early:
+            raise Unlocked
+
+    def add_statement(self, key: LockKey, lock: Prepared) -> None:
+        """Record a lock from `locks_postgres.sql` that is not held."""
+        self.statements[key] = lock
+        if self._stop_early:
+            raise Unlocked
+
+    def abort_if_any(self) -> None:
+        """Raise `Unlocked` if the run must not have any effect."""
+        if self.serials or self.statements or self.not_before:
+            raise Unlocked
