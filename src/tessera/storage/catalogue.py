@@ -36,7 +36,6 @@ FEATURES = (
     "access",
     "queue",
     "limits",
-    "lineage",
     "schedules",
     "handover",
     "records",
