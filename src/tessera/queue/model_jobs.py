@@ -51,6 +51,7 @@ def register_job(tx: Transaction, runtime: Runtime, caller: Caller, ask: Registe
         cost_usd=None,
         created_at=tx.now,
         updated_at=tx.now,
+        worker=task.worker,
         task_id=task.task_id,
         queue=task.queue,
     )

@@ -250,6 +250,7 @@ class JobRow(Row, frozen=True):
     cost_usd: float | None
     created_at: int
     updated_at: int
+    worker: str | None
     task_id: str
     queue: int
 

@@ -19,8 +19,8 @@ where j.status in ('queued', 'in_progress') group by j.serial order by j.serial;
 
 -- name: insert_job
 -- A job that a lease's holder has started.
-insert into jobs (job_id, serial, fencing_token, key_id, model, status, usage, cost_usd, created_at, updated_at)
-values (:job_id, :serial, :fencing_token, :key_id, :model, :status, :usage, :cost_usd, :created_at, :updated_at);
+insert into jobs (job_id, serial, fencing_token, key_id, model, status, usage, cost_usd, created_at, updated_at, worker)
+values (:job_id, :serial, :fencing_token, :key_id, :model, :status, :usage, :cost_usd, :created_at, :updated_at, :worker);
 
 -- name: update_job
 -- What the model lane says of a job, if nobody has changed it since it was read.

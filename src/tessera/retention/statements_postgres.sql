@@ -210,7 +210,7 @@ update removed_tasks set removed_on = :day where task = decode(:task, 'hex');
 -- name: costs_to_keep
 -- row: CostRow
 -- What the model jobs of some tasks (a JSON array of serials) have cost, by day, queue, worker and model.
-select j.created_at / 86400000000 as day, t.queue, coalesce(
+select j.created_at / 86400000000 as day, t.queue, coalesce(j.worker,
     (select r.worker from results r where r.serial = j.serial and r.fencing_token = j.fencing_token limit 1), '')
       as worker,
   j.model, count(*) as jobs, sum(case when j.cost_usd is null then 1 else 0 end) as unpriced,

@@ -115,7 +115,7 @@ update questions set queue = :queue where serial = :serial;
 -- name: latest_job_costs
 -- row: JobCost
 -- The newest model jobs before a number, with what they have cost and whose lease they belong to; null queues match all.
-select j.job, j.model, j.usage, j.cost_usd, j.created_at, q.name as queue, coalesce(h.worker, (
+select j.job, j.model, j.usage, j.cost_usd, j.created_at, q.name as queue, coalesce(j.worker, h.worker, (
     select r.worker from results r where r.serial = j.serial and r.fencing_token = j.fencing_token limit 1)) as worker
 from jobs j cross join tasks t on t.serial = j.serial cross join queues q on q.queue = t.queue
   left join leases h on h.serial = j.serial and h.fencing_token = j.fencing_token

@@ -76,7 +76,7 @@ from json_array_elements_text(cast(:serials as json)) j (value)
 -- name: latest_job_costs
 -- row: JobCost
 -- The newest model jobs before a number, with what they have cost and whose lease they belong to; null queues match all.
-select j.job, j.model, j.usage, j.cost_usd, j.created_at, q.name as queue, coalesce(h.worker, (
+select j.job, j.model, j.usage, j.cost_usd, j.created_at, q.name as queue, coalesce(j.worker, h.worker, (
     select r.worker from results r where r.serial = j.serial and r.fencing_token = j.fencing_token limit 1)) as worker
 from jobs j join lateral (select queue from tasks where serial = j.serial limit 1) t on true
   join queues q on q.queue = t.queue
