@@ -24,6 +24,7 @@ BANNED = {
         "timestamps.py",
         "alerts/quiet_hours.py",
         "schedules/slots.py",
+        "core/cron_syntax.py",
         "swarm/usage_limits.py",
         "typed_times.py",
     ),

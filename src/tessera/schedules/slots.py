@@ -13,14 +13,14 @@ from itertools import islice, takewhile
 from typing import Final
 from zoneinfo import ZoneInfo
 
-from cronsim import CronSim, CronSimError
+from cronsim import CronSim
 from msgspec import Struct
 
+from tessera.core import cron_syntax
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.schedules.models import Schedule
 
-CRON_FIELDS: Final = 5
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _CHANGE: Final = timedelta(days=1)  # more than any change of clocks
 
@@ -45,15 +45,7 @@ def checked(times: Times) -> Times:
         raise InvalidRequest("timezone: no such time zone: a name such as Europe/Berlin or UTC") from error
     if times.cron is None:
         return times
-    if len(times.cron.split()) != CRON_FIELDS:
-        raise InvalidRequest(
-            "cron: five fields: minute, hour, day of the month, month, day of the week. "
-            "0 3 * * 1 is Mondays at 03:00"
-        )
-    try:
-        CronSim(times.cron, _EPOCH)
-    except CronSimError as error:
-        raise InvalidRequest(f"cron: {str(error).lower()}") from error
+    cron_syntax.validate(times.cron)
     if next_slot(times, 0) is None:
         raise InvalidRequest("cron: no day is ever like this")
     return times
@@ -78,7 +70,7 @@ def described(schedule: Schedule) -> str:
     if schedule.every_seconds is not None:
         return f"Every {_lasting(schedule.every_seconds)}"
     assert schedule.cron is not None
-    said = CronSim(schedule.cron, _EPOCH).explain()
+    said = cron_syntax.explained(schedule.cron)
     return f"{said}, {schedule.timezone}"
 
 
@@ -102,7 +94,7 @@ def _slots(times: Times, after: int) -> Iterator[int]:
             yield slot
     assert times.cron is not None
     start = (_EPOCH + timedelta(microseconds=after)).astimezone(_zone(times.timezone))
-    for found in CronSim(times.cron, start):
+    for found in CronSim(cron_syntax.normalized(times.cron), start):
         slot = int(found.timestamp()) * SECOND_US
         if slot > after:  # in an hour that comes twice the first one of both is found
             yield slot
@@ -116,7 +108,7 @@ def _start_of_last(times: Times, until: int, most: int) -> int:
         return until - (most + 1) * times.every_seconds * SECOND_US
     assert times.cron is not None
     end = (_EPOCH + timedelta(microseconds=until)).astimezone(_zone(times.timezone))
-    first = deque(islice(CronSim(times.cron, end, reverse=True), most), maxlen=1)[0]
+    first = deque(islice(CronSim(cron_syntax.normalized(times.cron), end, reverse=True), most), maxlen=1)[0]
     return int((first - _CHANGE).timestamp()) * SECOND_US
 
 
