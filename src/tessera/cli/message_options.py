@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 Body = Callable[..., None]
 since = click.option(
-    "--since", type=Instant(), metavar="WHEN",
+    "--since", type=Instant(any_integer=True), metavar="WHEN",
     help="Only later ones: 2026-12-24, '2026-12-24 15:30', 2h for two hours ago, or a Unix time in ms.",
 )  # fmt: skip
 

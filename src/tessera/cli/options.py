@@ -294,13 +294,17 @@ class Instant(click.ParamType[int]):
 
     name = "when"
 
+    def __init__(self, *, any_integer: bool = False) -> None:
+        self._any_integer = any_integer
+
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         """The instant that a text names."""
         from tessera.core.clock_and_chance import real_runtime
         from tessera.core.typed_times import milliseconds_since_1970
 
+        now_ms = real_runtime().now_us() // 1_000
         try:
-            return milliseconds_since_1970(str(value), real_runtime().now_us() // 1_000)
+            return milliseconds_since_1970(str(value), now_ms, any_integer=self._any_integer)
         except ValueError as error:
             self.fail(f"{value!r} is {error}", param, ctx)
 

@@ -14,12 +14,19 @@ _UNITS: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3_600.0, "d": 86_400.0, 
 _LONG: Final = (
     ("milliseconds", "ms"), ("seconds", "s"), ("minutes", "m"), ("hours", "h"), ("days", "d"), ("weeks", "w"),
     ("millisecond", "ms"), ("second", "s"), ("minute", "m"), ("hour", "h"), ("day", "d"), ("week", "w"),
-    ("secs", "s"), ("sec", "s"), ("mins", "m"), ("min", "m"),
+    ("secs", "s"), ("sec", "s"), ("mins", "m"), ("min", "m"), ("hrs", "h"), ("hr", "h"), ("wks", "w"),
+    ("wk", "w"), ("msecs", "ms"), ("msec", "ms"),
 )  # fmt: skip
 _WORDS: Final = dict(_LONG)
-_PART: Final = re.compile(r"\s*(\d+(?:\.\d+)?)\s*([a-z]+)", re.ASCII)
+_PART: Final = re.compile(r"\s*(\d+(?:\.\d+)?)\s*([a-z]+)(?:(?:,?\s+and|,)(?=\s+\d))?", re.ASCII)
+_AGO: Final = re.compile(r"\sago\Z", re.IGNORECASE)
 _NUMBER: Final = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?", re.ASCII | re.IGNORECASE)
 _COMPACT_DATE: Final = re.compile("(?:19|20)[0-9]{6}")  # as a Unix time it would be a day of 1970
+_COMPACT_TIME: Final = re.compile(  # 202612241030: a date, an hour, and perhaps minutes and seconds
+    "(?:19|20)[0-9]{2}(?:0[1-9]|1[0-2])(?:0[1-9]|[12][0-9]|3[01])(?:[01][0-9]|2[0-3])(?:[0-5][0-9]){0,2}"
+)
+_YEAR_MS: Final = 365 * 86_400_000
+_YEAR_10000_MS: Final = 253_402_300_800_000
 _MILLISECONDS_FROM: Final = (
     100_000_000_000  # a smaller number counts seconds: as milliseconds it is before 1973
 )
@@ -45,19 +52,37 @@ def seconds(text: str) -> float:
     return total
 
 
-def milliseconds_since_1970(text: str, now_ms: int) -> int:
-    """An instant. A date without a time begins at midnight, a time without an offset is this machine's, and a
-    duration counts back from now. Raises ValueError for anything else.
+def milliseconds_since_1970(text: str, now_ms: int, *, any_integer: bool = False) -> int:
+    """Parse an instant. A date without a time begins at midnight, a time without an offset is local, a
+    duration counts back from now, and a bare number is a Unix time in seconds or milliseconds.
+
+    Raises ValueError for anything else, and for a number that was probably meant as a duration or a compact
+    date. With `any_integer`, an integer before 1973 or after 9999 is still accepted as a Unix time.
     """
     text = text.strip()
-    if text.isascii() and text.isdigit() and not _COMPACT_DATE.fullmatch(text):
-        number = int(text)
-        return number if number >= _MILLISECONDS_FROM else number * 1_000
+    if _NUMBER.fullmatch(text) and not _COMPACT_DATE.fullmatch(text):
+        return _unix_time(text, now_ms, any_integer=any_integer)
     try:
         return int(datetime.fromisoformat(text).astimezone().timestamp() * 1_000)
     except (ValueError, OverflowError, OSError):
         pass
     try:
-        return max(0, now_ms - int(seconds(text) * 1_000))
-    except (ValueError, OverflowError) as error:
-        raise ValueError(f"not an instant: {INSTANTS}") from error
+        ago = seconds(_AGO.sub("", text))
+        if ago >= 0:
+            return max(0, now_ms - int(ago * 1_000))
+    except (ValueError, OverflowError):
+        pass
+    raise ValueError(f"not an instant: {INSTANTS}")
+
+
+def _unix_time(text: str, now_ms: int, *, any_integer: bool) -> int:
+    number = int(text) if text.isdigit() else float(text)
+    found = number if number >= _MILLISECONDS_FROM else number * 1_000
+    if _COMPACT_TIME.fullmatch(text) and abs(found - now_ms) > _YEAR_MS:
+        time = ":".join((text[8:10], text[10:12] or "00", text[12:])).rstrip(":")
+        raise ValueError(f"ambiguous: for a date and time, write '{text[:4]}-{text[4:6]}-{text[6:8]} {time}'")
+    if found == 0 or _MILLISECONDS_FROM <= found < _YEAR_10000_MS or (any_integer and text.isdigit()):
+        return int(found)
+    if 0 < found < _MILLISECONDS_FROM:
+        raise ValueError(f"ambiguous: for a time ago, add a unit ({text}s), or write a date (2026-12-24)")
+    raise ValueError(f"not an instant: {INSTANTS} in seconds or milliseconds")
