@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import binascii
 import re
-import tomllib
 from collections.abc import Iterator
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -20,6 +19,7 @@ from tessera.core.decoding_errors import expected, nearest
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import ALERT_RULES_BYTES_MAX, ALERT_SECONDS_MAX, SECOND_US
 from tessera.core.text_decoding import NotText, read
+from tessera.core.toml_documents import parse_toml, with_line_feeds
 from tessera.core.typed_times import DURATIONS, seconds
 
 About = Literal["question", "dead", "stalled"]
@@ -146,8 +146,8 @@ def read_rules(file: str) -> Rules:
     except NotText as error:
         raise InvalidRequest(f"{file}: {error}") from error
     try:
-        written = tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
+        written = parse_toml(text)
+    except ValueError as error:
         raise InvalidRequest(f"{file} is no TOML: {error}. A text stands in quotes") from error
     try:
         return _rules(file, written)
@@ -159,7 +159,9 @@ def read_rules(file: str) -> Rules:
 def _rules(file: str, written: dict[str, Any]) -> Rules:
     if isinstance(written.get("rules"), dict):
         raise _Wrong(("rules",), "write [[rules]], in two pairs of brackets, above each rule")
-    for name, fields in dict(written.get("channels") or {}).items():
+    if not isinstance(written.get("channels", {}), dict):
+        raise _Wrong(("channels",), "write [channels.NAME], with a name of yours, above each channel")
+    for name, fields in written.get("channels", {}).items():
         if not isinstance(fields, dict):
             raise _Wrong(
                 ("channels", name), "write [channels.NAME], with a name of yours, above each channel"
@@ -292,14 +294,14 @@ def _line_of(text: str, path: Path_) -> int:
     """The line on which the value of a path begins: the first behind the longest beginning of the text that
     is whole and does not have it. So a path is found however TOML lets it be written.
     """
-    lines = text.splitlines()
+    lines = with_line_feeds(text).removesuffix("\n").split("\n")
     if not path:  # something is missing: it may stand at the end
         return max(1, len(lines))
     begins = 0
     for end in range(1, len(lines) + 1):
         try:
-            part = tomllib.loads("\n".join(lines[:end]))
-        except tomllib.TOMLDecodeError:
+            part = parse_toml("\n".join(lines[:end]))
+        except ValueError:
             continue  # a value that goes on
         if _has(part, path):
             break

@@ -111,7 +111,7 @@ def _with(settings: dict[str, Any], key: str, name: str, entry: Entry | None, pa
 def _toml(text: str, path: Path) -> dict[str, Any]:
     try:
         return tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
+    except (tomllib.TOMLDecodeError, RecursionError) as error:
         raise InvalidRequest(f"{path} is not TOML ({error}): mend it first") from error
 
 

@@ -12,7 +12,8 @@ from msgspec import Meta, Struct
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.models import EffectClass, Name
-from tessera.core.text_decoding import NotText, decoded
+from tessera.core.text_decoding import decoded
+from tessera.core.toml_documents import parse_toml
 from tessera.swarm.agent_limits import Budget
 from tessera.swarm.permissions import Rules
 
@@ -105,10 +106,10 @@ class Swarm(Struct, frozen=True, forbid_unknown_fields=True):
 def read(path: Path) -> Swarm:
     """The file's content. Refuses with `invalid_request` what is wrong in it, in one line."""
     try:
-        swarm = msgspec.toml.decode(decoded(path.read_bytes()), type=Swarm)
+        swarm = msgspec.convert(parse_toml(decoded(path.read_bytes())), Swarm)
     except FileNotFoundError:
         raise InvalidRequest(f"there is no {path.name} here: `tessera init` writes one") from None
-    except (msgspec.ValidationError, msgspec.DecodeError, NotText) as error:
+    except (msgspec.ValidationError, ValueError) as error:
         raise InvalidRequest(f"{path}: {error}") from None
     for queue in swarm.budgets:
         if queue not in swarm.queues:

@@ -10,7 +10,6 @@ from __future__ import annotations
 import hashlib
 import logging
 import os
-import tomllib
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Annotated, Final, Protocol
@@ -20,6 +19,7 @@ from msgspec import Meta, Struct
 
 from tessera.core.names import EVENT_TYPES
 from tessera.core.text_decoding import decoded
+from tessera.core.toml_documents import parse_toml
 from tessera.wake.client import Client
 from tessera.wake.errors import (
     AmbiguousEndpoint,
@@ -103,7 +103,7 @@ def load_rules(path: Path) -> list[Rule]:
     placeholders in texts.
     """
     try:
-        rules = msgspec.convert(tomllib.loads(decoded(path.read_bytes())), Rules).rule
+        rules = msgspec.convert(parse_toml(decoded(path.read_bytes())), Rules).rule
         for rule in rules:
             if unknown := rule.types() - {*EVENT_TYPES}:
                 raise ValueError(f"on: no event is called {min(unknown)!r}: ready, {', '.join(EVENT_TYPES)}")
