@@ -37,12 +37,21 @@ def _known_encoding(_ctx: click.Context, _param: click.Parameter, name: str | No
 @click.option("--queue", shell_complete=options.complete_queues, help="The queue of tasks that name none.")
 @click.option("--kind", help="The kind of tasks that name none.")
 @click.option("--effect", "effect_class", type=options.EFFECT, help="What tasks may change that do not say.")
+@click.option(
+    "--raw", is_flag=True, help="Read CSV that `tessera results --raw` wrote: keep every apostrophe."
+)
 @click.option("--continue", "mark", type=Mark(), metavar="MARK",
               help="Go on after a run that was cut off, with the mark that it has printed.")  # fmt: skip
 @options.prints
 @options.takes_store
 def enqueue_batch(
-    store: Tessera, say: Any, name: str, encoding: str | None, mark: tuple[str, int] | None, **fields: Any
+    store: Tessera,
+    say: Any,
+    name: str,
+    encoding: str | None,
+    mark: tuple[str, int] | None,
+    raw: bool,
+    **fields: Any,
 ) -> None:
     """Put the tasks of a file on queues. Prints their ids in the order given.
 
@@ -68,7 +77,7 @@ def enqueue_batch(
     name = name.removeprefix("@")
     with _opened(name) as file:
         with _wrong_usage():
-            found = TaskFile(file, name, encoding, options.given(**fields))
+            found = TaskFile(file, name, encoding, options.given(**fields), raw=raw)
         tasks = _read(found)
         first = list(islice(tasks, TASKS_PER_BATCH_MAX + 1))
         if not first:

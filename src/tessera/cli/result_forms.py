@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import csv
 import tempfile
 from codecs import StreamWriter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from itertools import islice
 from typing import Any, Final
 
 import msgspec
 
-from tessera.cli import text_layout
+from tessera.cli import csv_cells, text_layout
 from tessera.cli.safe_text import shortened, visible
 from tessera.library.queue_results import TaskResult
 
@@ -52,10 +52,18 @@ def _shown(one: TaskResult) -> list[str]:
     return [one.task_id, title, one.kind, one.state, worker, output, error]
 
 
-def table_with_fields(results: Iterator[TaskResult], file: StreamWriter) -> None:
+def table_with_fields(results: Iterator[TaskResult], file: StreamWriter, *, raw: bool = False) -> None:
     """CSV. Its header names the fields of all outputs and briefs, so the results wait in a temporary file
-    until the last is known.
+    until the last is known. Cells are escaped for spreadsheets unless `raw` is set.
     """
+    is_terminal = file.isatty()
+
+    def write(cells: Iterable[str]) -> None:
+        cells = cells if raw else map(csv_cells.escape, cells)
+        file.write(
+            csv_cells.line(map(visible, cells) if is_terminal else cells)
+        )  # no output drives a terminal
+
     outputs: dict[str, None] = {}
     briefs: dict[str, None] = {}
     with tempfile.TemporaryFile() as waiting:
@@ -64,13 +72,11 @@ def table_with_fields(results: Iterator[TaskResult], file: StreamWriter) -> None
             _add_fields(outputs, one.output)
             _add_fields(briefs, one.brief)
         waiting.seek(0)
-        rows = csv.writer(file, lineterminator="\n")
         taken = {*COLUMNS, *(f"brief.{name}" for name in briefs)}
         named = [f"output.{name}" if name in taken else name for name in outputs]
-        rows.writerow([*COLUMNS, *named, *(f"brief.{name}" for name in briefs)])
+        write([*COLUMNS, *named, *(f"brief.{name}" for name in briefs)])
         for line in waiting:
-            cells = _cells(msgspec.json.decode(line, type=TaskResult), outputs, briefs)
-            rows.writerow(map(visible, cells) if file.isatty() else cells)  # no output drives a terminal
+            write(_cells(msgspec.json.decode(line, type=TaskResult), outputs, briefs))
 
 
 def _add_fields(fields: dict[str, None], document: Any) -> None:
@@ -102,4 +108,9 @@ def _cell(value: Any) -> str:
     return value if isinstance(value, str) else msgspec.json.encode(value).decode()
 
 
-WRITERS: Final[dict[str, Writer]] = {"csv": table_with_fields, "json": lines, "table": table}
+WRITERS: Final[dict[str, Writer]] = {
+    "csv": table_with_fields,
+    "raw csv": partial(table_with_fields, raw=True),
+    "json": lines,
+    "table": table,
+}

@@ -31,13 +31,22 @@ FORMATS: Final = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "
               help="Only this state; may be repeated. Left out: done, dead and cancelled.")  # fmt: skip
 @click.option("--kind", help="Only this kind.")
 @click.option("--csv", "form", flag_value="csv", help="Print CSV: the fields of the outputs are columns.")
+@click.option(
+    "--raw", is_flag=True, help="Print CSV for programs: do not escape cells that look like formulas."
+)
 @click.option("--json", "form", flag_value="json", help="Print a line of JSON for each task.")
 @click.option("--output", "-o", "target", default=files.STANDARD, metavar="FILE",
               type=click.Path(dir_okay=False),
               help="Write to this file. Its name (.csv, .jsonl) chooses the form.")  # fmt: skip
 @options.takes_store
 def results(
-    store: Tessera, queue: str, states: tuple[str, ...], kind: str | None, form: str | None, target: str
+    store: Tessera,
+    queue: str,
+    states: tuple[str, ...],
+    kind: str | None,
+    form: str | None,
+    raw: bool,
+    target: str,
 ) -> None:
     """List or export what became of all tasks of a queue: worker, output and error.
 
@@ -45,6 +54,8 @@ def results(
     In CSV each field of an output or a brief has a column of its own, those of briefs as brief.NAME. An
     output that is no JSON object is in the column "output". A dead task whose work was requeued names the
     task that goes on with it.
+
+    CSV is safe to open in a spreadsheet: text that starts with =, +, - or @ gets a leading apostrophe.
 
     \b
     Example:
@@ -54,7 +65,9 @@ def results(
     """
     from tessera.cli import result_forms
 
-    form = form or FORMATS.get(Path(target).suffix.lower(), "table")
+    form = form or FORMATS.get(Path(target).suffix.lower(), "csv" if raw else "table")
+    if raw and form == "csv":
+        form = "raw csv"
     found = _all(store, queue, states or sorted(ENDED_STATES, key=STATES.index), kind)
     with files.opened(target) as file:
         result_forms.WRITERS[form](found, codecs.getwriter("utf-8")(file))

@@ -28,9 +28,16 @@ class TaskFile:
     """A file of tasks. What it refuses, with a place, is a ValueError."""
 
     def __init__(
-        self, file: BinaryIO, name: str, encoding: str | None = None, defaults: Mapping[str, str] = {}
+        self,
+        file: BinaryIO,
+        name: str,
+        encoding: str | None = None,
+        defaults: Mapping[str, str] = {},
+        *,
+        raw: bool = False,
     ) -> None:
-        """`defaults` are fields of the tasks that leave them out."""
+        """`defaults` are fields of the tasks that leave them out. `raw` is passed to `Table`."""
+        self._raw = raw
         self._defaults = defaults
         self.text = TextReader(file, encoding)
         self._name = name
@@ -46,13 +53,13 @@ class TaskFile:
     def tasks(self) -> Iterator[Written]:
         """The tasks in their order; of a file that is large only the next ones are in memory."""
         if self._name.lower().endswith(TABLES) or not _is_json(self.text.beginning):
-            self.table = Table(self.text.lines(), self._defaults)
+            self.table = Table(self.text.lines(), self._defaults, raw=self._raw)
             for row, task in self.table.tasks():
                 yield Written(f"row {row}", task)
             return
         try:
             for line, document in documents(self.text.read):
-                yield Written(f"line {line}", self._completed(document))
+                yield Written(f"line {line}", self._completed(_with_integer_priority(document)))
         except NotText:
             raise
         except RecursionError as error:
@@ -70,6 +77,14 @@ class TaskFile:
         self._in_briefs |= brief.keys() & ONLY_BESIDE_A_BRIEF
         fields = {name: value for name, value in document.items() if name in FIELDS}
         return {**self._defaults, **fields, "brief": brief}
+
+
+def _with_integer_priority(task: Any) -> Any:
+    """Read `"priority": 5.0` as 5. Tools such as pandas write integers this way."""
+    priority = task.get("priority") if isinstance(task, dict) else None
+    return (
+        {**task, "priority": int(priority)} if isinstance(priority, float) and priority.is_integer() else task
+    )
 
 
 def _is_json(beginning: str) -> bool:

@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from tessera.cli import csv_cells
 from tessera.cli.safe_text import shortened
 from tessera.core.exact_json import document
 from tessera.core.limits import BRIEF_BYTES_MAX
@@ -51,16 +52,21 @@ class Column(Struct, frozen=True):
 class Table:
     """The tasks of a table. What cannot be read without a guess is a ValueError with its row and column."""
 
-    def __init__(self, lines: Iterator[str], defaults: Mapping[str, str] = {}) -> None:
-        """`defaults` are the fields of a task whose cell is empty, or whose column is missing."""
+    def __init__(self, lines: Iterator[str], defaults: Mapping[str, str] = {}, *, raw: bool = False) -> None:
+        """`defaults` are the fields of a task whose cell is empty, or whose column is missing. Cells that
+        `tessera results` escaped for spreadsheets are restored, unless `raw` is set.
+        """
         self._defaults = defaults
         csv.field_size_limit(BRIEF_BYTES_MAX)
         beginning = list(islice(lines, 2 * TITLE_ROWS_MAX))
         if not "".join(beginning).strip():
             raise ValueError("the file is empty")
         separator, self._header, names = _header(beginning, defaults.keys())
-        self.columns = _columns(names, self._header)
         self._rows = _rows(chain(beginning, lines), separator)
+        if csv_cells.RESULTS_COLUMN in names and not raw:
+            names = [csv_cells.unescape(name) for name in names]
+            self._rows = ((number, [*map(csv_cells.unescape, cells)]) for number, cells in self._rows)
+        self.columns = _columns(names, self._header)
 
     @property
     def brief_names(self) -> list[str]:
