@@ -55,7 +55,8 @@ def register(store: Tessera, say: Any, task_id: str, fencing_token: int, job_id:
 def update(store: Tessera, say: Any, job_id: str, **news: Any) -> None:
     """Note what has become of a job; what is left out stays. Shows `cancel_requested` if it should stop.
 
-    A job that is cancelled under its live lease fails its task, as a failed submit would.
+    A job that is cancelled under its live lease fails its task, as a failed submit would. A job that was
+    asked to stop ends as `incomplete` after an hour without a report; later reports still record its cost.
 
     \b
     Example:

@@ -7,7 +7,6 @@ it, and is asked to stop when the lease has gone.
 from __future__ import annotations
 
 from functools import partial
-from typing import Any
 
 from msgspec import Raw, structs
 
@@ -16,7 +15,7 @@ from tessera.access.grants import Caller
 from tessera.core.canonical_json import canonical, json_text
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import IdempotencyConflict, InvalidRequest, InvalidState, NotFound
-from tessera.core.limits import USAGE_BYTES_MAX
+from tessera.core.limits import SECOND_US, USAGE_BYTES_MAX
 from tessera.core.models import NULL
 from tessera.core.paging import page_of
 from tessera.core.states import CANCEL_REQUESTED, DEAD, JOB_ENDED, LEASED
@@ -27,6 +26,10 @@ from tessera.queue.rows import JobRow, QueueRow, TaskRow
 from tessera.storage.port import Overdue, Transaction
 
 CANCELLED = "model job cancelled"
+# A job that was asked to stop and has had no report for this long has ended: its worker is gone.
+ABANDONED_AFTER_SECONDS = 3_600
+# Shown as `incomplete`. Unlike a job that was reported as ended, it accepts late reports with any status.
+ABANDONED = "abandoned"
 
 
 def register_job(tx: Transaction, runtime: Runtime, caller: Caller, ask: RegisterJob) -> Job:
@@ -37,7 +40,7 @@ def register_job(tx: Transaction, runtime: Runtime, caller: Caller, ask: Registe
     grants.covers_task(caller, tasks.queue_of(tx, task).name, task.kind)
     known: JobRow | None = tx.one("job_named", job_id=ask.job_id)
     if known is not None:
-        return _same_job(caller, known, ask)
+        return _same_job(caller, known, ask, tx.now)
     leases.is_live(tx, caller, task, ask.fencing_token)
     job = JobRow(
         job=0,  # the database numbers it
@@ -60,19 +63,20 @@ def register_job(tx: Transaction, runtime: Runtime, caller: Caller, ask: Registe
     tx.save("insert_job", job)
     _note(tx, caller, "job_registered", job, task, job.status)
     runtime.reach("register_job.written")
-    return _shown(job)
+    return _shown(job, tx.now)
 
 
 def update_job(tx: Transaction, runtime: Runtime, caller: Caller, ask: UpdateJob) -> Job:
     """Note how a model job goes. A job that has ended stays ended, and one that was asked to stop shows that
-    until it ends. A job that is cancelled under its live lease fails the task.
+    until it ends. After an hour without a report it ends as `incomplete`, and later reports still record
+    usage and cost. A job that is cancelled under its live lease fails the task.
     """
     usage = None if bytes(ask.usage) == bytes(NULL) else canonical(ask.usage, "usage", USAGE_BYTES_MAX)
     if usage is not None and not usage.startswith("{"):
         raise InvalidRequest("usage: must be an object")
     job = _known(tx, caller, ask.job_id)
     _owns(tx, caller, job)
-    status = _next_status(job, ask.status)
+    status = _next_status(_status_at(job, tx.now), ask.status)
     task: TaskRow = tx.one("task_numbered", serial=job.serial)
     failure = None
     others: dict[int, int] = {}
@@ -89,13 +93,13 @@ def update_job(tx: Transaction, runtime: Runtime, caller: Caller, ask: UpdateJob
         cost_usd=job.cost_usd if ask.cost_usd is None else ask.cost_usd,
     )
     tx.write("update_job", job_id=job.job_id, read_status=job.status, now=tx.now, **after)
-    _note(tx, caller, "job_updated", job, task, status)
+    _note(tx, caller, "job_updated", job, task, _public(status))
     if failure is not None:
         failures.write(tx, failure, caller.key_id)
         cancelled_jobs.ask_to_stop(tx, others, {task.serial: task}, caller.key_id)
         dependencies.release(tx, waiters)
     runtime.reach("update_job.written")
-    return _shown(job, updated_at=tx.now, **after)
+    return _shown(structs.replace(job, updated_at=tx.now, **after), tx.now)
 
 
 def jobs(tx: Transaction, runtime: Runtime, caller: Caller, ask: ListJobs) -> Jobs:
@@ -108,7 +112,7 @@ def jobs(tx: Transaction, runtime: Runtime, caller: Caller, ask: ListJobs) -> Jo
     last = 0 if not ask.after else _known(tx, caller, ask.after).job
     rows = tx.all("jobs_page", serial=serial, queues=queues, after=last, limit=ask.limit + 1)
     page, after = page_of(rows, ask.limit, "job_id")
-    return Jobs(jobs=[_shown(row) for row in page], next=after)
+    return Jobs(jobs=[_shown(row, tx.now) for row in page], next=after)
 
 
 def _known(tx: Transaction, caller: Caller, job_id: str) -> JobRow:
@@ -129,21 +133,31 @@ def _owns(tx: Transaction, caller: Caller, job: JobRow) -> None:
     grants.owns_lease(caller, job.key_id)
 
 
-def _same_job(caller: Caller, known: JobRow, ask: RegisterJob) -> Job:
+def _same_job(caller: Caller, known: JobRow, ask: RegisterJob, now: int) -> Job:
     asked = (ask.task_id, ask.fencing_token, ask.model)
     if asked != (known.task_id, known.fencing_token, known.model):
         raise IdempotencyConflict("the job id is in use with other particulars: choose another")
     grants.owns_lease(caller, known.key_id)
-    return KnownJob(**structs.asdict(_shown(known)))
+    return KnownJob(**structs.asdict(_shown(known, now)))
 
 
-def _next_status(job: JobRow, asked: str | None) -> str:
+def _status_at(job: JobRow, now: int) -> str:
+    """A job's stored status, or ABANDONED once it applies. The clock decides, so no reaper is needed."""
+    is_silent = now - job.updated_at >= ABANDONED_AFTER_SECONDS * SECOND_US
+    return ABANDONED if job.status == CANCEL_REQUESTED and is_silent else job.status
+
+
+def _public(status: str) -> str:
+    return "incomplete" if status == ABANDONED else status
+
+
+def _next_status(status: str, asked: str | None) -> str:
     """What a job becomes: ended jobs stay as they are, a request to stop shows until the job ends."""
-    if asked is None or asked == job.status:
-        return job.status
-    if job.status in JOB_ENDED:
-        raise InvalidState(f"the job is {job.status} already")
-    return asked if asked in JOB_ENDED or job.status != CANCEL_REQUESTED else CANCEL_REQUESTED
+    if asked is None or status in (asked, ABANDONED):
+        return status
+    if status in JOB_ENDED:
+        raise InvalidState(f"the job is {status} already")
+    return asked if asked in JOB_ENDED or status != CANCEL_REQUESTED else CANCEL_REQUESTED
 
 
 def _of_lease(job: JobRow, task: TaskRow) -> bool:
@@ -165,16 +179,15 @@ def _note(tx: Transaction, caller: Caller, event: str, job: JobRow, task: TaskRo
     tx.event(event, job.queue, job.task_id, worker, job.fencing_token, caller.key_id, data)
 
 
-def _shown(job: JobRow, **after: Any) -> Job:
-    cost = after.get("cost_usd", job.cost_usd)
+def _shown(job: JobRow, now: int) -> Job:
     return Job(
         job_id=job.job_id,
         task_id=job.task_id,
         fencing_token=job.fencing_token,
         model=job.model,
-        status=after.get("status", job.status),
-        usage=Raw(after.get("usage", job.usage).encode()),
-        cost_usd=cost,
+        status=_public(_status_at(job, now)),
+        usage=Raw(job.usage.encode()),
+        cost_usd=job.cost_usd,
         created_at=rfc3339(job.created_at),
-        updated_at=rfc3339(after.get("updated_at", job.updated_at)),
+        updated_at=rfc3339(job.updated_at),
     )
