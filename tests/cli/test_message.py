@@ -122,8 +122,8 @@ def test_a_body_from_a_pipe(message: Message) -> None:
 
 
 def test_a_recipient_is_named_by_id(message: Message) -> None:
-    """`sent --to` takes an id. An address, or what nobody has, is wrong usage and no empty list, which
-    would read as "never wrote to them"; of an address it says whose it is.
+    """`sent --to` takes an id. An address is rejected, because an empty list would read as "never wrote to
+    them". An unknown id gives an empty list and a warning.
     """
     bob = parsed(message("agents", "show", "h.bob", "--json"))["id"]
     alice = parsed(message("agents", "show", "h.alice", "--json"))["id"]
@@ -134,8 +134,9 @@ def test_a_recipient_is_named_by_id(message: Message) -> None:
     refused = message("sent", "h.alice", "--to", "h.bob", "--count", code=2)
     assert refused.stdout == ""
     assert f"--to takes a recipient's id, and 'h.bob' is none: it is the address of {bob}" in refused.stderr
-    refused = message("sent", "h.alice", "--to", "nobody", "--json", code=2)
-    assert "`tessera message agents list` has the ids" in refused.stderr
+    unknown = message("sent", "h.alice", "--to", "nobody", "--count")
+    assert unknown.stdout == "0\n"
+    assert "warning: no agent has the id 'nobody'" in unknown.stderr
 
 
 def test_counting_what_is_certain(message: Message) -> None:

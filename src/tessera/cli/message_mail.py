@@ -97,16 +97,16 @@ def sent(
     chosen = message_options.subject(address, id_, as_)
     answer = mail.sent(chosen, **only)
     if only["to"] is not None and not answer.messages:
-        _require_id(mail, chosen, only["to"])
+        _check_recipient(mail, chosen, only["to"])
     if count:
         click.echo(message_views.certain_count(answer))
         return
     say(answer, message_views.sent(mail.find(chosen).agent.shown, answer))
 
 
-def _require_id(mail: Mail, sender: str, to: str) -> None:
-    """Refuse as wrong usage what no ledger names as a recipient: an empty list would read as "never wrote to
-    them".
+def _check_recipient(mail: Mail, sender: str, to: str) -> None:
+    """Reject an address given in place of an id, where an empty list would wrongly mean "never wrote to
+    them". For an unknown id the empty list is correct, so only warn.
     """
     from tessera.core.errors import NotFound
     from tessera.messages.errors import AmbiguousAgent
@@ -117,7 +117,10 @@ def _require_id(mail: Mail, sender: str, to: str) -> None:
     try:
         hint = f"it is the address of {mail.find(to).agent.known_id}"
     except (NotFound, AmbiguousAgent):
-        hint = "`tessera message agents list` has the ids"
+        click.echo(
+            f"warning: no agent has the id {to!r}: `tessera message agents list` has the ids", err=True
+        )
+        return
     raise click.UsageError(f"--to takes a recipient's id, and {to!r} is none: {hint}")
 
 
