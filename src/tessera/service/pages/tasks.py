@@ -7,6 +7,8 @@ from http import HTTPStatus
 from typing import Final
 from urllib.parse import parse_qsl
 
+from msgspec.structs import replace
+
 from tessera import models
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.exact_json import document
@@ -20,6 +22,7 @@ from tessera.service.pages.spans import SPANS, since
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.pages.trouble import Watch
 from tessera.service.pages.visit import PageActions, Visit, elsewhere, refuse_fields
+from tessera.triage.full_pages import extended, is_short
 
 _FILTERS: Final = (
     "queue", "state", "kind", "effect_class", "worker", "error", "text", "cause", "unresolved",
@@ -29,6 +32,7 @@ SORTS: Final = {
     "newest": "newest first", "oldest": "oldest first", "changed": "last changed first",
     "priority": "highest priority first",
 }  # fmt: skip
+SCANS_MAX: Final = 10  # of 10,000 tasks each. An open page repeats its search every few seconds.
 _HERE: Final = "/admin/tasks"
 _PLACE: Final = re.compile(r"/admin(?:/tasks(?:/[A-Za-z0-9_.:%-]+)?)?\Z")  # where buttons for changes stand
 _FIELDS: Final = (*_FILTERS, "within", "sort", "after", "change")
@@ -52,11 +56,13 @@ class Tasks:
             which = self._which(given)
             limit = {"limit": str(TASKS_SHOWN_MAX), "after": given.get("after", "")}
             limit["sort"] = given.get("sort", "newest")
-            found = await self._desk.look(
-                visit, "find_tasks", models.convert({**which, **limit}, models.FindTasks)
-            )
-            total = await self._count(visit, which)
-            changeable = await self._changeable(visit, which, total)
+            ask = models.convert({**which, **limit}, models.FindTasks)
+            found, scans = await self._find(visit, ask)
+            if found.next is None and not ask.after and ask.sort in ("newest", "oldest"):  # all are shown
+                total = models.TaskCount(count=len(found.tasks), looked=found.looked, next=None)
+            else:
+                total = await self._count(visit, which, scans)
+            changeable = await self._changeable(visit, which, total, scans)
         except (InvalidRequest, NotFound) as refusal:
             wrong, status = refusal.detail, HTTPStatus(refusal.status)
         here = {name: value for name, value in given.items() if name != "change"}
@@ -71,14 +77,26 @@ class Tasks:
             following=older,
         )  # fmt: skip
 
-    async def _count(self, visit: Visit, which: dict[str, str]) -> models.TaskCount:
-        counted: models.TaskCount = await self._desk.look(
-            visit, "count_tasks", models.convert(which, models.CountTasks)
-        )
-        return counted
+    async def _find(self, visit: Visit, ask: models.FindTasks) -> tuple[models.FoundTasks, int]:
+        """Search until the page is full. Returns it with the number of scans that this took."""
+        page, scans = await self._desk.look(visit, "find_tasks", ask), 1
+        while is_short(page, ask.limit) and scans < SCANS_MAX:
+            rest = replace(ask, limit=ask.limit - len(page.tasks), after=page.next)
+            page, scans = extended(page, await self._desk.look(visit, "find_tasks", rest)), scans + 1
+        return page, scans
+
+    async def _count(self, visit: Visit, which: dict[str, str], scans: int) -> models.TaskCount:
+        ask = models.convert(which, models.CountTasks)
+        total = models.TaskCount(count=0, looked=0, next=None)
+        for _ in range(scans):
+            part = await self._desk.look(visit, "count_tasks", replace(ask, beyond=total.next))
+            total = replace(part, count=total.count + part.count, looked=total.looked + part.looked)
+            if total.next is None:
+                break
+        return total
 
     async def _changeable(
-        self, visit: Visit, which: dict[str, str], total: models.TaskCount
+        self, visit: Visit, which: dict[str, str], total: models.TaskCount, scans: int
     ) -> models.TaskCount:
         """How many of those that a filter means can still be changed: of dead and cancelled ones those whose
         work does not go on, of others those that have not ended.
@@ -87,8 +105,8 @@ class Tasks:
         if not visit.caller.admin or not total.count or state in (*UNFINISHED, "done"):
             return total
         if state is not None:
-            return await self._count(visit, {**which, "unresolved": "true"})
-        parts = [await self._count(visit, {**which, "state": one}) for one in UNFINISHED]
+            return await self._count(visit, {**which, "unresolved": "true"}, scans)
+        parts = [await self._count(visit, {**which, "state": one}, scans) for one in UNFINISHED]
         return models.TaskCount(
             count=sum(part.count for part in parts),
             looked=sum(part.looked for part in parts),

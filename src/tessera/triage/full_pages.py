@@ -1,0 +1,32 @@
+"""Fill a page of search results. One `find_tasks` call scans a bounded number of tasks, so it may return a
+short or empty page although more tasks match.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from msgspec.structs import replace
+
+from tessera.triage.models import FoundTasks
+
+
+def full_page(
+    find_tasks: Callable[..., FoundTasks], limit: int, after: str | None = None, **which: Any
+) -> FoundTasks:
+    """Call `find_tasks` until it has found `limit` tasks or scanned them all."""
+    page = find_tasks(limit=limit, after=after, **which)
+    while is_short(page, limit):
+        page = extended(page, find_tasks(limit=limit - len(page.tasks), after=page.next, **which))
+    return page
+
+
+def is_short(page: FoundTasks, limit: int) -> bool:
+    """True if a page has room left and there are more tasks to scan."""
+    return page.next is not None and len(page.tasks) < limit
+
+
+def extended(page: FoundTasks, more: FoundTasks) -> FoundTasks:
+    """Append the following results to a page."""
+    return replace(page, tasks=[*page.tasks, *more.tasks], looked=page.looked + more.looked, next=more.next)
