@@ -13,6 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from tessera.core.limits import BATCH_TEXT_BYTES_MAX, NOUN_TEXT_BYTES_MAX, TITLE_BYTES_MAX
+from tessera.core.terminal_text import strip_escapes
 from tessera.core.text_decoding import encoding_of
 
 _TITLES: Final = ("title", "name", "subject", "headline", "trigger", "question", "summary", "description")
@@ -83,7 +84,7 @@ def cut(text: str, bytes_max: int) -> str:
 def line(text: str) -> str:
     """A text as one line, without what cannot be seen."""
     if not text.isprintable() or "\ufffd" in text:  # a tenth of what the pattern takes to find nothing
-        text = _UNSEEN.sub(" ", text)
+        text = _UNSEEN.sub(" ", strip_escapes(text))
     return " ".join(text.split())
 
 

@@ -1,0 +1,28 @@
+"""Remove terminal escape sequences from text that programs and users wrote."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+# The grammar is ECMA-48's. No repetition can consume an ESC, so matching takes linear time.
+_CONTROL_SEQUENCE: Final = r"\x1b\[[0-?]*+[ -/]*+(?:[@-~]|\Z)"  # colors and cursor movement
+_CONTROL_STRING: Final = r"\x1b[\]PX^_][^\x07\x1b\n]*+(?:\x07|\x1b\\|\Z)"  # window titles and hyperlinks
+_SHORT_SEQUENCE: Final = r"\x1b[ -/]*+[0-~]"  # such as a character set selection
+_ESCAPES: Final = re.compile(f"{_CONTROL_SEQUENCE}|{_CONTROL_STRING}|{_SHORT_SEQUENCE}")
+_STYLES: Final = re.compile(r"\x1b\[[0-9;:]*+[mK]|\x1b\(B")
+_CONTROLS: Final = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
+
+
+def strip_escapes(text: str) -> str:
+    """Remove whole escape sequences, including one that the end of the text cuts off."""
+    return _ESCAPES.sub("", text) if "\x1b" in text else text
+
+
+def reveal_controls(text: str) -> str:
+    """Remove color codes, and write other control and direction characters as visible escapes.
+
+    Use this for text that a person approves: `strip_escapes` would hide whatever a sequence contains.
+    """
+    plain = _STYLES.sub("", text).replace("\r\n", "\n")
+    return _CONTROLS.sub(lambda found: found[0].encode("unicode_escape").decode(), plain)
