@@ -28,13 +28,19 @@ class Got:
     at: float
 
 
+class _Server(ThreadingHTTPServer):
+    request_queue_size = 32  # a channel opens eight connections concurrently
+
+
 class Receiver:
     """Listens from its making to `close`; one on the same port may follow."""
 
     def __init__(self, port: int = 0, status: int = 204, slow_seconds: float = 0) -> None:
         self.got: list[Got] = []
         self.people: list[str] = []  # what came to /people, which is not signed
+        self.unsigned: list[bytes] = []  # the bodies of other requests without a signature
         self.status = status
+        self.signatures: list[str] = []  # of the last message
         self.slow_seconds = slow_seconds
         self.headers: dict[str, str] = {}  # of its answers
         self.refused: list[float] = []  # when a message was answered with another status
@@ -46,6 +52,8 @@ class Receiver:
                 body = self.rfile.read(int(self.headers["content-length"]))
                 if self.path == "/people":
                     receiver.people.append(unquote_plus(body.decode()))
+                elif self.path.partition("?")[0] != "/hook":
+                    receiver.unsigned.append(body)
                 else:
                     receiver._take(dict(self.headers.items()), body)
                 time.sleep(receiver.slow_seconds)
@@ -58,7 +66,7 @@ class Receiver:
             def log_message(self, *args: Any) -> None:
                 """Nobody reads it."""
 
-        self._server = ThreadingHTTPServer(("127.0.0.1", port), Handler)
+        self._server = _Server(("127.0.0.1", port), Handler)
         self._server.daemon_threads = True
         self.port = int(self._server.server_address[1])
         self.url = f"http://127.0.0.1:{self.port}/hook"
@@ -85,7 +93,8 @@ class Receiver:
         sent = {name.lower(): value for name, value in headers.items()}
         signed = f"{sent['webhook-id']}.{sent['webhook-timestamp']}.".encode() + body
         proof = base64.b64encode(hmac.new(KEY, signed, hashlib.sha256).digest()).decode()
-        assert sent["webhook-signature"] == f"v1,{proof}"
+        self.signatures = sent["webhook-signature"].split(" ")
+        assert f"v1,{proof}" in self.signatures
         assert abs(time.time() - int(sent["webhook-timestamp"])) < 60
         message = json.loads(body)
         with self._came:

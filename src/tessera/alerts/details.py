@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from typing import Final
 
 import msgspec
@@ -14,7 +15,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.limits import ALERT_CHARS_MAX, ALERT_TASKS_NAMED
 from tessera.core.names import KEY_IN_TEXT
 from tessera.queue.input_schema import template
-from tessera.triage.causes import cause_of, telling_line
+from tessera.triage.causes import telling_line
 
 _SECRET: Final = re.compile(KEY_IN_TEXT)
 
@@ -110,11 +111,12 @@ def without_secrets(text: str) -> str:
 def asked(row: QuestionToTell) -> Question:
     """A question that was just found."""
     is_parked = row.park is not None
+    text = without_secrets(row.text[:ALERT_CHARS_MAX])
     return Question(
         question_id=row.question_id,
         task_id=row.task_id,
         queue=row.queue,
-        text=without_secrets(row.text),
+        text=text if len(row.text) <= ALERT_CHARS_MAX else f"{text}… [truncated]",
         worker=row.worker,
         since=row.asked_at,
         is_parked=is_parked,
@@ -123,14 +125,14 @@ def asked(row: QuestionToTell) -> Question:
     )
 
 
-def with_death(known: Dead | None, row: TaskDied) -> Dead:
-    """One more task that has died of a cause."""
+def with_deaths(known: Dead | None, cause: str, rows: list[TaskDied]) -> Dead:
+    """Add tasks that died of one cause to an alert's details, or create the details."""
     if known is None:
-        known = Dead(cause_of(row.error), without_secrets(telling_line(row.error)), {}, [], row.at)
+        known = Dead(cause, without_secrets(telling_line(rows[0].error)), {}, [], rows[0].at)
     return replace(
         known,
-        in_queues={**known.in_queues, row.queue: known.in_queues.get(row.queue, 0) + 1},
-        first=[*known.first, row.task_id][:ALERT_TASKS_NAMED],
+        in_queues=dict(Counter(known.in_queues) + Counter(row.queue for row in rows)),
+        first=[*known.first, *(row.task_id for row in rows)][:ALERT_TASKS_NAMED],
     )
 
 
@@ -139,9 +141,9 @@ def question_subject(row: QuestionToTell) -> str:
     return f"question {row.question_id}"
 
 
-def dead_subject(row: TaskDied) -> str:
-    """What names the cause of a death, whichever task died of it."""
-    return f"dead {cause_of(row.error)}"
+def dead_subject(cause: str) -> str:
+    """The subject of an alert about tasks that died of one cause."""
+    return f"dead {cause}"
 
 
 def stalled_subject(queue: str) -> str:

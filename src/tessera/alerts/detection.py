@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Mapping
 from typing import Final
 
@@ -17,7 +18,7 @@ from tessera.alerts.details import (
     details_of,
     question_subject,
     stalled_subject,
-    with_death,
+    with_deaths,
 )
 from tessera.alerts.due_messages import Messages, due_by_channel
 from tessera.alerts.rows import AlertMessageRow, AlertRow, DeadLeft, QuestionOver, QueueInLog, TaskDied
@@ -30,6 +31,7 @@ from tessera.core.states import ENDED, STATES
 from tessera.queue.page_queries import first_line_at
 from tessera.queue.rows import HealthRow
 from tessera.storage.port import Transaction
+from tessera.triage.causes import cause_of
 
 # What shows that a queue is served, or that its stillness was meant.
 _SERVED: Final = frozenset({EVENT_NUMBER["claimed"], EVENT_NUMBER["queue_resumed"]})
@@ -128,7 +130,7 @@ def _questions(tx: Transaction, rules: Rules) -> list[Change]:
     if not queues:
         return []
     found = tx.all(
-        "questions_to_tell", queues=json_text(queues), chars=ALERT_CHARS_MAX, limit=ALERTS_PER_LOOK
+        "questions_to_tell", queues=json_text(queues), chars=ALERT_CHARS_MAX + 1, limit=ALERTS_PER_LOOK
     )  # fmt: skip
     return [Change(None, question_subject(row), QUESTION, asked(row), [row.serial]) for row in found]
 
@@ -148,23 +150,20 @@ def _deaths(tx: Transaction, rules: Rules, alerts: list[AlertRow], after: int, u
     """Tasks that died, gathered by cause: with those that people were told of and that are still there."""
     dead_lettered = EVENT_NUMBER["dead_lettered"]
     rows: list[TaskDied] = tx.all("tasks_died", after=after, until=until, dead_lettered=dead_lettered)
-    known = {alert.subject: alert for alert in alerts}
-    changes: dict[str, Change] = {}
+    by_cause: defaultdict[str, list[TaskDied]] = defaultdict(list)
     for row in rows:
-        if not rules.covers(DEAD, row.queue):
-            continue
-        subject = dead_subject(row)
-        before, alert = changes.get(subject), known.get(subject)
-        told = before.details if before else details_of(alert) if alert else None
-        assert told is None or isinstance(told, Dead)
-        changes[subject] = Change(
-            alert_id=None if alert is None else alert.alert_id,
-            subject=subject,
-            about=DEAD,
-            details=with_death(told, row),
-            members=[*(before.members if before else ()), row.serial],
-        )
-    return list(changes.values())
+        if rules.covers(DEAD, row.queue):
+            by_cause[cause_of(row.error)].append(row)
+    known = {alert.subject: alert for alert in alerts}
+    changes = []
+    for cause, died in by_cause.items():
+        subject = dead_subject(cause)
+        alert = known.get(subject)
+        before = None if alert is None else details_of(alert)
+        assert before is None or isinstance(before, Dead)
+        details, serials = with_deaths(before, cause, died), [row.serial for row in died]
+        changes.append(Change(None if alert is None else alert.alert_id, subject, DEAD, details, serials))
+    return changes
 
 
 def _dead_over(tx: Transaction, alerts: list[AlertRow], changes: list[Change]) -> dict[str, str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from functools import cache, partial
 
 from tessera.alerts.details import Details, Stalled, details_of
 from tessera.alerts.rows import AlertMessageRow, AlertRow
@@ -14,16 +15,28 @@ Messages = Mapping[tuple[str, str], AlertMessageRow]  # by alert and channel
 def due_by_channel(
     rules: Rules, alerts: Iterable[AlertRow], messages: Messages, now: int
 ) -> dict[str, list[AlertRow]]:
-    """The alerts about which each channel is to be sent something now."""
+    """The alerts about which each channel is to be sent something now.
+
+    Those that the channel has gone longest without come first, so that neither repeats nor a message that it
+    always rejects can starve the others.
+    """
     due: dict[str, list[AlertRow]] = {name: [] for name in rules.channels}
+    rule_for = cache(rules.rule_for)
     for alert in alerts:
         details = details_of(alert)
         for name, alerts_due in due.items():
-            rule = rules.rule_for(name, alert.about, details.queues)
+            rule = rule_for(name, alert.about, details.queues)
             sent = messages.get((alert.alert_id, name))
             if rule is not None and _is_due(alert, details, rule, sent, now):
                 alerts_due.append(alert)
+    for name, alerts_due in due.items():
+        alerts_due.sort(key=partial(_delivery_order, messages, name))
     return due
+
+
+def _delivery_order(messages: Messages, channel: str, alert: AlertRow) -> tuple[int, int]:
+    sent = messages.get((alert.alert_id, channel))
+    return (0, 0) if sent is None else (sent.told_at or 0, sent.sends + sent.ends)
 
 
 def _is_due(alert: AlertRow, details: Details, rule: Rule, sent: AlertMessageRow | None, now: int) -> bool:

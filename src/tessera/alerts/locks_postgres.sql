@@ -1,11 +1,14 @@
--- What a verb locks before it reads a row, other than a task's, that it decides by and another one may change. A lock is
--- a statement of its own: the one that follows sees what was committed while it waited. Of several rows, those of one
--- table are locked in the order of their keys.
+-- Every transaction that writes alerts takes one advisory lock first. Only one node sends alerts, so the lock is
+-- uncontended, and its cost does not grow with the number of alerts.
 
 -- name: node_role
--- The role, which one node holds.
-select r.expires_at from node_roles r where r.role = :role for no key update;
+-- All alerts, and the role of sending them.
+select pg_advisory_xact_lock(1413829459, 6);
+
+-- name: alert_states
+-- The same lock.
+select pg_advisory_xact_lock(1413829459, 6);
 
 -- name: alert_named
--- The alert, which is about to end.
-select a.opened_at from alerts a where a.alert_id = :alert_id for no key update;
+-- The same lock.
+select pg_advisory_xact_lock(1413829459, 6);

@@ -9,10 +9,11 @@ from urllib.parse import quote
 from msgspec import Struct
 from msgspec.structs import replace
 
-from tessera.alerts.details import Dead, Details, Question, Stalled, details_of
+from tessera.alerts.details import Dead, Details, Question, Stalled, details_of, without_secrets
 from tessera.alerts.rows import AlertRow
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import SECOND_US
+from tessera.core.terminal_text import reveal_controls
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 
 TOGETHER_MAX: Final = 10  # messages that are written out where many are one
@@ -28,6 +29,14 @@ class Message(Struct, frozen=True):
     text: str
     body: str  # a JSON document
     is_end: bool = False
+    link: str | None = None  # to the web UI
+
+
+class Section(Struct, frozen=True):
+    """One alert's part of a message to people."""
+
+    text: str
+    link: str | None = None
 
 
 def message_about(alert: AlertRow, before: int, was_told: bool, now: int, pages: str | None) -> Message:
@@ -39,7 +48,7 @@ def message_about(alert: AlertRow, before: int, was_told: bool, now: int, pages:
     title, text = title_of(details), text_of(details, now)
     what = "closed" if is_end else "repeated" if was_told else "opened"
     if is_end:
-        title, text = f"Over: {title}", f"{str(alert.outcome).capitalize()}."
+        title, text = f"Over: {title}", reveal_controls(f"{str(alert.outcome).capitalize()}.")
     elif was_told:
         title = f"Still: {title}"
     link = link_of(details, pages)
@@ -61,9 +70,10 @@ def message_about(alert: AlertRow, before: int, was_told: bool, now: int, pages:
         id=f"{alert.alert_id}_end" if is_end else alert.alert_id,
         type=f"alert.{what}",
         title=title,
-        text=text if link is None or is_end else f"{text}\n{link}",
+        text=text,
         body=_document(f"alert.{what}", now, data),
         is_end=is_end,
+        link=None if is_end else link,
     )
 
 
@@ -74,14 +84,14 @@ def trial_message(alert_id: str, now: int) -> Message:
     return Message(alert_id, "alert.test", title, text, _document("alert.test", now, data))
 
 
-def together(messages: list[Message]) -> tuple[str, str]:
-    """Several messages as one for people: its title and its text."""
+def together(messages: list[Message]) -> tuple[str, list[Section]]:
+    """Combine messages into one for people. Returns its title and its sections."""
     if len(messages) == 1:
-        return messages[0].title, messages[0].text
-    told = [f"{message.title}\n{message.text}" for message in messages[:TOGETHER_MAX]]
+        return messages[0].title, [Section(messages[0].text, messages[0].link)]
+    sections = [Section(f"{one.title}\n{one.text}", one.link) for one in messages[:TOGETHER_MAX]]
     if len(messages) > TOGETHER_MAX:
-        told.append(f"And {len(messages) - TOGETHER_MAX:,} more: tessera alerts list")
-    return f"{len(messages):,} messages from Tessera", "\n\n".join(told)
+        sections.append(Section(f"And {len(messages) - TOGETHER_MAX:,} more: tessera alerts list"))
+    return f"{len(messages):,} messages from Tessera", sections
 
 
 def title_of(details: Details) -> str:
@@ -97,6 +107,10 @@ def title_of(details: Details) -> str:
 
 def text_of(details: Details, now: int) -> str:
     """What there is to know, and what to do."""
+    return without_secrets(reveal_controls(_raw_text(details, now)))  # a color code may have split a key
+
+
+def _raw_text(details: Details, now: int) -> str:
     if isinstance(details, Question):
         waited = now - details.since
         asker = f"{details.worker} asks" if details.worker else "Asked"

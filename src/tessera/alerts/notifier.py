@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import deque
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
 from typing import Any, Final, Protocol
@@ -68,22 +69,28 @@ class ChannelState:
         self.under_way: dict[asyncio.Task[None], set[str]] = {}  # with the alerts that each is about
         self.failures = 0  # in a row
         self.next_us = 0  # before which nothing is tried
+        self.is_gone = False  # True after a 410: nothing more is sent until the service restarts
+        self.backlog: deque[AlertRow] = deque()  # due at the last poll, and not started yet
+        self.found: Found | None = None  # that poll
 
     def room(self, now_us: int) -> int:
         """How many more messages may leave. To a channel that failed one is sent at a time."""
-        if now_us < self.next_us:
+        if self.is_gone or now_us < self.next_us:
             return 0
         return (1 if self.failures else self.transport.at_once) - len(self.under_way)
 
     def failed(self, error: NotDelivered, now_us: int) -> None:
         """Wait before the next message. Those that were under way at the same time count as one."""
-        if now_us < self.next_us:
-            return
-        self.failures += 1
-        pause = PAUSE_SECONDS_MIN
-        if not error.is_near:
-            pause = min(PAUSE_SECONDS_MIN * 2 ** min(self.failures, 20), PAUSE_SECONDS_MAX)
-        self.next_us = now_us + int(pause * SECOND_US)
+        if error.is_gone and not self.is_gone:
+            self.is_gone = True
+            log.error("channel %s is disabled until the service restarts: %s", self.name, error)
+        if now_us >= self.next_us:
+            self.failures += 1
+            pause = PAUSE_SECONDS_MIN
+            if not error.is_near:
+                pause = min(PAUSE_SECONDS_MIN * 2 ** min(self.failures, 20), PAUSE_SECONDS_MAX)
+            self.next_us = now_us + int(pause * SECOND_US)
+        self.next_us = max(self.next_us, now_us + error.retry_after_seconds * SECOND_US)
 
 
 class Notifier:
@@ -131,6 +138,7 @@ class Notifier:
         """Look once, store what is new, and let what is due leave."""
         now_us = self._runtime.elapsed_us()
         if not await self._has_role(engine, now_us):
+            self._clear_backlogs()
             return
         stillness = self._stillness_every_us is not None and now_us >= self._stillness_us
         found: Found = await engine.read(detect, self._rules, self._known, stillness)
@@ -146,7 +154,10 @@ class Notifier:
         if stillness:
             self._stillness_us = now_us + (self._stillness_every_us or 0)
         for channel in self._channels:
-            self._let_leave(engine, channel, found, changed)
+            under_way = set().union(*channel.under_way.values())
+            channel.backlog = deque(one for one in found.due[channel.name] if one.alert_id not in under_way)
+            channel.found = found
+            self._send_backlog(engine, channel, changed)
 
     async def _has_role(self, engine: EngineOnLoop, now_us: int) -> bool:
         """Whether this node is the one that tells, now and for the next seconds."""
@@ -162,25 +173,26 @@ class Notifier:
             log.info("this node tells people by the rules in %s", self._rules.file)
         return self._tells
 
-    def _let_leave(
-        self, engine: EngineOnLoop, channel: ChannelState, found: Found, changed: asyncio.Event
-    ) -> None:
-        """Send to a channel what is due there, without waiting for it."""
-        room = channel.room(self._runtime.elapsed_us())
-        if room <= 0:
-            return
-        under_way = set().union(*channel.under_way.values())
-        due = [alert for alert in found.due[channel.name] if alert.alert_id not in under_way]
-        bundles = [due] if channel.transport.at_once == 1 and due else [[alert] for alert in due[:room]]
-        for bundle in bundles:
-            sending = asyncio.create_task(self._send(engine, channel, bundle, found))
+    def _send_backlog(self, engine: EngineOnLoop, channel: ChannelState, changed: asyncio.Event) -> None:
+        """Start as many deliveries as the channel allows. Each one starts the next when it ends, because a
+        poll reads every open alert and is too expensive to repeat for each delivery.
+        """
+
+        def ended(task: asyncio.Task[None]) -> None:
+            del channel.under_way[task]
+            self._send_backlog(engine, channel, changed)
+            changed.set()
+
+        while channel.found and channel.backlog and channel.room(self._runtime.elapsed_us()) > 0:
+            size = len(channel.backlog) if channel.transport.at_once == 1 else 1
+            bundle = [channel.backlog.popleft() for _ in range(size)]
+            sending = asyncio.create_task(self._send(engine, channel, bundle, channel.found))
             channel.under_way[sending] = {alert.alert_id for alert in bundle}
-
-            def ended(task: asyncio.Task[None]) -> None:
-                del channel.under_way[task]
-                changed.set()
-
             sending.add_done_callback(ended)
+
+    def _clear_backlogs(self) -> None:
+        for channel in self._channels:
+            channel.backlog.clear()
 
     async def _send(
         self, engine: EngineOnLoop, channel: ChannelState, due: list[AlertRow], found: Found
@@ -200,9 +212,9 @@ class Notifier:
                 for one in sent
             ]
             try:
-                await channel.transport.send(messages, found.now // SECOND_US)
+                await channel.transport.send(messages, self._runtime.now_us() // SECOND_US)
             except NotDelivered as error:
-                if channel.failures == 0:
+                if channel.failures == 0 and not error.is_gone:
                     log.warning("channel %s did not take a message: %s", channel.name, error)
                 channel.failed(error, self._runtime.elapsed_us())
                 if not error.is_unknown:
@@ -223,6 +235,7 @@ class Notifier:
 
     async def _end(self, engine: EngineOnLoop) -> None:
         """Stop sending, and let another node tell."""
+        self._clear_backlogs()
         sending: list[asyncio.Task[Any]] = [task for channel in self._channels for task in channel.under_way]
         for task in sending:
             task.cancel()

@@ -32,6 +32,13 @@ class AlertRow(Row, frozen=True):
     outcome: str | None
 
 
+class AlertState(Row, frozen=True):
+    """When an alert was closed; None while it is open."""
+
+    alert_id: str
+    closed_at: int | None
+
+
 class AlertMessageRow(Row, frozen=True):
     """What one channel has been sent of an alert."""
 

@@ -57,15 +57,16 @@ order by a.alert_id;
 -- What each channel has been sent of those.
 select m.* from alert_messages m where m.is_over = 0 order by m.alert_id, m.channel;
 
--- name: alert_message
--- row: AlertMessageRow
--- What one channel has been sent of one alert.
-select m.* from alert_messages m where m.alert_id = :alert_id and m.channel = :channel;
+-- name: alert_states
+-- row: AlertState
+-- Whether some alerts (a JSON array of ids) are closed.
+select a.alert_id, a.closed_at from alerts a where a.alert_id in (select value from json_each(:alert_ids));
 
 -- name: alert_messages_of
 -- row: AlertMessageRow
--- What each channel has been sent of one alert.
-select m.* from alert_messages m where m.alert_id = :alert_id;
+-- The delivery state of some alerts (a JSON array of ids), by channel.
+select m.* from alert_messages m where m.alert_id in (select value from json_each(:alert_ids))
+order by m.alert_id, m.channel;
 
 -- name: alert_named
 -- row: AlertRow
@@ -115,7 +116,8 @@ from (
 
 -- name: add_alert
 -- Something that people are told of from now on.
-insert into alerts (alert_id, about, subject, details, opened_at) values (:alert_id, :about, :subject, :details, :now);
+insert into alerts (alert_id, about, subject, details, opened_at)
+values (:alert_id, :about, :subject, :details, :opened_at);
 
 -- name: add_alert_task
 -- A task that it is about.
@@ -127,7 +129,7 @@ update alerts set details = :details where alert_id = :alert_id and closed_at is
 
 -- name: close_alert
 -- It is over.
-update alerts set closed_at = :now, outcome = :outcome where alert_id = :alert_id and closed_at is null;
+update alerts set closed_at = :closed_at, outcome = :outcome where alert_id = :alert_id and closed_at is null;
 
 -- name: put_alert_message
 -- What a channel has been sent of an alert.

@@ -17,3 +17,60 @@ where q.queue = any (array(select json_array_elements_text(cast(:queues as json)
   and t.state < 3 and not exists (select 1 from task_inputs i where i.serial = q.serial and i.park = q.park)
   and not exists (select 1 from alerts a where a.subject = 'question ' || q.question_id)
 order by q.question limit :limit;
+
+-- name: alert_states
+-- row: AlertState
+-- Whether some alerts (a JSON array of ids) are closed.
+select a.alert_id, a.closed_at from alerts a
+where a.alert_id = any (array(select json_array_elements_text(cast(:alert_ids as json))));
+
+-- name: alert_messages_of
+-- row: AlertMessageRow
+-- The delivery state of some alerts (a JSON array of ids), by channel.
+select m.* from alert_messages m
+where m.alert_id = any (array(select json_array_elements_text(cast(:alert_ids as json))))
+order by m.alert_id, m.channel;
+
+-- name: add_alert
+-- rows: as arrays
+-- New alerts.
+with changed as (
+  insert into alerts (alert_id, about, subject, details, opened_at)
+  select * from unnest(:alert_id::text[], :about::text[], :subject::text[], :details::text[], :opened_at::bigint[]))
+select 1 as all_of_them;
+
+-- name: add_alert_task
+-- rows: as arrays
+-- The tasks that alerts are about.
+with changed as (insert into alert_tasks (alert_id, serial) select * from unnest(:alert_id::text[], :serial::bigint[]))
+select 1 as all_of_them;
+
+-- name: change_alert
+-- rows: as arrays
+-- New details for open alerts.
+with changed as (
+  update alerts a set details = v.details from unnest(:alert_id::text[], :details::text[]) v (alert_id, details)
+  where a.alert_id = v.alert_id collate "C" and a.closed_at is null
+  returning 1)
+select 1 / (count(*) = cardinality(:alert_id::text[]))::int as all_of_them from changed;
+
+-- name: close_alert
+-- rows: as arrays
+-- Close open alerts.
+with changed as (
+  update alerts a set closed_at = v.closed_at, outcome = v.outcome
+  from unnest(:alert_id::text[], :closed_at::bigint[], :outcome::text[]) v (alert_id, closed_at, outcome)
+  where a.alert_id = v.alert_id collate "C" and a.closed_at is null
+  returning 1)
+select 1 / (count(*) = cardinality(:alert_id::text[]))::int as all_of_them from changed;
+
+-- name: put_alert_message
+-- rows: as arrays
+-- The delivery state of alerts, by channel.
+with changed as (
+  insert into alert_messages (alert_id, channel, sends, ends, sent_at, told_at, is_over)
+  select * from unnest(:alert_id::text[], :channel::text[], :sends::bigint[], :ends::bigint[], :sent_at::bigint[],
+    :told_at::bigint[], :is_over::bigint[])
+  on conflict (alert_id, channel) do update set sends = excluded.sends, ends = excluded.ends,
+    sent_at = excluded.sent_at, told_at = excluded.told_at, is_over = excluded.is_over)
+select 1 as all_of_them;

@@ -7,12 +7,12 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from tessera.alerts import bulk
 from tessera.alerts.details import text_of
 from tessera.alerts.detection import Found, Member
 from tessera.alerts.due_messages import Messages
 from tessera.alerts.node_role import holds_role
 from tessera.alerts.rows import AlertMessageRow, AlertRow
-from tessera.alerts.verbs import unheard_of
 from tessera.core.clock_and_chance import Runtime
 from tessera.storage.port import Transaction
 
@@ -39,29 +39,23 @@ def store_found(tx: Transaction, runtime: Runtime, holder: str, found: Found) ->
     if not holds_role(tx, holder):
         return False
     known = {change.alert_id for change in found.changes if change.alert_id is not None} | found.over.keys()
-    ending = {alert_id: _going_on(tx, alert_id) for alert_id in sorted(known)}
-    if None in ending.values():
+    if any(closed_at is not None for closed_at in bulk.closing_times(tx, known).values()):
         return False
-    unheard = [
-        one for alert_id in found.over for one in unheard_of(tx.all("alert_messages_of", alert_id=alert_id))
-    ]
+    messages = bulk.deliveries(tx, found.over)
     runtime.reach("alerts.read")
 
+    added: list[AlertRow] = []
+    changed: list[AlertRow] = []
+    members: list[Member] = []
     for change in found.changes:
-        details = text_of(change.details)
         alert_id = change.alert_id or runtime.new_id("al_")
-        if change.alert_id is None:
-            of = dict(about=change.about, subject=change.subject, details=details)
-            tx.write("add_alert", alert_id=alert_id, now=tx.now, **of)
-        else:
-            tx.write("change_alert", alert_id=alert_id, details=details)
-        if change.members:
-            members = [Member(alert_id, serial) for serial in change.members]
-            tx.save_all("add_alert_task", members)
-    for alert_id, outcome in found.over.items():
-        tx.write("close_alert", alert_id=alert_id, outcome=outcome, now=tx.now)
-    if unheard:
-        tx.save_all("put_alert_message", unheard)
+        row = AlertRow(alert_id, change.about, change.subject, text_of(change.details), tx.now, None, None)
+        (added if change.alert_id is None else changed).append(row)
+        members += [Member(alert_id, serial) for serial in change.members]
+    for statement, rows in (("add_alert", added), ("change_alert", changed), ("add_alert_task", members)):
+        if rows:
+            tx.save_all(statement, rows)
+    bulk.close(tx, found.over, messages)
     tx.write("set_meta", name="alerts_place", value=found.place)
     runtime.reach("alerts.written")
     return True
@@ -71,18 +65,16 @@ def begin_to_send(
     tx: Transaction, runtime: Runtime, holder: str, channel: str, wanted: list[AlertRow], seen: Messages
 ) -> list[Sent]:
     """Note that messages about some alerts are about to leave for a channel. Gives those that may: none if
-    another node tells by now, and none about an alert that has changed, or of which something was sent, since
+    another node tells by now, and none about an alert that was closed, or of which something was sent, since
     it was `seen`.
     """
     if not holds_role(tx, holder):
         return []
+    closed_at, stored = _current(tx, channel, [alert.alert_id for alert in wanted])
     sent, rows = [], []
     for alert in wanted:
-        before = tx.one("alert_message", alert_id=alert.alert_id, channel=channel)
-        if (
-            before != seen.get((alert.alert_id, channel))
-            or tx.one("alert_named", alert_id=alert.alert_id) != alert
-        ):
+        before = stored.get(alert.alert_id)
+        if before != seen.get((alert.alert_id, channel)) or closed_at[alert.alert_id] != alert.closed_at:
             continue
         row = before or AlertMessageRow(alert.alert_id, channel, 0, 0, None, None, 0)
         one = Sent(alert, row.sends + row.ends, row.told_at is not None)
@@ -101,16 +93,14 @@ def end_to_send(
     """Note what came of them: the channel took them, or surely did not. If it was not even reached, they
     never left.
     """
+    closed_at, stored = _current(tx, channel, [one.alert.alert_id for one in sent])
     rows = []
     for one in sent:
-        row: AlertMessageRow | None = tx.one("alert_message", alert_id=one.alert.alert_id, channel=channel)
-        alert: AlertRow | None = tx.one("alert_named", alert_id=one.alert.alert_id)
-        assert row is not None
-        assert alert is not None
+        row = stored[one.alert.alert_id]
         if took:
             rows.append(replace(row, told_at=tx.now, is_over=int(one.is_end)))
         else:
-            is_unheard = alert.closed_at is not None and row.told_at is None and not one.is_end
+            is_unheard = closed_at[row.alert_id] is not None and row.told_at is None and not one.is_end
             sends, ends = row.sends, row.ends
             if not was_reached:
                 sends, ends = sends - (not one.is_end), ends - one.is_end
@@ -118,6 +108,9 @@ def end_to_send(
     tx.save_all("put_alert_message", rows)
 
 
-def _going_on(tx: Transaction, alert_id: str) -> AlertRow | None:
-    alert: AlertRow | None = tx.one("alert_named", alert_id=alert_id)
-    return None if alert is None or alert.closed_at is not None else alert
+def _current(
+    tx: Transaction, channel: str, alert_ids: list[str]
+) -> tuple[dict[str, int | None], dict[str, AlertMessageRow]]:
+    """Return the alerts' closing times and their delivery state for one channel, both by id."""
+    closed_at = bulk.closing_times(tx, alert_ids)
+    return closed_at, {row.alert_id: row for row in bulk.deliveries(tx, alert_ids) if row.channel == channel}

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from typing import Final
 
 from msgspec.structs import replace
 
 from tessera.access import grants
 from tessera.access.grants import Caller
+from tessera.alerts import bulk
 from tessera.alerts.details import details_of
 from tessera.alerts.messages import tasks_in, text_of, title_of
 from tessera.alerts.models import Alert, AlertRef, Alerts, AlertSent, ListAlerts
@@ -27,8 +29,11 @@ def alerts(tx: Transaction, runtime: Runtime, caller: Caller, ask: ListAlerts) -
     rows: list[AlertRow] = tx.all("alerts_page", after=ask.after or "", limit=ask.limit + 1)
     page, after = page_of(rows, ask.limit, "alert_id")
     role: NodeRole | None = tx.one("node_role", role=ROLE)
+    messages: defaultdict[str, list[AlertMessageRow]] = defaultdict(list)
+    for message in bulk.deliveries(tx, (row.alert_id for row in page)):
+        messages[message.alert_id].append(message)
     return Alerts(
-        alerts=[_shown(row, tx.all("alert_messages_of", alert_id=row.alert_id), tx.now) for row in page],
+        alerts=[_shown(row, messages[row.alert_id], tx.now) for row in page],
         is_watched=role is not None and role.expires_at > tx.now,
         next=after,
     )
@@ -42,25 +47,15 @@ def dismiss_alert(tx: Transaction, runtime: Runtime, caller: Caller, ask: AlertR
     alert: AlertRow | None = tx.one("alert_named", alert_id=ask.alert_id)
     if alert is None:
         raise NotFound("no such alert: tessera alerts list shows what there is")
-    messages: list[AlertMessageRow] = tx.all("alert_messages_of", alert_id=ask.alert_id)
+    messages = bulk.deliveries(tx, [ask.alert_id])
     if alert.closed_at is not None:
         return _shown(alert, messages, tx.now)
     outcome = f"dismissed by {caller.key_id or 'the owner of the store'}"
-    unheard = unheard_of(messages)
     runtime.reach("dismiss_alert.read")
 
-    tx.write("close_alert", alert_id=alert.alert_id, outcome=outcome, now=tx.now)
-    if unheard:
-        tx.save_all("put_alert_message", unheard)
+    bulk.close(tx, {alert.alert_id: outcome}, messages)
     runtime.reach("dismiss_alert.written")
     return _shown(replace(alert, closed_at=tx.now, outcome=outcome), messages, tx.now)
-
-
-def unheard_of(messages: list[AlertMessageRow]) -> list[AlertMessageRow]:
-    """Of what channels were to be sent of an alert that ends, what surely did not arrive: of that no end need
-    be told either.
-    """
-    return [replace(row, is_over=1) for row in messages if row.sent_at is None and row.told_at is None]
 
 
 def _shown(row: AlertRow, messages: list[AlertMessageRow], now: int) -> Alert:

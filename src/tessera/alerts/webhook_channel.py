@@ -7,6 +7,8 @@ from __future__ import annotations
 import asyncio
 import base64
 import hmac
+from email.utils import mktime_tz, parsedate_tz
+from http import HTTPStatus
 from typing import Final
 
 import httpx
@@ -17,21 +19,26 @@ from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.names import VERSION
 from tessera.core.proxies import is_loopback, proxy_for
 
-ANSWER_SECONDS_MAX: Final = 10.0
+ANSWER_SECONDS_MAX: Final = 20.0  # Standard Webhooks recommends 15 to 30
+RETRY_AFTER_SECONDS_MAX: Final = 86_400
 
 
 class NotDelivered(Exception):
     """A message that was not taken, in words without an address. `is_unknown`: it may have been after all.
     `was_reached`: there was somebody to take it. `is_near`: looking again soon costs nothing.
+    `is_gone`: the receiver wants no more messages. `retry_after_seconds`: the delay that it requested.
     """
 
     def __init__(
-        self, says: str, *, is_unknown: bool = False, was_reached: bool = True, is_near: bool = False
-    ) -> None:
+        self, says: str, *, is_unknown: bool = False, was_reached: bool = True, is_near: bool = False,
+        is_gone: bool = False, retry_after_seconds: int = 0,
+    ) -> None:  # fmt: skip
         super().__init__(says)
         self.is_unknown = is_unknown
         self.was_reached = was_reached
         self.is_near = is_near
+        self.is_gone = is_gone
+        self.retry_after_seconds = retry_after_seconds
 
 
 class WebhookTransport:
@@ -45,7 +52,7 @@ class WebhookTransport:
             self._url = httpx.URL(channel.webhook)
         except httpx.InvalidURL as error:
             raise InvalidRequest(f"channel {channel.name}: its webhook is no URL") from error
-        self._secret = channel.secret
+        self._secrets = (channel.secret,)
         self._client: httpx.AsyncClient | None = None
 
     async def listens(self) -> bool:
@@ -78,11 +85,13 @@ class WebhookTransport:
             "user-agent": f"tessera/{VERSION}",
             "webhook-id": message.id,
             "webhook-timestamp": str(now_seconds),
-            "webhook-signature": signature(self._secret, message.id, now_seconds, body),
+            "webhook-signature": " ".join(
+                signature(secret, message.id, now_seconds, body) for secret in self._secrets
+            ),
         }
         try:
             async with asyncio.timeout(ANSWER_SECONDS_MAX):
-                status = await self._status(body, headers)
+                status, retry_after = await self._status(body, headers)
         except (httpx.ConnectError, httpx.ConnectTimeout) as error:
             is_near = is_loopback(self._url.host)
             raise NotDelivered("nobody listens there", was_reached=False, is_near=is_near) from error
@@ -97,11 +106,14 @@ class WebhookTransport:
             raise NotDelivered(
                 f"the answer was {status}: redirects are not followed, so name the last address"
             )
+        if status == HTTPStatus.GONE:
+            raise NotDelivered("the receiver returned 410 Gone: change or remove its webhook", is_gone=True)
         if not 200 <= status < 300:
-            raise NotDelivered(f"the answer was {status}")
+            delay = _delay_seconds(retry_after, now_seconds)
+            raise NotDelivered(f"the answer was {status}", retry_after_seconds=delay)
 
-    async def _status(self, body: bytes, headers: dict[str, str]) -> int:
-        """The status of the answer; what it says is not read."""
+    async def _status(self, body: bytes, headers: dict[str, str]) -> tuple[int, str]:
+        """Post a message. Returns the response's status and `Retry-After` header; the body is not read."""
         if self._client is None:
             self._client = httpx.AsyncClient(
                 transport=httpx.AsyncHTTPTransport(
@@ -111,7 +123,17 @@ class WebhookTransport:
                 follow_redirects=False,
             )
         async with self._client.stream("POST", self._url, content=body, headers=headers) as answer:
-            return answer.status_code
+            return answer.status_code, answer.headers.get("retry-after", "")
+
+
+def _delay_seconds(retry_after: str, now_seconds: int) -> int:
+    """Parse a `Retry-After` header, which holds seconds or an HTTP date. Returns 0 if it is invalid."""
+    try:
+        date = parsedate_tz(retry_after)
+        seconds = int(retry_after) if date is None else mktime_tz(date) - now_seconds
+    except (ValueError, OverflowError):
+        return 0
+    return max(0, min(seconds, RETRY_AFTER_SECONDS_MAX))
 
 
 def signature(secret: bytes, message_id: str, at_seconds: int, body: bytes) -> str:

@@ -1,0 +1,51 @@
+"""Read and close any number of alerts with a few statements."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from tessera.alerts.rows import AlertMessageRow
+from tessera.core.canonical_json import json_text
+from tessera.storage.port import Transaction
+
+_IDS_PER_READ: Final = 1_000  # D1 compares each read as one value, which must stay under 2 MB
+
+
+class _Closing(Struct, frozen=True):
+    alert_id: str
+    outcome: str
+    closed_at: int
+
+
+def closing_times(tx: Transaction, alert_ids: Iterable[str]) -> dict[str, int | None]:
+    """Return when each alert was closed, or None while it is open. A writer calls this first, to lock."""
+    return {row.alert_id: row.closed_at for row in _read(tx, "alert_states", alert_ids)}
+
+
+def deliveries(tx: Transaction, alert_ids: Iterable[str]) -> list[AlertMessageRow]:
+    """Return the delivery state of the alerts, one row for each channel that was tried."""
+    return _read(tx, "alert_messages_of", alert_ids)
+
+
+def close(tx: Transaction, outcomes: Mapping[str, str], messages: Iterable[AlertMessageRow]) -> None:
+    """Close alerts, given their outcomes by id and their `deliveries`.
+
+    A channel that certainly never received an alert gets no closing message either.
+    """
+    if outcomes:
+        tx.save_all("close_alert", [_Closing(*one, tx.now) for one in outcomes.items()])
+    if unheard := [replace(row, is_over=1) for row in messages if row.sent_at is row.told_at is None]:
+        tx.save_all("put_alert_message", unheard)
+
+
+def _read(tx: Transaction, statement: str, alert_ids: Iterable[str]) -> list[Any]:
+    ids = sorted(alert_ids)
+    return [
+        row
+        for start in range(0, len(ids), _IDS_PER_READ)
+        for row in tx.all(statement, alert_ids=json_text(ids[start : start + _IDS_PER_READ]))
+    ]

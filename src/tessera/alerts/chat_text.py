@@ -1,0 +1,52 @@
+"""Keep users' text literal in chat services.
+
+Apprise escapes text only for services that it lists as HTML or Markdown, and it never disables mentions.
+Several services that it lists as plain text render Markdown anyway, so `rm *.a *.b` would lose its asterisks
+and `@channel` would notify everyone. Their messages are sent in code blocks.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from tessera.alerts.messages import Section
+
+# By Apprise's `service_name`.
+RENDER_MARKDOWN: Final = frozenset(
+    {"Discord", "Fluxer", "Guilded", "Mattermost", "Nextcloud Talk", "Ryver", "Stoat", "Zulip"}
+)
+HAVE_MENTIONS: Final = RENDER_MARKDOWN | {"Matrix", "Rocket.Chat", "Slack", "Telegram"}
+_ZERO_WIDTH_SPACE: Final = "\u200b"
+_MENTION: Final = re.compile(r"(?<![^\W_])@(?=\S)|@(?=everyone|here|room)")  # spares most email addresses
+_FENCE: Final = "```"
+_INSIDE_FENCE: Final = re.compile(r"`(?=``)")
+
+
+def without_mentions(text: str) -> str:
+    """Put an invisible character after each `@` that would notify a person or a channel."""
+    return _MENTION.sub(f"@{_ZERO_WIDTH_SPACE}", text)
+
+
+def code_block_posts(sections: Iterable[Section], chars_max: int) -> list[str]:
+    """Format sections as code blocks, in posts of at most `chars_max` characters.
+
+    Every post closes its own blocks. Links stay outside the blocks, where they are clickable.
+    """
+    posts: list[str] = []
+    for block in _blocks(sections, chars_max - 2 * len(f"{_FENCE}\n")):
+        if posts and len(posts[-1]) + 1 + len(block) <= chars_max:
+            posts[-1] += f"\n{block}"
+        else:
+            posts.append(block)
+    return posts
+
+
+def _blocks(sections: Iterable[Section], chars_max: int) -> Iterator[str]:
+    for section in sections:
+        text = _INSIDE_FENCE.sub(f"`{_ZERO_WIDTH_SPACE}", section.text)
+        for start in range(0, len(text), chars_max):
+            yield f"{_FENCE}\n{text[start : start + chars_max]}\n{_FENCE}"
+        if section.link is not None:
+            yield section.link

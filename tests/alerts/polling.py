@@ -1,0 +1,74 @@
+"""A real notifier that polls only when the test asks, on a scripted clock."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+from tessera.alerts.notifier import Notifier
+from tessera.alerts.rules_file import read_rules
+from tessera.core.clock_and_chance import real_runtime
+from tessera.library import Tessera
+from tessera.testing import World
+
+
+class ManualNotifier:
+    """Sends a store's alerts by the rules in a file. Backoff follows `world`; signatures use real time."""
+
+    def __init__(self, store: Tessera, rules_file: str, world: World) -> None:
+        self._engine = store._door._engine
+        runtime = replace(real_runtime(), elapsed_us=lambda: world.elapsed_us)
+        self._notifier = Notifier(read_rules(rules_file), runtime)
+        self._runner = asyncio.Runner()
+
+    def poll(self) -> None:
+        """Poll once, and wait for every delivery that the poll starts."""
+        self._runner.run(self._poll())
+
+    def close(self) -> None:
+        """Close the channels and give up the role of sending."""
+        with self._runner:
+            self._runner.run(self._notifier._end(self))
+
+    async def read(self, *args: Any) -> Any:
+        """The engine's `read`, for the notifier."""
+        return self._engine.read(*args)
+
+    async def submit(self, *args: Any) -> Any:
+        """The engine's `submit`, for the notifier."""
+        return self._engine.submit(*args).result()
+
+    async def _poll(self) -> None:
+        await self._notifier._round(self, asyncio.Event())
+        while sending := [task for channel in self._notifier._channels for task in channel.under_way]:
+            await asyncio.wait(sending)
+
+
+def park_with(store: Tessera, questions: Sequence[str]) -> list[str]:
+    """Park one new task of the queue `q` for each question. Returns the task ids."""
+    task_ids = []
+    for question in questions:
+        task_ids.append(store.enqueue_batch([dict(queue="q", kind="k", brief={})])[0])
+        lease = store.claim("q", "w")
+        store.park(lease.task_id, lease.fencing_token, question)
+    return task_ids
+
+
+def fail_with(store: Tessera, errors: Sequence[str]) -> list[str]:
+    """Fail one new task of the queue `q` with each error. Returns the task ids."""
+    task_ids = []
+    for start in range(0, len(errors), 100):
+        batch = errors[start : start + 100]
+        store.enqueue_batch([dict(queue="q", kind="k", brief={}) for _ in batch])
+        leases = store.claim_batch("q", "w", len(batch))
+        store.submit_batch(
+            dict(
+                task_id=lease.task_id, fencing_token=lease.fencing_token, idempotency_key=lease.task_id,
+                ok=False, error=error,
+            )
+            for lease, error in zip(leases, batch, strict=True)
+        )  # fmt: skip
+        task_ids += [lease.task_id for lease in leases]
+    return task_ids

@@ -1,0 +1,95 @@
+"""Webhook delivery follows Standard Webhooks."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from contextlib import closing
+from email.utils import formatdate
+from pathlib import Path
+
+import pytest
+from alerts.polling import ManualNotifier, park_with
+from alerts.receiver import Receiver
+from alerts.rules import written
+
+from tessera.alerts.webhook_channel import ANSWER_SECONDS_MAX
+from tessera.library import Tessera
+from tessera.testing import World
+
+
+@pytest.fixture
+def notifier(store: Tessera, world: World, tmp_path: Path, receiver: Receiver) -> Iterator[ManualNotifier]:
+    """Sends the questions of the queue `q` to the receiver."""
+    store.define_queue("q")
+    file = written(tmp_path, '[[rules]]\nwhen = "question"\ntell = ["desk"]\n', desk=receiver)
+    with closing(ManualNotifier(store, file, world)) as notifier:
+        yield notifier
+
+
+def test_410_disables_the_channel(
+    store: Tessera, world: World, notifier: ManualNotifier, receiver: Receiver,
+    caplog: pytest.LogCaptureFixture,
+) -> None:  # fmt: skip
+    """Nothing is retried, later alerts are not sent, and the log says so once."""
+    receiver.status = 410
+    for _ in range(3):
+        park_with(store, ["which one?"])
+        notifier.poll()
+        world.pass_seconds(700)
+
+    assert len(receiver.refused) == 1
+    assert caplog.text.count("channel desk is disabled until the service restarts") == 1
+
+
+@pytest.mark.parametrize(
+    ("header", "seconds"),
+    [("900", 900), ("date", 900), ("9" * 30, 86_400), ("soon", 2), ("-5", 2), ("1 Jan 99999 00:00 GMT", 2)],
+)
+def test_retry_after_delays_the_next_attempt(
+    store: Tessera, world: World, notifier: ManualNotifier, receiver: Receiver, header: str, seconds: int
+) -> None:
+    """The header holds seconds or a date, up to a day. An invalid one leaves the usual backoff."""
+    receiver.status = 429
+    receiver.headers["retry-after"] = (
+        formatdate(time.time() + 900, usegmt=True) if header == "date" else header
+    )
+    park_with(store, ["which one?"])
+    notifier.poll()
+    receiver.status = 204
+
+    world.pass_seconds(seconds * 0.9)
+    notifier.poll()
+    assert (len(receiver.refused), receiver.got) == (1, [])
+    world.pass_seconds(seconds * 0.1 + 1)
+    notifier.poll()
+    assert len(receiver.got) == 1
+
+
+def test_the_timeout_is_in_the_recommended_range() -> None:
+    """Standard Webhooks recommends 15 to 30 seconds."""
+    assert 15 <= ANSWER_SECONDS_MAX <= 30
+
+
+def test_one_poll_delivers_every_due_alert(
+    store: Tessera, notifier: ManualNotifier, receiver: Receiver
+) -> None:
+    """Deliveries are not limited to eight per poll, and none is sent twice."""
+    task_ids = park_with(store, ["which one?"] * 40)
+    notifier.poll()
+    assert sorted(got.data["task_ids"][0] for got in receiver.got) == sorted(task_ids)
+    notifier.poll()
+    assert len(receiver.got) == 40
+
+
+def test_retries_rotate_through_the_due_alerts(
+    store: Tessera, world: World, notifier: ManualNotifier, receiver: Receiver
+) -> None:
+    """A message that the receiver always rejects therefore cannot block the others."""
+    receiver.status = 400
+    for _ in range(3):
+        park_with(store, ["which one?"])
+        notifier.poll()
+        world.pass_seconds(10)
+
+    assert [[sent.times for sent in alert.sent] for alert in store.alerts().alerts] == [[1], [1], [1]]
