@@ -29,8 +29,8 @@ MOVES: dict[str, tuple[set[str], set[str]]] = {
     "parked": ({"leased"}, {"waiting"}),
     "parent_ready": ({"waiting"}, {"ready"}),
     "dependencies_met": ({"waiting"}, {"ready"}),
-    "resumed": ({"waiting"}, {"ready"}),
-    "park_expired": ({"waiting"}, {"ready"}),
+    "resumed": ({"waiting"}, {"ready", "waiting"}),
+    "park_expired": ({"waiting"}, {"ready", "waiting"}),
     "cancelled": ({"ready", "leased", "waiting"}, {"cancelled"}),
     "job_registered": ({"leased"}, {"leased"}),
 }
@@ -70,7 +70,7 @@ def _audit_task(task: TaskView, lines: list[Event], results: list[Result]) -> No
     assert task.state in _states_after(lines), [line.type for line in lines]
     _audit_tokens(task, lines)
     assert task.failures == kinds["retry_scheduled"] + kinds["dead_lettered"]
-    assert task.parks == kinds["parked"]
+    assert task.parks == kinds["parked"] or (task.requeued_from and task.parks > kinds["parked"])  # inherited
     leased, waiting = task.state == "leased", task.state == "waiting"
     assert [task.worker is not None, task.claimed_at is not None, task.expires_at is not None] == [leased] * 3
     assert (task.wait_reason is not None) == waiting

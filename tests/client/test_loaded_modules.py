@@ -16,7 +16,7 @@ SLOW = {
     "rapidfuzz", "rich", "ssl", "subprocess", "urllib.request", "uvicorn", "zoneinfo",
 }  # fmt: skip
 ALWAYS = {"cli", "core", "handover", "library", "queue"}  # with models that the library names
-ON_A_FILE = ALWAYS | {"access", "lite", "records", "schedules", "storage"}
+ON_A_FILE = ALWAYS | {"limits", "lineage", "access", "lite", "records", "schedules", "storage"}
 TELLS = """
 import sys
 from tessera.cli.main import main

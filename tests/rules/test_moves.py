@@ -162,6 +162,15 @@ def test_resolved(waiting: dict[str, int], ended: tuple[int, int], left: dict[st
         assert changed(before, after) == {**TOUCHED, "state": READY, "wait_reason": None, pending: 0}
 
 
+@pytest.mark.parametrize(("reason", "then"), [(DEPENDENCIES, CHILDREN), (INPUT, INPUT)])
+def test_held_back(reason: int, then: int) -> None:
+    """A waiting task also waits for a requeued child; a parked one stays parked."""
+    before = a_waiting_task(wait_reason=reason, pending_deps=1)
+    after = transitions.held_back(before, 1, 2)
+    assert (after.state, after.wait_reason, after.updated_at) == (before.state, then, before.updated_at)
+    assert (after.pending_children, after.pending_deps, after.revision) == (1, 3, before.revision + 1)
+
+
 @pytest.mark.parametrize(
     ("not_before", "due"), [(None, None), (NOW - 1, None), (NOW, None), (NOW + 1, NOW + 1)]
 )

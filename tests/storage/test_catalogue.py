@@ -18,7 +18,7 @@ from tessera.wake.store import Store as WakeStore
 HOT = (
     "next_ready", "earliest_due", "due_in_queue", "lapsed_in_queue", "task_named", "task_numbered",
     "tasks_claimed_under", "result_keyed", "results_of", "key_hashed", "key_standing", "brief_of",
-    "queue_named", "events_after", "id_of", "requeued_as",
+    "queue_named", "events_after", "id_of",
     "record_head", "record_latest", "record_version", "record_versions",
     "record_versions_sizes", "records_page", "records_page_sizes", "feed_named", "feed_items",
     "feed_items_sizes", "head_to_win", "claim_named", "contest_starts_after", "request_keyed", "agent_named",

@@ -10,7 +10,7 @@ import pytest
 from agents.waiting import until
 from swarm.project import AGENT, Project
 
-from tessera.swarm import target_branch
+from tessera.swarm import landing, target_branch
 from tessera.swarm.repository import GitFailed, Repository
 from tessera.swarm.target_branch import TargetBranch
 
@@ -299,3 +299,31 @@ def add_submodule(project: Project, folder: Path) -> None:
     project.git("clone", "--quiet", ".", str(folder / "lib"))
     project.git("submodule", "add", str(folder / "lib"), "lib")
     project.git("commit", "--message", "Add lib")
+
+
+def test_a_requeued_landing_merges_its_branch(project: Project) -> None:
+    """The landing's successor still knows the commit of the task that it depends on."""
+    project.store.define_queue("fixes.landing", max_attempts=1)
+    project.task("first", "write a.txt first")
+    project.run(*WORK, "--drain")
+    lease = project.store.claim("fixes.landing", "killed")
+    project.store.submit(lease.task_id, lease.fencing_token, None, "died", ok=False, error="killed")
+
+    project.run("tasks", "requeue", "--yes")
+    project.run(*LAND)
+
+    assert project.git("show", "main:a.txt") == "first"
+
+
+def test_a_landing_with_nothing_to_merge_fails(project: Project) -> None:
+    """It is not reported as done."""
+    project.store.define_queue("fixes.landing", max_attempts=1)
+    project.task("first")
+    landing.hand_over(project.store, "fixes.landing", "first", "First", [])
+    project.store.cancel("first", "not needed")
+
+    with project.start(*LAND) as lander:
+        lander.communicate(timeout=60)
+
+    task = project.store.task("land:first")
+    assert (task.state, task.last_error.partition(":")[0]) == ("dead", "nothing to merge")

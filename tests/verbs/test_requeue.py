@@ -51,7 +51,7 @@ def test_requeuing_twice(bench: Bench, dead: str) -> None:
     bench.fail(lease)
     second = bench.store.requeue(dead)
     assert second != first
-    assert bench.store.requeue(first) not in {dead, first, second}
+    assert unchanged(bench, bench.store.requeue, first) == second
 
 
 @pytest.mark.parametrize("state", ["ready", "leased", "waiting", "done", "cancelled"])

@@ -40,7 +40,7 @@ COMMANDS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "questions": ("handover", "Ask about a task while you work on it; list questions and answer them."),
         "instructions": ("handover", "Say what whoever works on a queue has to know."),
         "cancel": ("tasks", "End a task and its unfinished descendants."),
-        "requeue": ("tasks", "Put a dead task's work on its queue again."),
+        "requeue": ("tasks", "Run a dead task again."),
     },
     "Working": {
         "work": ("work", "Run a command, or an agent, for each task of a queue."),

@@ -3,18 +3,33 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from tessera.cli import options
-from tessera.cli.triage import cancel_found, dismiss_found, edit_found, failures, find, requeue_found, undo
+from tessera.cli.triage import (
+    cancel_found,
+    dismiss_found,
+    edit_found,
+    failures,
+    find,
+    requeue_found,
+    requeue_options,
+    undo,
+)
+from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US, WAIT_SECONDS_MAX
 from tessera.core.states import ENDED_STATES, STATES
 
 if TYPE_CHECKING:
     from tessera import models
     from tessera.library import Tessera
+
+_follow = click.option(
+    "--follow", is_flag=True, help="If the task was requeued, use the task that continues its work."
+)
 
 
 @click.command()
@@ -141,23 +156,27 @@ def handover(store: Tessera, say: Any, task_id: str) -> None:
 
 @tasks.command("show")
 @options.task
+@_follow
 @options.prints
 @options.takes_store
-def show_(store: Tessera, say: Any, task_id: str) -> None:
+def show_(store: Tessera, say: Any, task_id: str, follow: bool) -> None:
     """Show one task: its state, lease, brief, and what to do next.
 
     \b
     Example:
       tessera tasks show t_0198c2
     """
-    say(store.task(task_id))
+    task = store.task(task_id, follow=follow)
+    say(task)
+    _mention_successor(store, task)
 
 
 @tasks.command()
 @options.task
+@_follow
 @options.prints
 @options.takes_store
-def results(store: Tessera, say: Any, task_id: str) -> None:
+def results(store: Tessera, say: Any, task_id: str, follow: bool) -> None:
     """List every submit of a task, oldest first.
 
     \b
@@ -166,15 +185,16 @@ def results(store: Tessera, say: Any, task_id: str) -> None:
     """
     from tessera import models
 
-    say(models.Results(store.results(task_id)))
+    say(models.Results(store.results(store.task(task_id, follow=True).task_id if follow else task_id)))
 
 
 @tasks.command()
 @click.argument("task_ids", metavar="TASK...", nargs=-1, required=True, shell_complete=options.complete_tasks)
 @click.option("--timeout", type=options.SECONDS, metavar="SECONDS", help="Wait no longer. Left out: no end.")
+@_follow
 @options.prints
 @options.takes_store
-def wait(store: Tessera, say: Any, task_ids: tuple[str, ...], timeout: float | None) -> None:
+def wait(store: Tessera, say: Any, task_ids: tuple[str, ...], timeout: float | None, follow: bool) -> None:
     """Wait until each task is done, dead or cancelled. Exits 0 if all are done; 1 if not, or not in time.
 
     \b
@@ -184,13 +204,26 @@ def wait(store: Tessera, say: Any, task_ids: tuple[str, ...], timeout: float | N
     from tessera import models
 
     left = _time_left(timeout)
-    seen = {task_id: _ended(store, task_id, left) for task_id in task_ids}
+    seen = {task_id: _ended(store, task_id, left, follow) for task_id in task_ids}
     unfinished = sum(task.state not in ENDED_STATES for task in seen.values())
     say(models.Tasks(list(seen.values()), next=None))
+    for task in seen.values():
+        _mention_successor(store, task)
     if unfinished:
         click.echo(f"{unfinished} of {len(seen)} tasks had not ended after {timeout:g} s.", err=True)
     if any(task.state != "done" for task in seen.values()):
         raise click.exceptions.Exit(1)
+
+
+def _mention_successor(store: Tessera, task: models.TaskView) -> None:
+    """Point out on standard error that a failed task was requeued."""
+    if task.state not in ("dead", "cancelled"):
+        return
+    with suppress(TesseraError):  # the successor may be in a queue that this key cannot read
+        current = store.task(task.task_id, follow=True)
+        if current.task_id != task.task_id:
+            note = f"{task.task_id} was requeued as {current.task_id}, which is {current.state}."
+            click.echo(f"{note} Add --follow to use that task.", err=True)
 
 
 def _time_left(timeout: float | None) -> Callable[[], float]:
@@ -204,11 +237,11 @@ def _time_left(timeout: float | None) -> Callable[[], float]:
     return lambda: max(0.0, timeout - (elapsed_us() - start_us) / SECOND_US)
 
 
-def _ended(store: Tessera, task_id: str, left: Callable[[], float]) -> models.TaskView:
+def _ended(store: Tessera, task_id: str, left: Callable[[], float], follow: bool) -> models.TaskView:
     """The task once it has ended, or as it is when no time is left."""
     while True:
         seconds = min(WAIT_SECONDS_MAX, left())
-        task = store.task(task_id, wait_seconds=seconds)
+        task = store.task(task_id, wait_seconds=seconds, follow=follow)
         if task.state in ENDED_STATES or not seconds:
             return task
 
@@ -230,18 +263,23 @@ def cancel(store: Tessera, say: Any, task_id: str, reason: str) -> None:
 
 @click.command()
 @options.task
+@requeue_options
 @options.prints
 @options.takes_store
-def requeue(store: Tessera, say: Any, task_id: str) -> None:
-    """Put a dead task's work on its queue again as a new task, and print the new id.
+def requeue(store: Tessera, say: Any, task_id: str, downstream: bool, from_scratch: bool) -> None:
+    """Run a dead task again, and print its successor's id.
+
+    The successor takes the dead task's place: it keeps its dependencies, finished children, resume inputs
+    and checkpoint, and replaces it in a parent or dependent that is still waiting.
 
     \b
     Example:
       tessera requeue t_0198c2
+      tessera requeue t_0198c2 --downstream
     """
     from tessera import models
 
-    say(models.Enqueued(store.requeue(task_id)))
+    say(models.Enqueued(store.requeue(task_id, downstream=downstream, from_scratch=from_scratch)))
 
 
 for _command in (find, failures, requeue_found, cancel_found, dismiss_found, edit_found, undo):

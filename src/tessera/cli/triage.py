@@ -92,16 +92,29 @@ def failures(store: Tessera, say: Any, queue: str | None) -> None:
     say(models.FailureGroups(failures=groups, as_of=as_of, looked=looked, next=None))
 
 
+def requeue_options(command: Any) -> Any:
+    """Add the options that both requeue commands take."""
+    from_scratch = click.option(
+        "--from-scratch", is_flag=True, help="Do not inherit children, resume inputs or the checkpoint."
+    )
+    downstream = click.option(
+        "--downstream", is_flag=True, help="Also requeue parents and dependents that died without the result."
+    )
+    return downstream(from_scratch(command))
+
+
 @click.command("requeue")
 @_some
 @filters
+@requeue_options
 @_dry_run
 @_yes
 @options.prints
 @options.takes_store
 def requeue_found(
-    store: Tessera, say: Any, task_ids: tuple[str, ...], dry_run: bool, yes: bool, **which: Any
-) -> None:
+    store: Tessera, say: Any, task_ids: tuple[str, ...], downstream: bool, from_scratch: bool, dry_run: bool,
+    yes: bool, **which: Any,
+) -> None:  # fmt: skip
     """Requeue dead tasks: some, or all that are found.
 
     Without --state they are the dead ones whose work nobody has requeued. Cancelled ones can
@@ -112,19 +125,17 @@ def requeue_found(
       tessera tasks requeue --state dead --error timeout --dry-run
       tessera tasks requeue t_0198c2 t_0198c3
     """
-    from tessera import models
-
     state = which.pop("state") or "dead"
     if state not in ("dead", "cancelled"):
         raise click.UsageError("only dead and cancelled tasks can be requeued")
     which = {**which, "state": state, "unresolved": True}
-    found = _meant(store, task_ids, [which], "requeue", dry_run=dry_run, yes=yes)
-    done = models.Requeued(change_id="", requeued={}, passed_over={})
-    for some in found:
-        part = store.requeue_tasks(some, change_id=done.change_id or None)
-        done = models.Requeued(
-            part.change_id, {**done.requeued, **part.requeued}, {**done.passed_over, **part.passed_over}
-        )
+    meant = _all_meant(store, task_ids, [which], "requeue", dry_run=dry_run, yes=yes)
+
+    def progress(handled: int) -> None:
+        if len(meant) > TASKS_PER_CHANGE_MAX:
+            click.echo(f"{min(handled, len(meant))} of {len(meant)}", err=True)
+
+    done = store.requeue_tasks(meant, downstream=downstream, from_scratch=from_scratch, progress=progress)
     if not dry_run:
         say(done)
 
@@ -316,18 +327,29 @@ def _meant(
     yes: bool,
 ) -> Iterator[list[str]]:  # fmt: skip
     """The ids of the tasks that are meant, some at a time, once they were counted, shown and agreed to."""
+    meant = _all_meant(store, task_ids, filters, act, dry_run=dry_run, yes=yes)
+    for place in range(0, len(meant), PAGE_MAX):
+        yield meant[place : place + PAGE_MAX]
+        if len(meant) > TASKS_PER_CHANGE_MAX:
+            click.echo(f"{min(place + PAGE_MAX, len(meant))} of {len(meant)}", err=True)
+
+
+def _all_meant(
+    store: Tessera, task_ids: tuple[str, ...], filters: list[dict[str, Any]], act: str, *, dry_run: bool,
+    yes: bool,
+) -> list[str]:  # fmt: skip
     several = [_which(**one) for one in filters]
     asked = {name for one in several for name in one} - {"state", "unresolved"}
     if task_ids and asked:
         raise click.UsageError("name tasks, or say which are meant; not both")
     if task_ids:
-        return iter([] if dry_run else [list(task_ids)])
+        return [] if dry_run else list(task_ids)
     return _found(store, several, act, dry_run=dry_run, yes=yes)
 
 
 def _found(
     store: Tessera, several: list[dict[str, Any]], act: str, *, dry_run: bool, yes: bool
-) -> Iterator[list[str]]:  # fmt: skip
+) -> list[str]:  # fmt: skip
     seen_until = store.counts().as_of  # what happens from here on was not agreed to
     several = [{"until": seen_until, **one} for one in several]
     count = sum(store.count_tasks(**one) for one in several)
@@ -338,17 +360,14 @@ def _found(
     if count > len(sample):
         tell(f"  and {count - len(sample)} more")
     if dry_run or not count:
-        return
+        return []
     if not yes and sys.stdin.isatty():
         click.confirm(f"{act.capitalize()} {count}?", abort=True, err=True)
     # All are known before the first is changed: its end may start others, which no filter finds then.
     meant = [task_id for one in several for some in _pages(store, one) for task_id in some]
     if act == "requeue":
-        meant.reverse()  # oldest first: a new task waits for what was requeued before it
-    for place in range(0, len(meant), PAGE_MAX):
-        yield meant[place : place + PAGE_MAX]
-        if count > TASKS_PER_CHANGE_MAX:
-            tell(f"{min(place + PAGE_MAX, len(meant))} of {count}")
+        meant.reverse()  # oldest first, so that successors keep their order in the queue
+    return meant
 
 
 def _telling(count: int, act: str) -> Callable[[str], None]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, BinaryIO, Unpack
 
 from msgspec import UNSET, UnsetType
@@ -19,7 +19,7 @@ from tessera.library.lite import _given
 from tessera.library.queue_results import QueueResults, result_of
 from tessera.library.recall import _halves
 from tessera.library.tessera import _if_asked, _listed, _one_or_more
-from tessera.library.triage import _batches
+from tessera.library.triage import _batches, _listed_ids
 from tessera.library.typed_arguments import (
     GrantFields,
     KeyFields,
@@ -78,9 +78,15 @@ class AsyncVerbs:
         """Put up to 1,000 tasks on queues, all or none. A later one may depend on an earlier one."""
         return (await self._call("enqueue_batch", tasks=_listed(tasks))).task_ids
 
-    async def task(self, task_id: str, *, wait_seconds: float = 0) -> models.TaskView:
-        """One task; with `wait_seconds` (0 to 30) once it is done, dead or cancelled, or the time is up."""
-        return await self._call("task", task_id=task_id, wait=wait_seconds)
+    async def task(self, task_id: str, *, wait_seconds: float = 0, follow: bool = False) -> models.TaskView:
+        """Return one task.
+
+        Args:
+            task_id: The task's id.
+            wait_seconds: Wait up to this long (0 to 30) for the task to be done, dead or cancelled.
+            follow: If the task was requeued, return the task that currently continues its work.
+        """
+        return await self._call("task", task_id=task_id, wait=wait_seconds, **_if_asked(follow=follow))
 
     async def tasks(
         self,
@@ -122,9 +128,23 @@ class AsyncVerbs:
         """End a task, and every unfinished descendant with it."""
         return await self._call("cancel", task_id=task_id, reason=reason)
 
-    async def requeue(self, task_id: str) -> str:
-        """Put a dead task's work on its queue again as a new task, and return the new id."""
-        return (await self._call("requeue", task_id=task_id)).task_id
+    async def requeue(self, task_id: str, *, downstream: bool = False, from_scratch: bool = False) -> str:
+        """Run a dead task again, as a successor that takes its place in the workflow.
+
+        Args:
+            task_id: The dead task's id.
+            downstream: Also requeue the parents and dependents that died without its result.
+            from_scratch: Do not inherit its children, resume inputs or checkpoint.
+
+        Returns:
+            The successor's id. While the successor is unfinished, another call returns the same id.
+
+        Raises:
+            InvalidState: The task is not dead, another task holds its unique key, or retention has removed
+                an input that it needs.
+        """
+        options = _if_asked(downstream=downstream, from_scratch=from_scratch)
+        return (await self._call("requeue", task_id=task_id, **options)).task_id
 
     async def claim(
         self,
@@ -1009,20 +1029,35 @@ class AsyncVerbs:
         return merged(groups)
 
     async def requeue_tasks(
-        self, task_ids: Iterable[str], *, change_id: str | None = None
+        self,
+        task_ids: Iterable[str],
+        *,
+        change_id: str | None = None,
+        downstream: bool = False,
+        from_scratch: bool = False,
+        progress: Callable[[int], object] | None = None,
     ) -> models.Requeued:
-        """Put the work of dead or cancelled tasks on their queues again, however many: 200 in a transaction.
-        The answer has the new ids, and why a task was passed over; its `change_id` is for `undo_change`, and
-        for more tasks of the same change. Name the oldest first if they depend on each other.
+        """Requeue any number of dead or cancelled tasks, in any order, 200 per transaction.
+
+        Args:
+            task_ids: The tasks' ids.
+            change_id: Add the tasks to this earlier change, so that `undo_change` covers both.
+            downstream: Also requeue the parents and dependents that died without their results.
+            from_scratch: Do not inherit the named tasks' children, resume inputs or checkpoints.
+            progress: Called after each transaction with the number of tasks handled so far.
+
+        Returns:
+            The successors' ids by the old ids, the reason for each task that was passed over, and the
+            `change_id`.
         """
-        requeued: dict[str, str] = {}
-        passed_over: dict[str, str] = {}
-        for some in _batches(task_ids):
-            answer = await self._call("requeue_tasks", task_ids=some, change_id=change_id)
-            change_id = answer.change_id
-            requeued |= answer.requeued
-            passed_over |= answer.passed_over
-        return models.Requeued(change_id=change_id or "", requeued=requeued, passed_over=passed_over)
+        from tessera.triage.bulk_requeue import BulkRequeue
+
+        bulk = BulkRequeue(_listed_ids(task_ids), change_id, downstream=downstream, from_scratch=from_scratch)
+        while (request := bulk.next_request()) is not None:
+            bulk.record(await self._call("requeue_tasks", **request))
+            if progress is not None and (handled := (len(bulk.requeued) + len(bulk.passed_over))):
+                progress(handled)
+        return models.Requeued(bulk.change_id or "", bulk.requeued, bulk.passed_over)
 
     async def cancel_tasks(
         self, task_ids: Iterable[str], reason: str, *, change_id: str | None = None, unstarted: bool = False

@@ -1,8 +1,9 @@
 """Every transition of a task, as a table. A pair that is missing here is a bug in whoever asked for it.
 
 `steps.tasks` is the only writer of states and looks each move up here; `docs/states.md` is drawn from the
-table. It is the diagram of specification §5.1 with one row more: a ready task whose stored brief no longer
-matches its hash is dead-lettered instead of being handed out.
+table. It is the diagram of specification §5.1 with two more rows: a ready task whose stored brief no longer
+matches its hash is dead-lettered instead of being handed out, and a resumed task keeps waiting if one of its
+children or dependencies was requeued while it was parked.
 """
 
 from typing import Final
@@ -11,6 +12,7 @@ READY, LEASED, WAITING, DONE, DEAD, CANCELLED = range(6)
 STATES: Final = ("ready", "leased", "waiting", "done", "dead", "cancelled")
 STATE_NUMBER: Final = {name: number for number, name in enumerate(STATES)}
 ENDED: Final = frozenset({DONE, DEAD, CANCELLED})
+FAILED: Final = frozenset({DEAD, CANCELLED})  # ended without a result
 ENDED_STATES: Final = frozenset(STATES[number] for number in ENDED)
 
 CHILDREN, DEPENDENCIES, INPUT = range(3)
@@ -32,6 +34,7 @@ TASK: Final[dict[tuple[int | None, int], frozenset[str]]] = {
     (LEASED, DEAD): frozenset({"dead_lettered"}),
     (LEASED, WAITING): frozenset({"split", "parked"}),
     (WAITING, READY): frozenset({"parent_ready", "dependencies_met", "resumed", "park_expired"}),
+    (WAITING, WAITING): frozenset({"resumed", "park_expired"}),
     (READY, DEAD): frozenset({"dead_lettered"}),
     (READY, CANCELLED): frozenset({"cancelled"}),
     (LEASED, CANCELLED): frozenset({"cancelled"}),

@@ -14,9 +14,9 @@ from tessera.core.timestamps import rfc3339
 from tessera.handover import handover as steps
 from tessera.handover.models import Handover, ListOverview, Overview, Progress, TaskLine
 from tessera.handover.rows import OverviewRow
+from tessera.lineage.lineages import successors
 from tessera.queue import queries, tasks
 from tessera.queue.models import ListTasks, TaskRef
-from tessera.queue.requeue import successors
 from tessera.queue.rows import TaskRow
 from tessera.recall.plain_text import line
 from tessera.storage.port import Transaction

@@ -147,18 +147,6 @@ values (:serial, :fencing_token, :line, :fraction, :told_at, :checkpoint, :saved
 on conflict (serial) do update set fencing_token = excluded.fencing_token, line = excluded.line,
   fraction = excluded.fraction, told_at = excluded.told_at, checkpoint = excluded.checkpoint, saved_at = excluded.saved_at;
 
--- name: with_checkpoint
--- row: Scalar
--- Those of some tasks (a JSON array of serials) whose holders have saved a checkpoint.
-select serial as value from progress
-where serial in (select value from json_each(:serials)) and checkpoint is not null;
-
--- name: hand_on_checkpoint
--- What the task of this name can go on from: the checkpoint of another task.
-insert into progress (serial, fencing_token, checkpoint, saved_at)
-select t.serial, p.fencing_token, p.checkpoint, p.saved_at
-from progress p cross join tasks t on t.task_id = :task_id where p.serial = :serial;
-
 -- name: instructions_of
 -- row: InstructionsRow
 -- The latest instructions of a queue: those for all kinds and those for one kind, or for each (null).

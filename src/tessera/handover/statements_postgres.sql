@@ -78,9 +78,3 @@ from json_array_elements_text(cast(:serials as json)) j (value) join tasks t on 
 -- The titles of some tasks (a JSON array of serials), or the beginnings of their briefs for those of an earlier version.
 select b.serial, b.title, case when b.title is null then convert_to(substr(b.brief, 1, 4000), 'UTF8') end as beginning
 from json_array_elements_text(cast(:serials as json)) j (value) join briefs b on b.serial = j.value::bigint;
-
--- name: with_checkpoint
--- row: Scalar
--- Those of some tasks (a JSON array of serials) whose holders have saved a checkpoint.
-select serial as value from progress
-where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint)) and checkpoint is not null;

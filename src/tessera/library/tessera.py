@@ -136,9 +136,15 @@ class Tessera(
         """Put up to 1,000 tasks on queues, all or none. A later one may depend on an earlier one."""
         return self._call("enqueue_batch", tasks=_listed(tasks)).task_ids
 
-    def task(self, task_id: str, *, wait_seconds: float = 0) -> models.TaskView:
-        """One task; with `wait_seconds` (0 to 30) once it is done, dead or cancelled, or the time is up."""
-        return self._call("task", task_id=task_id, wait=wait_seconds)
+    def task(self, task_id: str, *, wait_seconds: float = 0, follow: bool = False) -> models.TaskView:
+        """Return one task.
+
+        Args:
+            task_id: The task's id.
+            wait_seconds: Wait up to this long (0 to 30) for the task to be done, dead or cancelled.
+            follow: If the task was requeued, return the task that currently continues its work.
+        """
+        return self._call("task", task_id=task_id, wait=wait_seconds, **_if_asked(follow=follow))
 
     def tasks(
         self, queue: str | None = None, state: str | None = None, kind: str | None = None, *,
@@ -170,9 +176,23 @@ class Tessera(
         """End a task, and every unfinished descendant with it."""
         return self._call("cancel", task_id=task_id, reason=reason)
 
-    def requeue(self, task_id: str) -> str:
-        """Put a dead task's work on its queue again as a new task, and return the new id."""
-        return self._call("requeue", task_id=task_id).task_id
+    def requeue(self, task_id: str, *, downstream: bool = False, from_scratch: bool = False) -> str:
+        """Run a dead task again, as a successor that takes its place in the workflow.
+
+        Args:
+            task_id: The dead task's id.
+            downstream: Also requeue the parents and dependents that died without its result.
+            from_scratch: Do not inherit its children, resume inputs or checkpoint.
+
+        Returns:
+            The successor's id. While the successor is unfinished, another call returns the same id.
+
+        Raises:
+            InvalidState: The task is not dead, another task holds its unique key, or retention has removed
+                an input that it needs.
+        """
+        options = _if_asked(downstream=downstream, from_scratch=from_scratch)
+        return self._call("requeue", task_id=task_id, **options).task_id
 
     # Leases
 

@@ -50,19 +50,31 @@ class TriageVerbs:
 
         return merged(groups)
 
-    def requeue_tasks(self, task_ids: Iterable[str], *, change_id: str | None = None) -> models.Requeued:
-        """Put the work of dead or cancelled tasks on their queues again, however many: 200 in a transaction.
-        The answer has the new ids, and why a task was passed over; its `change_id` is for `undo_change`, and
-        for more tasks of the same change. Name the oldest first if they depend on each other.
+    def requeue_tasks(
+        self, task_ids: Iterable[str], *, change_id: str | None = None, downstream: bool = False,
+        from_scratch: bool = False, progress: Callable[[int], object] | None = None,
+    ) -> models.Requeued:  # fmt: skip
+        """Requeue any number of dead or cancelled tasks, in any order, 200 per transaction.
+
+        Args:
+            task_ids: The tasks' ids.
+            change_id: Add the tasks to this earlier change, so that `undo_change` covers both.
+            downstream: Also requeue the parents and dependents that died without their results.
+            from_scratch: Do not inherit the named tasks' children, resume inputs or checkpoints.
+            progress: Called after each transaction with the number of tasks handled so far.
+
+        Returns:
+            The successors' ids by the old ids, the reason for each task that was passed over, and the
+            `change_id`.
         """
-        requeued: dict[str, str] = {}
-        passed_over: dict[str, str] = {}
-        for some in _batches(task_ids):
-            answer = self._call("requeue_tasks", task_ids=some, change_id=change_id)
-            change_id = answer.change_id
-            requeued |= answer.requeued
-            passed_over |= answer.passed_over
-        return models.Requeued(change_id=change_id or "", requeued=requeued, passed_over=passed_over)
+        from tessera.triage.bulk_requeue import BulkRequeue  # here, since few programs need it
+
+        bulk = BulkRequeue(_listed_ids(task_ids), change_id, downstream=downstream, from_scratch=from_scratch)
+        while (request := bulk.next_request()) is not None:
+            bulk.record(self._call("requeue_tasks", **request))
+            if progress is not None and (handled := len(bulk.requeued) + len(bulk.passed_over)):
+                progress(handled)
+        return models.Requeued(bulk.change_id or "", bulk.requeued, bulk.passed_over)
 
     def cancel_tasks(
         self, task_ids: Iterable[str], reason: str, *, change_id: str | None = None, unstarted: bool = False
@@ -182,9 +194,13 @@ class TriageVerbs:
         return self._call("costs", queue=queue, since=since)
 
 
-def _batches(task_ids: Iterable[str]) -> list[list[str]]:
-    """Ids in as many lists as transactions are needed."""
+def _listed_ids(task_ids: Iterable[str]) -> list[str]:
     if isinstance(task_ids, str):
         raise InvalidRequest("task_ids: a list of ids")
-    ids = list(task_ids)
+    return list(task_ids)
+
+
+def _batches(task_ids: Iterable[str]) -> list[list[str]]:
+    """Ids in as many lists as transactions are needed."""
+    ids = _listed_ids(task_ids)
     return [ids[place : place + TASKS_PER_CHANGE_MAX] for place in range(0, len(ids), TASKS_PER_CHANGE_MAX)]

@@ -12,7 +12,7 @@ from msgspec import Struct
 from tessera.core.canonical_json import json_text
 from tessera.core.states import CHILDREN, WAITING
 from tessera.queue import tasks, transitions
-from tessera.queue.rows import TaskRow
+from tessera.queue.rows import HeldBack, TaskRow
 from tessera.storage.port import Transaction
 
 
@@ -33,10 +33,9 @@ def awaiting_any(tx: Transaction, serials: list[int]) -> list[Waiter]:
     """The same for tasks known by their serials only."""
     if not serials:
         return []
-    return [
-        Waiter(tx.one("task_numbered", serial=held.serial), held.children, held.dependencies)
-        for held in tx.all("awaiting", serials=json_text(serials))
-    ]
+    held: list[HeldBack] = tx.all("awaiting", serials=json_text(serials))
+    rows = tasks.numbered(tx, (one.serial for one in held))
+    return [Waiter(rows[one.serial], one.children, one.dependencies) for one in held]
 
 
 def release(tx: Transaction, waiters: list[Waiter]) -> None:

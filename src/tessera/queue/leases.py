@@ -15,6 +15,7 @@ from tessera.core.names import EFFECT_CLASSES
 from tessera.core.states import LEASED, STATES
 from tessera.core.timestamps import rfc3339
 from tessera.handover.models import Handover
+from tessera.lineage import lineages
 from tessera.queue import briefs, overdue, removed_tasks, stored_results, tasks
 from tessera.queue.briefs import Brief
 from tessera.queue.models import Input, Lease, Outcome
@@ -100,9 +101,11 @@ def contents(tx: Transaction, task: TaskRow, brief: Brief) -> Contents:
     dependencies: list[Outcome] = []
     inputs: list[Input] = []
     if task.children:
-        children, room = _outcomes(tx.all("children_of", serial=task.serial), room)
+        rows: list[OutcomeRow] = tx.all("children_of", serial=task.serial)
+        children, room = _outcomes(lineages.in_place(tx, rows, children=True), room)
     if task.dependencies:
-        dependencies, room = _outcomes(tx.all("dependencies_of", serial=task.serial), room)
+        rows = tx.all("dependencies_of", serial=task.serial)
+        dependencies, room = _outcomes(lineages.in_place(tx, rows, children=False), room)
     if task.parks:
         inputs = [
             Input(park=one.park, input=Raw(one.input.encode()), resumed_at=rfc3339(one.resumed_at))

@@ -45,7 +45,8 @@ NEWER: Final[dict[str, frozenset[str]]] = {
         {"title", "cancel_after_seconds", "unique_key", "unique_until", "unique_seconds", "uses", "alone"}
     ),
     "split": frozenset({"children.title", "children.uses", "children.alone"}),
-    **dict.fromkeys(("task", "park", "resume", "cancel"), frozenset({"cancel_at"})),
+    "task": frozenset({"cancel_at", "follow"}),
+    **dict.fromkeys(("park", "resume", "cancel"), frozenset({"cancel_at"})),
     "release": frozenset({"cancel_at", "pause_seconds", "resource"}),
 }
 
@@ -224,6 +225,14 @@ class AskTask(TaskRef, frozen=True):
     """Names a task, and how long a service may wait for its end; a store at hand answers at once."""
 
     wait: Wait = 0
+    follow: bool = False  # return the task that currently continues its work
+
+
+class Requeue(TaskRef, frozen=True):
+    """Names a dead task to run again."""
+
+    downstream: bool = False  # also requeue the tasks that died without its result
+    from_scratch: bool = False  # drop its children, resume inputs and checkpoint
 
 
 class Enqueued(Answer, frozen=True):

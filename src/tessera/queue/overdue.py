@@ -99,7 +99,10 @@ def _settle(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
     waiters = dependencies.awaiting(tx, [one.after for one in lapsed if one.after.state == DEAD])
     running = cancelled_jobs.running(tx, [one.before.serial for one in lapsed])
     startable = [task for task in due if task.state == READY and task.due is not None]
-    parked = [task for task in due if task.state == WAITING and task.due is not None]
+    released = {one.task.serial for one in waiters}  # a row changes once: the next pass expires their parks
+    parked = [
+        task for task in due if task.state == WAITING and task.due is not None and task.serial not in released
+    ]
     runtime.reach("settle.read")
 
     if startable:

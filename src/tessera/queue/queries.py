@@ -15,6 +15,7 @@ from tessera.core.paging import page_of
 from tessera.core.states import STATE_NUMBER, STATES
 from tessera.core.timestamps import rfc3339
 from tessera.limits import queue_limits
+from tessera.lineage import lineages
 from tessera.queue import leases, stored_results
 from tessera.queue import tasks as task_rows
 from tessera.queue.define_queue import shown
@@ -55,9 +56,12 @@ def queues(tx: Transaction, runtime: Runtime, caller: Caller, ask: ListNames) ->
 
 
 def task(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskTask) -> TaskView:
-    """One task."""
+    """One task. With `follow`, return the task that currently continues its work."""
     row = task_rows.known(tx, caller, ask.task_id)
     grants.covers_queue(caller, task_rows.queue_of(tx, row).name)
+    if ask.follow:
+        row = lineages.current(tx, row)
+        grants.covers_queue(caller, task_rows.queue_of(tx, row).name)
     return task_rows.view(tx, caller, row)
 
 

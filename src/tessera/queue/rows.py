@@ -121,6 +121,14 @@ class KeyHolder(Row, frozen=True):
     after_end: int | None
 
 
+class TaskKey(Row, frozen=True):
+    """The unique key that a task was enqueued with."""
+
+    serial: int
+    unique_key: str
+    after_end: int | None
+
+
 class UniqueKey(Row, frozen=True):
     """A unique key, as `unique_keys` has it."""
 
@@ -162,11 +170,12 @@ class HeldBack(Row, frozen=True):
     dependencies: int
 
 
-class Successor(Row, frozen=True):
-    """The task that an earlier one's work goes on as."""
+class ListedTask(Row, frozen=True):
+    """A task in a list of children or dependencies."""
 
     serial: int
     task_id: str
+    requeued_from: int | None
 
 
 class BriefRow(Row, frozen=True):
@@ -196,6 +205,8 @@ class OutcomeRow(Row, frozen=True):
     sha256: str | None
     result: int | None
     fencing_token: int | None
+    serial: int
+    requeued_from: int | None
 
 
 class InputRow(Row, frozen=True):

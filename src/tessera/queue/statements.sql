@@ -151,12 +151,13 @@ limit :limit;
 
 -- name: relatives_beside
 -- row: Relative
--- A task's parent, what it depends on and what depends on it, up to a number of each.
+-- A task's parents, inherited children, dependencies and dependents, up to a number of each.
 select t.serial, t.task_id, q.name as queue, l.kind, t.state, t.parent, n.place
 from (
   select cast(:parent as bigint) as serial, -2 as place
-  union all select * from (select dependency, -1 from task_deps where dependent = :serial limit :limit) above
-  union all select * from (select dependent, 9 from task_deps where dependency = :serial limit :limit) below
+  union all select * from (select dependency, 2 * is_child - 1 from task_deps where dependent = :serial limit :limit) above
+  union all select * from (select dependent, case when is_child = 1 then -2 else 9 end
+    from task_deps where dependency = :serial limit :limit) below
 ) n cross join tasks t on t.serial = n.serial
   cross join lanes l on l.lane = t.lane cross join queues q on q.queue = t.queue;
 
@@ -371,6 +372,13 @@ select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.e
 from json_each(:task_ids) j cross join tasks t on t.task_id = j.value
   cross join lanes l on l.lane = t.lane left join leases h on h.serial = t.serial;
 
+-- name: each_task_numbered
+-- row: TaskRow
+-- Several tasks by serial: a JSON array in, whatever exists out.
+select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
+from json_each(:serials) j cross join tasks t on t.serial = j.value
+  cross join lanes l on l.lane = t.lane left join leases h on h.serial = t.serial;
+
 -- name: tasks_named
 -- row: NamedTask
 -- Several tasks by id: a JSON array in, whatever exists out.
@@ -459,6 +467,17 @@ from json_each(:keys) j cross join unique_keys u on u.queue = :queue and u.uniqu
 -- The unique keys that some tasks (a JSON array of serials) were last made for.
 select u.serial, u.queue, u.unique_key, u.after_end
 from json_each(:serials) j cross join unique_keys u on u.serial = j.value;
+
+-- name: original_keys
+-- row: TaskKey
+-- The unique keys that some tasks (a JSON array of serials) were enqueued with, whether or not they still hold them.
+select k.serial, k.unique_key, k.after_end from json_each(:serials) j cross join task_keys k on k.serial = j.value;
+
+-- name: remember_key
+-- rows: as arrays
+-- Keep a new task's unique key for a later requeue.
+insert into task_keys (serial, unique_key, after_end)
+select t.serial, :unique_key, :unique_after from given_rows j cross join tasks t where t.task_id = :task_id;
 
 -- name: hold_unique_key
 -- A new task stands for its key from now on, if no other one has taken the place of the one that was read (0: none).
@@ -593,7 +612,8 @@ from (
   select t.parent as serial, 1 as children, 0 as dependencies
   from json_each(:serials) j cross join tasks t on t.serial = j.value where +t.parent is not null
   union all
-  select d.dependent, 0, 1 from json_each(:serials) j cross join task_deps d on d.dependency = j.value
+  select d.dependent, d.is_child, 1 - d.is_child
+  from json_each(:serials) j cross join task_deps d on d.dependency = j.value
 ) w cross join tasks t on t.serial = w.serial and t.state = 2
 group by w.serial order by w.serial;
 
@@ -631,65 +651,38 @@ where serial in (select value from json_each(:serials)) and state < 3;
 
 -- name: children_of
 -- row: OutcomeRow
--- A parent's children with their latest successful output, oldest first. As bytes: damaged ones may be no text.
+-- A parent's own and inherited children with their latest successful output, oldest first. As bytes, since damaged
+-- outputs may not be valid text.
 select t.task_id, l.kind, t.state, cast(r.output as blob) as output, cast(r.error as blob) as error,
-  r.sha256, r.result, r.fencing_token
-from tasks t cross join lanes l on l.lane = t.lane
+  r.sha256, r.result, r.fencing_token, t.serial, t.requeued_from
+from (select serial from tasks where parent = :serial
+      union all select dependency from task_deps where dependent = :serial and is_child = 1) c
+  cross join tasks t on t.serial = c.serial cross join lanes l on l.lane = t.lane
   left join results r on r.result = (select max(result) from results where serial = t.serial and ok = 1)
-where t.parent = :serial order by t.serial;
+order by t.serial;
 
 -- name: dependencies_of
 -- row: OutcomeRow
 -- A dependent's dependencies with their latest successful output.
 select t.task_id, l.kind, t.state, cast(r.output as blob) as output, cast(r.error as blob) as error,
-  r.sha256, r.result, r.fencing_token
+  r.sha256, r.result, r.fencing_token, t.serial, t.requeued_from
 from task_deps d cross join tasks t on t.serial = d.dependency cross join lanes l on l.lane = t.lane
   left join results r on r.result = (select max(result) from results where serial = t.serial and ok = 1)
-where d.dependent = :serial order by t.serial;
+where d.dependent = :serial and d.is_child = 0 order by t.serial;
 
 -- name: child_ids
--- row: Text
--- A parent's children, oldest first.
-select task_id as value from tasks where parent = :serial order by serial;
+-- row: ListedTask
+-- A parent's own and inherited children, oldest first.
+select t.serial, t.task_id, t.requeued_from
+from (select serial from tasks where parent = :serial
+      union all select dependency from task_deps where dependent = :serial and is_child = 1) c
+  cross join tasks t on t.serial = c.serial order by t.serial;
 
 -- name: dependency_ids
--- row: Text
+-- row: ListedTask
 -- What a task depends on, oldest first.
-select t.task_id as value from task_deps d cross join tasks t on t.serial = d.dependency
-where d.dependent = :serial order by t.serial;
-
--- name: requeued_as
--- row: Text
--- The task that a dead one's work goes on as, if that has not ended.
-select task_id as value from tasks where requeued_from = :serial and state < 3 order by serial limit 1;
-
--- name: successors_of
--- row: Successor
--- The tasks that the work of some others (a JSON array of serials) goes on as, or went on as until they ended; those
--- that were cancelled are left out.
-select t.requeued_from as serial, t.task_id
-from json_each(:serials) j cross join tasks t on t.requeued_from = j.value
-where t.requeued_from is not null and t.state <> 5 order by t.serial;
-
--- name: later_tasks_of
--- row: Successor
--- The same through any number of requeues, also of tasks that were cancelled.
-with recursive later (origin, serial) as (
-  select t.requeued_from, t.serial from json_each(:serials) j cross join tasks t on t.requeued_from = j.value
-  union all select l.origin, t.serial from later l cross join tasks t on t.requeued_from = l.serial
-)
-select l.origin as serial, t.task_id from later l cross join tasks t on t.serial = l.serial
-where t.state <> 5 order by t.serial;
-
--- name: succeeded_since
--- row: Scalar
--- Whether the work of a dead task was requeued, once or again and again, and has succeeded.
-with recursive again (serial, state) as (
-  select serial, state from tasks where task_id = :task_id
-  union all
-  select t.serial, t.state from tasks t join again a on t.requeued_from = a.serial
-)
-select count(*) as value from again where state = 3;
+select t.serial, t.task_id, t.requeued_from from task_deps d cross join tasks t on t.serial = d.dependency
+where d.dependent = :serial and d.is_child = 0 order by t.serial;
 
 -- name: removal_has_begun
 -- row: Scalar

@@ -241,6 +241,14 @@ select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.e
 from json_array_elements_text(cast(:task_ids as json)) j (value) join tasks t on t.task_id = j.value
   join lanes l on l.lane = t.lane left join leases h on h.serial = t.serial;
 
+-- name: each_task_numbered
+-- row: TaskRow
+-- Several tasks by serial: a JSON array in, whatever exists out.
+select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
+from json_array_elements_text(cast(:serials as json)) j (value)
+  join tasks t on t.serial = j.value::bigint
+  join lanes l on l.lane = t.lane left join leases h on h.serial = t.serial;
+
 -- name: tasks_named
 -- row: NamedTask
 -- Several tasks by id: a JSON array in, whatever exists out.
@@ -388,7 +396,7 @@ from (
   from json_array_elements_text(cast(:serials as json)) j (value) join tasks t on t.serial = j.value::bigint
   where t.parent is not null
   union all
-  select d.dependent, 0, 1
+  select d.dependent, d.is_child, 1 - d.is_child
   from json_array_elements_text(cast(:serials as json)) j (value) join task_deps d on d.dependency = j.value::bigint
 ) w join lateral (select from tasks t where t.serial = w.serial and t.state = 2 offset 0) t on true
 group by w.serial order by w.serial;
@@ -401,21 +409,23 @@ where serial = any (array(select json_array_elements_text(cast(:serials as json)
 
 -- name: children_of
 -- row: OutcomeRow
--- A parent's children with their latest successful output, oldest first. As bytes: as on every engine.
+-- A parent's own and inherited children with their latest successful output, oldest first. As bytes: as on every engine.
 select t.task_id, l.kind, t.state, convert_to(r.output, 'UTF8') as output, convert_to(r.error, 'UTF8') as error,
-  r.sha256, r.result, r.fencing_token
-from tasks t join lanes l on l.lane = t.lane
+  r.sha256, r.result, r.fencing_token, t.serial, t.requeued_from
+from (select serial from tasks where parent = :serial
+      union all select dependency from task_deps where dependent = :serial and is_child = 1) c
+  join tasks t on t.serial = c.serial join lanes l on l.lane = t.lane
   left join results r on r.result = (select max(result) from results where serial = t.serial and ok = 1)
-where t.parent = :serial order by t.serial;
+order by t.serial;
 
 -- name: dependencies_of
 -- row: OutcomeRow
 -- A dependent's dependencies with their latest successful output.
 select t.task_id, l.kind, t.state, convert_to(r.output, 'UTF8') as output, convert_to(r.error, 'UTF8') as error,
-  r.sha256, r.result, r.fencing_token
+  r.sha256, r.result, r.fencing_token, t.serial, t.requeued_from
 from task_deps d join tasks t on t.serial = d.dependency join lanes l on l.lane = t.lane
   left join results r on r.result = (select max(result) from results where serial = t.serial and ok = 1)
-where d.dependent = :serial order by t.serial;
+where d.dependent = :serial and d.is_child = 0 order by t.serial;
 
 -- name: key_holders
 -- row: KeyHolder
@@ -424,30 +434,28 @@ select u.unique_key, u.serial, t.task_id, t.state, t.attempts, t.updated_at, u.a
 from unique_keys u join tasks t on t.serial = u.serial
 where u.queue = :queue and u.unique_key = any (array(select json_array_elements_text(cast(:keys as json))));
 
+-- name: original_keys
+-- row: TaskKey
+-- The unique keys that some tasks (a JSON array of serials) were enqueued with, whether or not they still hold them.
+select k.serial, k.unique_key, k.after_end from json_array_elements_text(cast(:serials as json)) j (value)
+  join task_keys k on k.serial = j.value::bigint;
+
+-- name: remember_key
+-- rows: as arrays
+-- Keep new tasks' unique keys for a later requeue.
+with changed as (
+  insert into task_keys (serial, unique_key, after_end)
+  select t.serial, v.unique_key, v.unique_after
+  from unnest(:unique_key::text[], :unique_after::bigint[], :task_id::text[]) v (unique_key, unique_after, task_id)
+    join tasks t on t.task_id = v.task_id collate "C"
+  returning 1)
+select 1 / (count(*) = cardinality(:task_id::text[]))::int as all_of_them from changed;
+
 -- name: keys_of_tasks
 -- row: UniqueKey
 -- The unique keys that some tasks (a JSON array of serials) were last made for.
 select u.serial, u.queue, u.unique_key, u.after_end from unique_keys u
 where u.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
-
--- name: successors_of
--- row: Successor
--- The tasks that the work of some others (a JSON array of serials) goes on as, or went on as until they ended; those
--- that were cancelled are left out.
-select t.requeued_from as serial, t.task_id
-from json_array_elements_text(cast(:serials as json)) j (value) join tasks t on t.requeued_from = j.value::bigint
-where t.requeued_from is not null and t.state <> 5 order by t.serial;
-
--- name: later_tasks_of
--- row: Successor
--- The same through any number of requeues, also of tasks that were cancelled.
-with recursive later (origin, serial) as (
-  select t.requeued_from, t.serial
-  from json_array_elements_text(cast(:serials as json)) j (value) join tasks t on t.requeued_from = j.value::bigint
-  union all select l.origin, t.serial from later l join tasks t on t.requeued_from = l.serial
-)
-select l.origin as serial, t.task_id from later l join tasks t on t.serial = l.serial
-where t.state <> 5 order by t.serial;
 
 -- name: removed_tasks_named
 -- row: RemovedTask

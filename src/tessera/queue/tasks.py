@@ -19,9 +19,10 @@ from tessera.core.names import EFFECT_CLASSES
 from tessera.core.states import ENDED, INPUT, LEASED, NEW, READY, WAITING
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.limits import task_groups
+from tessera.lineage import lineages
 from tessera.queue import briefs, event_log, removed_tasks
 from tessera.queue.models import TaskView
-from tessera.queue.rows import NamedTask, QueueRow, TaskRow
+from tessera.queue.rows import ListedTask, NamedTask, QueueRow, TaskRow
 from tessera.queue.transitions import NewTask
 from tessera.storage.port import Transaction
 
@@ -50,6 +51,14 @@ def each_known(tx: Transaction, task_ids: Sequence[str]) -> dict[str, TaskRow]:
         only = tx.one("task_named", task_id=task_ids[0])
         return {} if only is None else {task_ids[0]: only}
     return {row.task_id: row for row in tx.all("each_task_named", task_ids=json_text(list(task_ids)))}
+
+
+def numbered(tx: Transaction, serials: Iterable[int]) -> dict[int, TaskRow]:
+    """The rows of those tasks that exist, by serial."""
+    wanted = sorted(serials)
+    if not wanted:
+        return {}
+    return {row.serial: row for row in tx.all("each_task_numbered", serials=json_text(wanted))}
 
 
 def named(tx: Transaction, task_ids: Iterable[str | None]) -> dict[str, NamedTask]:
@@ -218,6 +227,7 @@ def add_all(
         tx.event(event, task.queue, task.task_id, None, None, key_id, data.get(task.task_id))
     if unique:
         tx.save_all("hold_unique_key", sorted(unique, key=lambda task: (task.queue, task.unique_key)))
+        tx.save_all("remember_key", unique)
     if using:
         task_groups.added(tx, using)
         task_groups.ready(tx, [task for task in using if task.state == READY and task.due is None])
@@ -284,7 +294,8 @@ def dependency_ids(tx: Transaction, task: TaskRow) -> list[str]:
 
 
 def _ids(tx: Transaction, name: str, task: TaskRow) -> list[str]:
-    return [one.value for one in tx.all(name, serial=task.serial)]
+    rows: list[ListedTask] = tx.all(name, serial=task.serial)
+    return [one.task_id for one in lineages.in_place(tx, rows, children=name == "child_ids")]
 
 
 def id_of(tx: Transaction, serial: int | None) -> str | None:

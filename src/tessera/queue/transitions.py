@@ -28,6 +28,7 @@ class NewTask(Struct, frozen=True):
     now: int
     depends_on: tuple[str, ...] = ()
     pending_deps: int = 0
+    pending_children: int = 0  # only a requeued parent starts with any
     not_before: int | None = None
     parent: int | None = None
     depth: int = 0
@@ -47,18 +48,18 @@ class NewTask(Struct, frozen=True):
 
     @property
     def state(self) -> int:
-        """Ready, unless something it depends on has not ended."""
-        return WAITING if self.pending_deps else READY
+        """Ready, unless a dependency or an inherited child has not ended."""
+        return WAITING if self.pending_deps or self.pending_children else READY
 
     @property
     def wait_reason(self) -> int | None:
         """Why it waits, if it does."""
-        return DEPENDENCIES if self.pending_deps else None
+        return _awaited(self)
 
     @property
     def due(self) -> int | None:
         """When time alone makes it claimable."""
-        return None if self.pending_deps else self.not_before
+        return None if self.pending_deps or self.pending_children else self.not_before
 
     @property
     def dependencies(self) -> int:
@@ -159,13 +160,24 @@ def resolved(task: TaskRow, now: int, children: int, dependencies: int) -> TaskR
     """Some of what a waiting task waits for has ended; it starts when nothing is left."""
     children, dependencies = task.pending_children - children, task.pending_deps - dependencies
     left = replace(task, pending_children=children, pending_deps=dependencies)
-    if children or dependencies:
-        return replace(left, revision=task.revision + 1, updated_at=now)
+    if task.wait_reason == INPUT:
+        return replace(left, revision=task.revision + 1)
     return started(left, now)
 
 
+def held_back(task: TaskRow, children: int, dependencies: int) -> TaskRow:
+    """A waiting task that now also waits for the successors of some failed children and dependencies."""
+    more = replace(
+        task, revision=task.revision + 1, pending_children=task.pending_children + children,
+        pending_deps=task.pending_deps + dependencies,
+    )  # fmt: skip
+    return more if task.wait_reason == INPUT else replace(more, wait_reason=_awaited(more))
+
+
 def started(task: TaskRow, now: int) -> TaskRow:
-    """A waiting task that nothing holds back any more, unless its own delay does."""
+    """A waiting task that becomes ready, unless a child or dependency has not ended."""
+    if (reason := _awaited(task)) is not None:
+        return replace(_free(task, now, WAITING), wait_reason=reason)
     due = None if task.not_before is None else _later(task.not_before, now)
     return replace(_free(task, now, READY), due=due)
 
@@ -208,6 +220,13 @@ def _free(task: TaskRow, now: int, state: int) -> TaskRow:
         park_reason=None, parked_by=None, worker=None, key_id=None, claim_key=None, claimed_at=None,
         expires_at=None, hard_expires_at=None,
     )  # fmt: skip
+
+
+def _awaited(task: TaskRow | NewTask) -> int | None:
+    """The wait reason of a task that is not parked; None if it has nothing to wait for."""
+    if task.pending_children:
+        return CHILDREN
+    return DEPENDENCIES if task.pending_deps else None
 
 
 def _later(instant: int, now: int) -> int | None:

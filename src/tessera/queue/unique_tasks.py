@@ -6,18 +6,18 @@ So if two processes find a key free at the same time, one makes the task and the
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
-from tessera.core.errors import InvalidRequest
+from tessera.core.errors import InvalidRequest, InvalidState
 from tessera.core.limits import SECOND_US
 from tessera.core.states import DONE, ENDED
 from tessera.queue.models import TaskSpec
-from tessera.queue.rows import KeyHolder, QueueRow, TaskRow, UniqueKey
+from tessera.queue.rows import KeyHolder, QueueRow, TaskKey, TaskRow, UniqueKey
 from tessera.queue.transitions import NewTask
 from tessera.storage.port import Transaction
 
@@ -30,13 +30,16 @@ def holders(tx: Transaction, specs: Sequence[TaskSpec]) -> dict[tuple[int, str],
     for spec in specs:
         if spec.unique_key is not None:
             wanted.setdefault(spec.queue, set()).add(spec.unique_key)
-    found: dict[tuple[int, str], KeyHolder] = {}
-    for name, keys in sorted(wanted.items()):
-        queue: QueueRow | None = tx.one("queue_named", name=name)
-        if queue is not None:
-            rows: Iterable[KeyHolder] = tx.all("key_holders", queue=queue.queue, keys=json_text(sorted(keys)))
-            found |= {(queue.queue, row.unique_key): row for row in rows}
-    return found
+    queues: list[QueueRow | None] = [tx.one("queue_named", name=name) for name in sorted(wanted)]
+    return _holders(tx, {queue.queue: wanted[queue.name] for queue in queues if queue is not None})
+
+
+def _holders(tx: Transaction, wanted: Mapping[int, set[str]]) -> dict[tuple[int, str], KeyHolder]:
+    return {
+        (queue, row.unique_key): row
+        for queue, keys in wanted.items()
+        for row in tx.all("key_holders", queue=queue, keys=json_text(sorted(keys)))
+    }
 
 
 def stands(holder: KeyHolder, now: int) -> bool:
@@ -55,17 +58,41 @@ def after_end(spec: TaskSpec) -> int | None:
     return int(spec.unique_seconds * SECOND_US)
 
 
-def inherited(tx: Transaction, new: Sequence[NewTask]) -> list[NewTask]:
-    """New tasks that go on with others' work stand for their keys, unless another task does already."""
-    before = {task.requeued_from for task in new}
-    rows: list[UniqueKey] = tx.all("keys_of_tasks", serials=json_text(sorted(one for one in before if one)))
-    keys = {(row.serial, row.queue): row for row in rows}
-    return [
-        task
-        if (key := keys.get((task.requeued_from or 0, task.queue))) is None
-        else replace(task, unique_key=key.unique_key, unique_after=key.after_end, unique_before=key.serial)
-        for task in new
-    ]
+class Inheritance:
+    """Passes the unique keys of requeued tasks on to their successors."""
+
+    def __init__(self, tx: Transaction) -> None:
+        self._tx = tx
+        self._keys: dict[int, TaskKey] = {}
+        self._holders: dict[tuple[int, str], KeyHolder] = {}
+        self._taken: dict[tuple[int, str], str] = {}  # by successors in this transaction
+
+    def load(self, queues: Mapping[int, int]) -> None:
+        """Load the keys of some tasks and their holders. `queues` maps serials to the successors' queues."""
+        wanted: dict[int, set[str]] = {}
+        for key in self._tx.all("original_keys", serials=json_text(sorted(queues))):
+            self._keys[key.serial] = key
+            wanted.setdefault(queues[key.serial], set()).add(key.unique_key)
+        self._holders |= _holders(self._tx, wanted)
+
+    def take(self, new: NewTask, lineage: Sequence[int]) -> NewTask:
+        """Return a successor with the key of its lineage (loaded serials), if that has one.
+
+        Raises:
+            InvalidState: Another task holds the key.
+        """
+        key = next((self._keys[serial] for serial in lineage if serial in self._keys), None)
+        if key is None:
+            return new
+        place = new.queue, key.unique_key
+        holder, other = self._holders.get(place), self._taken.get(place)
+        if holder is not None and holder.serial not in lineage and stands(holder, self._tx.now):
+            other = holder.task_id
+        if other is not None:
+            raise InvalidState(f"task {other} holds its unique key: use that task, or requeue after it ends")
+        self._taken[place] = new.task_id
+        before = 0 if holder is None else holder.serial
+        return replace(new, unique_key=key.unique_key, unique_after=key.after_end, unique_before=before)
 
 
 class Move(Struct, frozen=True):

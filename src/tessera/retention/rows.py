@@ -44,6 +44,16 @@ class EndedTask(Row, frozen=True):
     generation: int
 
 
+class Waiting(Row, frozen=True):
+    """Similar parents and dependents of the task `serial`, and when the last of them changed."""
+
+    serial: int
+    queue: int
+    state: int
+    is_dismissed: int
+    updated_at: int
+
+
 class KeptResult(Row, frozen=True):
     """A result, without its output."""
 
@@ -71,6 +81,8 @@ class Belongings(Row, frozen=True):
     alert_tasks: int
     unique_keys: int
     task_edits: int
+    task_keys: int
+    missing_inputs: int
     dependents: int
     dependencies: int
 
@@ -85,6 +97,7 @@ class Neighbour(Row, frozen=True):
     dependencies: int
     dependents: int
     is_orphaned: int
+    may_rerun: int  # 1 if a requeue could continue it
 
 
 class CostRow(Row, frozen=True):

@@ -66,34 +66,31 @@ select count(*) as value from family f cross join tasks t on t.serial = f.serial
 where not exists (select 1 from json_each(:cutoffs) c where c.value ->> 0 = t.queue
   and c.value ->> 1 >= t.updated_at);
 
--- name: tasks_still_needed
+-- name: tasks_referenced
 -- row: Scalar
--- Those of some ended tasks (a JSON array of serials) that cannot go yet: something unfinished depends on them or
--- does their work again, they settle a dead task that is there, an alert about them is open, a claim of a workspace
--- proves them, they stand for a unique key, or the next numbers follow from theirs.
-select value from (
-select d.dependency as value from json_each(:serials) j cross join task_deps d on d.dependency = j.value
-  cross join tasks t on t.serial = d.dependent and t.state < 3
-union select t.requeued_from from json_each(:serials) j cross join tasks t on t.requeued_from = j.value
-  and t.state < 3
-union select c.serial from json_each(:serials) j cross join claims c on c.serial = j.value
+-- Those of some ended tasks (a JSON array of serials) that cannot go yet: an alert about them is open, a claim of a
+-- workspace proves them, they stand for a unique key, or the next numbers follow from theirs.
+select c.serial as value from json_each(:serials) j cross join claims c on c.serial = j.value
 union select u.serial from json_each(:serials) j cross join unique_keys u on u.serial = j.value
   cross join tasks t on t.serial = u.serial and t.updated_at + u.after_end > :now
-union select t.serial from json_each(:serials) j cross join tasks t on t.serial = j.value
-  where t.requeued_from is not null and t.requeued_from not in (select value from json_each(:serials))
-) n
 union select m.serial from alerts a cross join alert_tasks m on m.alert_id = a.alert_id
   where a.closed_at is null and m.serial in (select value from json_each(:serials))
 union select max(serial) from tasks
 union select serial from results where result = (select max(result) from results);
 
--- name: outputs_still_needed
--- row: Scalar
--- Those of some ended tasks (a JSON array of serials) whose outputs an unfinished task will be given.
-select d.dependency as value from json_each(:serials) j cross join task_deps d on d.dependency = j.value
-  cross join tasks t on t.serial = d.dependent and t.state < 3
-union select t.serial from json_each(:serials) j cross join tasks t on t.serial = j.value
-  cross join tasks p on p.serial = t.parent and p.state < 3;
+-- name: still_waiting
+-- row: Waiting
+-- The parents and dependents of some tasks (a JSON array of serials) that are unfinished, or failed and not requeued.
+select w.serial, t.queue, t.state, t.cancel_reason is not null as is_dismissed,
+  max(t.updated_at) as updated_at
+from (
+  select c.serial, c.parent as waiter from json_each(:serials) j cross join tasks c on c.serial = j.value
+  union all
+  select d.dependency, d.dependent from json_each(:serials) j cross join task_deps d on d.dependency = j.value
+) w cross join tasks t on t.serial = w.waiter
+where t.state <> 3
+  and not exists (select 1 from tasks r where r.requeued_from = t.serial and r.requeued_from is not null and r.state <> 5)
+group by 1, 2, 3, 4;
 
 -- name: results_to_remove
 -- row: KeptResult
@@ -116,6 +113,8 @@ select (select count(*) from json_each(:serials) j cross join briefs b on b.seri
   (select count(*) from json_each(:serials) j cross join alert_tasks b on b.serial = j.value) as alert_tasks,
   (select count(*) from json_each(:serials) j cross join unique_keys b on b.serial = j.value) as unique_keys,
   (select count(*) from json_each(:serials) j cross join task_edits b on b.serial = j.value) as task_edits,
+  (select count(*) from json_each(:serials) j cross join task_keys b on b.serial = j.value) as task_keys,
+  (select count(*) from json_each(:serials) j cross join missing_inputs b on b.serial = j.value) as missing_inputs,
   (select count(*) from json_each(:serials) j cross join task_deps b on b.dependency = j.value) as dependents,
   (select count(*) from json_each(:serials) j cross join task_deps b on b.dependent = j.value
    where b.dependency not in (select value from json_each(:serials))) as dependencies;
@@ -164,6 +163,14 @@ delete from unique_keys where serial in (select value from json_each(:serials));
 -- Those of removed tasks: a JSON array of serials.
 delete from task_edits where serial in (select value from json_each(:serials));
 
+-- name: remove_task_keys
+-- Those of removed tasks: a JSON array of serials.
+delete from task_keys where serial in (select value from json_each(:serials));
+
+-- name: remove_missing_inputs
+-- Those of removed tasks: a JSON array of serials.
+delete from missing_inputs where serial in (select value from json_each(:serials));
+
 -- name: remove_dependents
 -- What depended on removed tasks (a JSON array of serials) does so no more.
 delete from task_deps where dependency in (select value from json_each(:serials));
@@ -176,12 +183,14 @@ delete from task_deps where dependent in (select value from json_each(:serials))
 -- row: Neighbour
 -- The tasks that stay beside some that go (a JSON array of serials), and what each of them loses.
 select n.serial, sum(n.children) as children, sum(n.dependencies) as dependencies, sum(n.dependents) as dependents,
-  max(n.is_orphaned) as is_orphaned
+  max(n.is_orphaned) as is_orphaned,
+  (select count(*) from tasks t where t.serial = n.serial and (t.state > 3 or t.requeued_from is not null)) as may_rerun
 from (
   select t.parent as serial, 1 as children, 0 as dependencies, 0 as dependents, 0 as is_orphaned
   from json_each(:serials) j cross join tasks t on t.serial = j.value where +t.parent is not null
   union all
-  select d.dependent, 0, 1, 0, 0 from json_each(:serials) j cross join task_deps d on d.dependency = j.value
+  select d.dependent, d.is_child, 1 - d.is_child, 0, 0
+  from json_each(:serials) j cross join task_deps d on d.dependency = j.value
   union all
   select d.dependency, 0, 0, 1, 0 from json_each(:serials) j cross join task_deps d on d.dependent = j.value
   union all
@@ -191,9 +200,16 @@ from (
 -- name: unlink_task
 -- A task that stays, without those beside it that go.
 update tasks set children = children - :children, dependencies = dependencies - :dependencies,
-  dependents = dependents - :dependents, requeued_from = case when :is_orphaned = 1 then null else requeued_from end,
-  revision = revision + 1
+  dependents = dependents - :dependents, revision = revision + 1
 where serial = :serial;
+
+-- name: relink_successor
+-- A task whose predecessor goes now follows the one before that, or none.
+update tasks set requeued_from = :requeued_from where serial = :serial;
+
+-- name: note_missing_input
+-- A task has lost a child or dependency. The update only makes a second loss count as a change.
+insert into missing_inputs (serial) values (:serial) on conflict (serial) do update set serial = excluded.serial;
 
 -- name: remove_task
 -- A task that goes, if nobody has changed it since it was read.

@@ -25,42 +25,35 @@ select count(*) as value from family f join tasks t on t.serial = f.serial
 where not exists (select 1 from json_array_elements(cast(:cutoffs as json)) c (value)
                   where (c.value ->> 0)::bigint = t.queue and (c.value ->> 1)::bigint >= t.updated_at);
 
--- name: tasks_still_needed
+-- name: tasks_referenced
 -- row: Scalar
--- Those of some ended tasks (a JSON array of serials) that cannot go yet: something unfinished depends on them or
--- does their work again, they settle a dead task that is there, an alert about them is open, a claim of a workspace
--- proves them, they stand for a unique key, or the next numbers follow from theirs.
-select value from (
-select d.dependency as value from json_array_elements_text(cast(:serials as json)) j (value) join task_deps d
-  on d.dependency = j.value::bigint
-  join tasks t on t.serial = d.dependent and t.state < 3
-union select t.requeued_from from json_array_elements_text(cast(:serials as json)) j (value) join tasks t
-  on t.requeued_from = j.value::bigint and t.state < 3
-union select c.serial from json_array_elements_text(cast(:serials as json)) j (value) join claims c
-  on c.serial = j.value::bigint
-union select u.serial from json_array_elements_text(cast(:serials as json)) j (value) join unique_keys u
-  on u.serial = j.value::bigint
+-- Those of some ended tasks (a JSON array of serials) that cannot go yet: an alert about them is open, a claim of a
+-- workspace proves them, they stand for a unique key, or the next numbers follow from theirs.
+select c.serial as value from json_array_elements_text(cast(:serials as json)) j (value)
+  join claims c on c.serial = j.value::bigint
+union select u.serial from json_array_elements_text(cast(:serials as json)) j (value)
+  join unique_keys u on u.serial = j.value::bigint
   join tasks t on t.serial = u.serial and t.updated_at + u.after_end > :now
-union select t.serial from json_array_elements_text(cast(:serials as json)) j (value) join tasks t
-  on t.serial = j.value::bigint
-  where t.requeued_from is not null and t.requeued_from <> all
-    (array(select json_array_elements_text(cast(:serials as json))::bigint))
-) n
 union select m.serial from alerts a join alert_tasks m on m.alert_id = a.alert_id
-  where a.closed_at is null and m.serial = any (array(select json_array_elements_text(cast(:serials
-    as json))::bigint))
+  where a.closed_at is null and m.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))
 union select max(serial) from tasks
 union select serial from results where result = (select max(result) from results);
 
--- name: outputs_still_needed
--- row: Scalar
--- Those of some ended tasks (a JSON array of serials) whose outputs an unfinished task will be given.
-select d.dependency as value from json_array_elements_text(cast(:serials as json)) j (value) join task_deps d
-  on d.dependency = j.value::bigint
-  join tasks t on t.serial = d.dependent and t.state < 3
-union select t.serial from json_array_elements_text(cast(:serials as json)) j (value) join tasks t
-  on t.serial = j.value::bigint
-  join tasks p on p.serial = t.parent and p.state < 3;
+-- name: still_waiting
+-- row: Waiting
+-- The parents and dependents of some tasks (a JSON array of serials) that are unfinished, or failed and not requeued.
+select w.serial, t.queue, t.state, (t.cancel_reason is not null)::int as is_dismissed,
+  max(t.updated_at) as updated_at
+from (
+  select c.serial, c.parent as waiter from json_array_elements_text(cast(:serials as json)) j (value)
+    join tasks c on c.serial = j.value::bigint
+  union all
+  select d.dependency, d.dependent from json_array_elements_text(cast(:serials as json)) j (value)
+    join task_deps d on d.dependency = j.value::bigint
+) w join tasks t on t.serial = w.waiter
+where t.state <> 3
+  and not exists (select 1 from tasks r where r.requeued_from = t.serial and r.requeued_from is not null and r.state <> 5)
+group by 1, 2, 3, 4;
 
 -- name: results_to_remove
 -- row: KeptResult
@@ -95,6 +88,10 @@ select (select count(*) from json_array_elements_text(cast(:serials as json)) j 
     on b.serial = j.value::bigint) as unique_keys,
   (select count(*) from json_array_elements_text(cast(:serials as json)) j (value) join task_edits b
     on b.serial = j.value::bigint) as task_edits,
+  (select count(*) from json_array_elements_text(cast(:serials as json)) j (value) join task_keys b
+    on b.serial = j.value::bigint) as task_keys,
+  (select count(*) from json_array_elements_text(cast(:serials as json)) j (value) join missing_inputs b
+    on b.serial = j.value::bigint) as missing_inputs,
   (select count(*) from json_array_elements_text(cast(:serials as json)) j (value) join task_deps b
     on b.dependency = j.value::bigint) as dependents,
   (select count(*) from json_array_elements_text(cast(:serials as json)) j (value) join task_deps b
@@ -146,6 +143,14 @@ delete from unique_keys where serial = any (array(select json_array_elements_tex
 -- Those of removed tasks: a JSON array of serials.
 delete from task_edits where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
+-- name: remove_task_keys
+-- Those of removed tasks: a JSON array of serials.
+delete from task_keys where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
+
+-- name: remove_missing_inputs
+-- Those of removed tasks: a JSON array of serials.
+delete from missing_inputs where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
+
 -- name: remove_dependents
 -- What depended on removed tasks (a JSON array of serials) does so no more.
 delete from task_deps where dependency = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
@@ -157,14 +162,17 @@ delete from task_deps where dependent = any (array(select json_array_elements_te
 -- name: neighbours_of_removed
 -- row: Neighbour
 -- The tasks that stay beside some that go (a JSON array of serials), and what each of them loses.
-select n.serial, sum(n.children) as children, sum(n.dependencies) as dependencies, sum(n.dependents) as dependents,
-  max(n.is_orphaned) as is_orphaned
+select n.serial, sum(n.children)::bigint as children, sum(n.dependencies)::bigint as dependencies,
+  sum(n.dependents) as dependents,
+  max(n.is_orphaned) as is_orphaned,
+  (select count(*) from tasks t where t.serial = n.serial and (t.state > 3 or t.requeued_from is not null)) as may_rerun
 from (
   select t.parent as serial, 1 as children, 0 as dependencies, 0 as dependents, 0 as is_orphaned
   from json_array_elements_text(cast(:serials as json)) j (value) join tasks t on t.serial = j.value::bigint
     where t.parent is not null
   union all
-  select d.dependent, 0, 1, 0, 0 from json_array_elements_text(cast(:serials as json)) j (value) join task_deps d
+  select d.dependent, d.is_child, 1 - d.is_child, 0, 0
+  from json_array_elements_text(cast(:serials as json)) j (value) join task_deps d
     on d.dependency = j.value::bigint
   union all
   select d.dependency, 0, 0, 1, 0 from json_array_elements_text(cast(:serials as json)) j (value)

@@ -11,10 +11,11 @@ from typing import Final
 from tessera.core.canonical_json import json_text
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import REMOVED_TASKS_PAGE
-from tessera.core.rows import Scalar
 from tessera.core.states import ENDED
+from tessera.lineage.lineages import Lineages
 from tessera.queue import removed_tasks
 from tessera.retention import sweeps
+from tessera.retention.needed_tasks import Needs
 from tessera.retention.receipt_log import Additions
 from tessera.retention.rows import Belongings, CostRow, EndedTask, KeptResult, Neighbour
 from tessera.retention.sweeps import Sweep
@@ -25,7 +26,8 @@ _BELONGINGS: Final = {
     "briefs": "remove_briefs", "task_inputs": "remove_task_inputs", "park_schemas": "remove_park_schemas",
     "jobs": "remove_jobs", "notes": "remove_notes", "questions": "remove_questions",
     "progress": "remove_progress", "alert_tasks": "remove_alert_tasks", "unique_keys": "remove_unique_keys",
-    "task_edits": "remove_task_edits",
+    "task_edits": "remove_task_edits", "task_keys": "remove_task_keys",
+    "missing_inputs": "remove_missing_inputs",
     "results": "remove_results", "dependents": "remove_dependents", "dependencies": "remove_dependencies",
 }  # fmt: skip
 
@@ -36,16 +38,22 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
     """
     page, place, is_over = _page(tx, sweep)
     roots = [task for task in page if task.parent is None]
-    needed = _needed(tx, roots)
+    needs = Needs(tx, sweep)
+    needed = needs.tasks(roots)
     gone: list[EndedTask] = []
+    removed: set[int] = set()
     for root in roots:
         if root.serial in needed:
             continue
-        family = _family(tx, root) if root.children else [root]
+        family = _family(tx, needs, root) if root.children else [root]
+        going = removed | {task.serial for task in family}
+        if any(needs.resolves_remaining_task(task.serial, going) for task in family):
+            continue
         if len(gone) + len(family) > REMOVED_TASKS_PAGE and gone:
             place, is_over = str(root.serial - 1), False  # the next page begins with it
             break
         gone += family
+        removed = going
         if root not in family and family:
             place, is_over = str(root.serial - 1), False  # the rest of a large family comes next
             break
@@ -70,8 +78,7 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
         for table, statement in _BELONGINGS.items():
             if getattr(have, table):
                 tx.write(statement, serials=_serials(gone))
-        if beside:
-            tx.save_all("unlink_task", beside)
+        _unlink(tx, beside, needs.lineages, removed)
         tx.save_all("remove_task", gone)
         for task in gone:
             tx.count(task.queue, task.state, None)
@@ -82,11 +89,11 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
 
 
 def remove_outputs(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
-    """Remove what a page of a queue's tasks handed in, if they ended long enough ago and nothing unfinished
-    will be given it. The tasks stay, and so do their receipts.
+    """Remove what a page of a queue's tasks handed in, if they ended long enough ago and no task may still
+    be given it. The tasks stay, and so do their receipts.
     """
     page, place, is_over = _page(tx, sweep)
-    needed = _among(page, tx.all("outputs_still_needed", serials=_serials(page)))
+    needed = Needs(tx, sweep).outputs(page)
     free = {task.serial: task for task in page if task.serial not in needed}
     found: list[KeptResult] = tx.all("results_to_remove", serials=_serials(free.values())) if free else []
     results = [result for result in found if not result.is_empty]
@@ -117,20 +124,15 @@ def _page(tx: Transaction, sweep: Sweep) -> tuple[list[EndedTask], str, bool]:
     return [task for task in old if task.updated_at <= cutoff], place, len(old) < REMOVED_TASKS_PAGE
 
 
-def _family(tx: Transaction, root: EndedTask) -> list[EndedTask]:
+def _family(tx: Transaction, needs: Needs, root: EndedTask) -> list[EndedTask]:
     """A task with all below it, the youngest generation first; without the eldest if there are very many;
     nobody if one of them has to stay.
     """
-    known = sweeps.terms(tx)
-    cutoffs = [
-        [queue.queue, tx.now - keep_us]
-        for queue in tx.all("all_queues")
-        if (keep_us := known.of("tasks", queue.name)) is not None
-    ]
+    cutoffs = sorted(needs.cutoffs.items())
     if tx.one("family_to_keep", serial=root.serial, cutoffs=json_text(cutoffs)).value:
         return []
     below: list[EndedTask] = tx.all("family_to_remove", serial=root.serial, limit=REMOVED_TASKS_PAGE)
-    if _needed(tx, below):
+    if needs.tasks(below):
         return []
     return below if len(below) == REMOVED_TASKS_PAGE else [*below, root]
 
@@ -168,13 +170,17 @@ def _tell(tx: Transaction, sweep: Sweep, number: int, additions: Additions) -> N
     tx.event("removed", queue=sweep.number, data=json_text(data))
 
 
-def _needed(tx: Transaction, tasks: Sequence[EndedTask]) -> set[int]:
-    """Those of some tasks that cannot go yet."""
-    return _among(tasks, tx.all("tasks_still_needed", serials=_serials(tasks), now=tx.now) if tasks else [])
-
-
-def _among(tasks: Sequence[EndedTask], rows: Iterable[Scalar]) -> set[int]:
-    return {task.serial for task in tasks} & {row.value for row in rows if row.value is not None}
+def _unlink(tx: Transaction, beside: Sequence[Neighbour], lineages: Lineages, removed: set[int]) -> None:
+    """Update the tasks that stay when their relatives are removed."""
+    if not beside:
+        return
+    tx.save_all("unlink_task", beside)
+    for one in beside:
+        if one.may_rerun and (one.children or one.dependencies):
+            tx.write("note_missing_input", serial=one.serial)
+        if one.is_orphaned:
+            earlier = [s for s in lineages.serials(one.serial) if s < one.serial and s not in removed]
+            tx.write("relink_successor", serial=one.serial, requeued_from=max(earlier, default=None))
 
 
 def _serials(tasks: Iterable[EndedTask]) -> str:

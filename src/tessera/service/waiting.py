@@ -140,15 +140,17 @@ class Waits:
 
     async def _enough(self, target: Target, caller: Caller, ask: AskTask | PollFeed) -> Any:
         until_us = self._runtime.elapsed_us() + int(ask.wait * SECOND_US)
-        with self._notifier.listening(
-            task_channel(ask.task_id) if isinstance(ask, AskTask) else FEEDS
-        ) as changed:
-            while True:
+        channel = task_channel(ask.task_id) if isinstance(ask, AskTask) else FEEDS
+        while True:
+            with self._notifier.listening(channel) as changed:
                 answer = await self._engine.read(target.run, caller, ask)
                 left = (until_us - self._runtime.elapsed_us()) / SECOND_US
                 if waitable.is_enough(answer) or left <= 0 or self._stopping:
                     return answer
-                await until_changed(changed, left)
+                if isinstance(ask, AskTask) and channel != task_channel(answer.task_id):
+                    channel = task_channel(answer.task_id)  # the request follows a requeue
+                else:
+                    await until_changed(changed, left)
 
     def _room(self, target: Target) -> WaitingClaims:
         name = target.row.name

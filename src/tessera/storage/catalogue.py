@@ -36,6 +36,7 @@ FEATURES = (
     "access",
     "queue",
     "limits",
+    "lineage",
     "schedules",
     "handover",
     "records",

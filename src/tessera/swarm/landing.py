@@ -129,9 +129,9 @@ class LandingHandler:
         if not await asyncio.to_thread(self._target.mend):
             return Release(1)
         task = await asyncio.to_thread(context.store.task, lease.brief["task"])
-        done = next((one.output for one in lease.dependencies if one.task_id == task.task_id), None)
-        if not isinstance(done, dict) or not done.get("commit"):
-            return {"landed": None, "why": "the task's result names no commit"}
+        if task.state != "done":
+            task = await asyncio.to_thread(context.store.task, task.task_id, follow=True)
+        done = await asyncio.to_thread(_finished_work, context, task)
         branch, commit = done["branch"], done["commit"]
         has_tried = bool(parted(task.brief)[1]) and not any(
             FAILS_ANYWAY in one.question and one.answered_at for one in context.handover.questions
@@ -276,6 +276,16 @@ def _dismiss_failed_pushes(context: Context) -> None:
     with suppress(TesseraError):  # this key may not
         dead = store.find_tasks(queue=queue, state="dead", error=NOT_PUSHED, unresolved=True).tasks
         store.dismiss_tasks(task.task_id for task in dead)
+
+
+def _finished_work(context: Context, task: TaskView) -> dict[str, Any]:
+    """Return the output of a finished task, which names the commit to merge."""
+    output = next((one.output for one in context.lease.dependencies if one.task_id == task.task_id), None)
+    if output is None:  # an earlier release requeued landings without their dependency
+        output = next((one.output for one in context.store.results(task.task_id) if one.ok), None)
+    if not isinstance(output, dict) or not output.get("commit"):
+        raise Failed(f"nothing to merge: {task.task_id} is {task.state}, and no result of it names a commit")
+    return output
 
 
 def _send_back(context: Context, lease: Lease, task: TaskView, done: dict[str, Any], why: str) -> Any:

@@ -7,11 +7,13 @@ from msgspec import Struct
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.clock_and_chance import Runtime
+from tessera.core.states import FAILED
 from tessera.handover import handover
 from tessera.handover.models import Progress
+from tessera.lineage.lineages import successors
+from tessera.lineage.links import has_dead_waiter
 from tessera.queue import tasks
 from tessera.queue.models import TaskRef
-from tessera.queue.requeue import successors
 from tessera.storage.port import Transaction
 from tessera.triage.finding import titles
 from tessera.triage.rows import FamilyCosts
@@ -26,6 +28,7 @@ class About(Struct, frozen=True):
     goes_on: str | None
     costs: FamilyCosts
     progress: Progress | None
+    died_downstream: bool  # whether a parent or dependent died without its result and was not requeued
 
 
 def about(tx: Transaction, runtime: Runtime, caller: Caller, ask: TaskRef) -> About:
@@ -37,4 +40,5 @@ def about(tx: Transaction, runtime: Runtime, caller: Caller, ask: TaskRef) -> Ab
         goes_on=successors(tx, [task]).get(task.serial),
         costs=tx.one("costs_of_family", serial=task.serial),
         progress=handover.progress(tx.one("progress_of", serial=task.serial)),
+        died_downstream=task.state in FAILED and has_dead_waiter(tx, task),
     )

@@ -8,13 +8,11 @@ Why: docs/decisions/leases-and-claims.md#a-change-of-many-tasks-is-found-in-the-
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from itertools import chain
+from collections.abc import Callable, Sequence
 from operator import attrgetter
 from typing import Final
 
 import msgspec
-from msgspec.structs import replace
 
 from tessera.access import grants
 from tessera.access.grants import Caller
@@ -24,14 +22,13 @@ from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidState, NotFound, TesseraError
 from tessera.core.limits import EVENTS_SEARCHED_MAX, REASON_BYTES_MAX
 from tessera.core.names import EVENT_NUMBER
-from tessera.core.states import CANCELLED, DEAD, ENDED, STATES
-from tessera.handover import handover
-from tessera.queue import briefs, event_log, tasks, transitions, unique_tasks
+from tessera.core.states import DEAD, ENDED, FAILED, STATES
+from tessera.lineage.selection import Selection
+from tessera.lineage.succession import Succession
+from tessera.queue import event_log, tasks, transitions
 from tessera.queue.cancel import carry_out, plan_cancellation
 from tessera.queue.page_queries import first_line_at, next_line
-from tessera.queue.requeue import latest, renewed
 from tessera.queue.rows import EventRow, TaskRow
-from tessera.queue.transitions import NewTask
 from tessera.storage.port import Transaction
 from tessera.triage.models import (
     AskChange,
@@ -48,44 +45,35 @@ DISMISSED: Final = "dismissed: it needs nobody"
 
 
 def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: RequeueTasks) -> Requeued:
-    """Make new tasks with the briefs, titles and checkpoints of dead or cancelled ones, which stay as they
-    are. The new task of a cancelled one has the same dependencies, or the tasks that their work goes on as.
-    A task is left out if its work goes on already or it could not be requeued alone; `passed_over` says why.
+    """Create successors that take the places of dead or cancelled tasks, which stay as they are. A task is
+    left out if its work already continues or it could not be requeued alone; `passed_over` says why.
     """
     grants.is_admin(caller)
     change_id = ask.change_id or new_id(tx, runtime)
     rows, passed_over = each_allowed(tx, caller, ask.task_ids, _may_requeue)
-    goes_on = latest(tx, rows)
-    stored = briefs.each_intact(tx, rows)
-    serials = [row.serial for row in rows]
-    titles = handover.titles_of(tx, serials)
-    checkpoints = {one.value for one in tx.all("with_checkpoint", serials=json_text(serials))}
-    new: dict[str, NewTask] = {}
-    dependencies = _dependencies(tx, rows)
-    for row in sorted(rows, key=attrgetter("serial")):  # a task is younger than what it depends on
-        if row.serial in goes_on:
-            passed_over[row.task_id] = f"its work goes on as {goes_on[row.serial]}"
-        elif row.serial not in stored:
-            passed_over[row.task_id] = "the stored brief is damaged: enqueue the work anew"
-        else:
-            task = renewed(tx, runtime, row, stored[row.serial], titles.get(row.serial))
-            if row.state == CANCELLED:
-                task = _with_terms(task, row, dependencies[row.serial], new)
-            new[row.task_id] = task
-    inheriting = unique_tasks.inherited(tx, list(new.values()))
+    selection = Selection(tx, runtime, caller, rows)
+    if ask.preview:
+        failed = {row.task_id: ids for row in rows if (ids := selection.failed_prerequisites(row))}
+        return Requeued(change_id, {}, passed_over, failed_prerequisites=failed)
+    for row in sorted(rows, key=attrgetter("serial")):
+        if later := selection.continued_as(row):
+            passed_over[row.task_id] = f"its work goes on as {later}"
+            continue
+        try:
+            selection.add(row, from_scratch=ask.from_scratch)
+        except TesseraError as refusal:
+            passed_over[row.task_id] = refusal.detail
+    if ask.downstream:
+        selection.add_downstream(rows)
+    selection.add_cancelled_children()
+    succession = Succession(tx, selection)
     runtime.reach("requeue_tasks.read")
 
-    said = {task.task_id: json_text({"change": change_id, "requeued_from": old}) for old, task in new.items()}
-    tasks.add_all(tx, inheriting, "requeued", caller.key_id, said)
-    for task in inheriting:
-        if task.requeued_from in checkpoints:
-            tx.write("hand_on_checkpoint", task_id=task.task_id, serial=task.requeued_from)
+    succession.write(tx, caller.key_id, change=change_id)
     runtime.reach("requeue_tasks.written")
-    return Requeued(
-        change_id=change_id,
-        requeued={row.task_id: new[row.task_id].task_id for row in rows if row.task_id in new},
-        passed_over=passed_over,
-    )
+    new_ids = selection.new_ids
+    named = {row.task_id: new_ids[row.task_id] for row in rows if row.task_id in new_ids}
+    return Requeued(change_id, named | new_ids, passed_over | selection.refused)
 
 
 def cancel_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: CancelTasks) -> CancelledTasks:
@@ -97,8 +85,8 @@ def cancel_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: CancelT
     change_id = ask.change_id or new_id(tx, runtime)
     rows, passed_over = each_allowed(tx, caller, ask.task_ids, _may_cancel)
     if ask.unstarted:
-        passed_over |= {row.task_id: "somebody has claimed it" for row in rows if row.attempts}
-        rows = [row for row in rows if not row.attempts]
+        passed_over |= _started(tx, rows)
+        rows = [row for row in rows if row.task_id not in passed_over]
     planned = plan_cancellation(tx, rows)
     runtime.reach("cancel_tasks.read")
 
@@ -186,7 +174,7 @@ def each_allowed(
 
 def _may_requeue(caller: Caller, row: TaskRow) -> None:
     grants.may_start(caller, row.effect)
-    if row.state not in (DEAD, CANCELLED):
+    if row.state not in FAILED:
         raise InvalidState(f"it is {STATES[row.state]}, neither dead nor cancelled")
 
 
@@ -201,35 +189,12 @@ def _may_cancel(caller: Caller, row: TaskRow) -> None:
         raise InvalidState(f"it is {STATES[row.state]} already")
 
 
-def _dependencies(tx: Transaction, rows: Sequence[TaskRow]) -> dict[int, list[TaskRow]]:
-    """What each cancelled task has depended on, by its serial. A requeued task stands for the old one."""
-    named = {row.serial: tasks.dependency_ids(tx, row) for row in rows if row.state == CANCELLED}
-    current = _known(tx, chain.from_iterable(named.values()))
-    goes_on = latest(tx, current.values())
-    later = _known(tx, goes_on.values())
-    current = {task_id: later.get(goes_on.get(row.serial, ""), row) for task_id, row in current.items()}
-    return {serial: [current[one] for one in ids if one in current] for serial, ids in named.items()}
-
-
-def _known(tx: Transaction, task_ids: Iterable[str]) -> dict[str, TaskRow]:
-    wanted = sorted(set(task_ids))
-    return tasks.each_known(tx, wanted) if wanted else {}
-
-
-def _with_terms(
-    task: NewTask, cancelled: TaskRow, dependencies: Sequence[TaskRow], new: Mapping[str, NewTask]
-) -> NewTask:
-    """The new task of a cancelled one, with its dependencies, and its start and end if these are still to
-    come. `new` has the tasks that are made with it, by the old ones' ids.
-    """
-    is_open = {
-        new.get(one.task_id, one).task_id: one.task_id in new or one.state not in ENDED
-        for one in dependencies
-    }
-    not_before, cancel_at = (
-        at if at is not None and at > task.now else None for at in (cancelled.not_before, cancelled.cancel_at)
-    )
-    return replace(
-        task, depends_on=tuple(is_open), pending_deps=sum(is_open.values()), not_before=not_before,
-        cancel_at=cancel_at,
-    )  # fmt: skip
+def _started(tx: Transaction, rows: Sequence[TaskRow]) -> dict[str, str]:
+    """Why some tasks do not count as unstarted, by id. A requeued parent has children before it runs."""
+    started = {row.task_id: "somebody has claimed it" for row in rows if row.attempts}
+    for row in rows:
+        if row.pending_children and not row.attempts:
+            under = tasks.numbered(tx, (one.serial for one in tx.all("unfinished_under", serial=row.serial)))
+            if any(one.attempts for one in under.values()):
+                started[row.task_id] = "one of its children has been claimed"
+    return started

@@ -14,8 +14,8 @@ from tessera.core.limits import INTEGER_MAX, TASKS_LOOKED_MAX, TEXT_LOOKED_BYTES
 from tessera.core.names import EFFECT_RANK
 from tessera.core.states import DEAD, STATE_NUMBER, STATES
 from tessera.core.timestamps import instant_us
+from tessera.lineage.lineages import successors
 from tessera.queue import tasks
-from tessera.queue.requeue import successors
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 from tessera.triage.causes import cause_of

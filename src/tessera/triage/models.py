@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Literal
 
-from msgspec import Meta
+from msgspec import UNSET, Meta, UnsetType
 
 from tessera.core import limits, names
 from tessera.core.models import (
@@ -147,6 +147,9 @@ class RequeueTasks(Model, frozen=True):
 
     task_ids: Several
     change_id: ChangeId | None = None
+    downstream: bool = False  # also requeue the tasks that died without their results
+    from_scratch: bool = False  # drop the named tasks' children, resume inputs and checkpoints
+    preview: bool = False  # change nothing, and return `failed_prerequisites`
 
 
 class CancelTasks(Model, frozen=True):
@@ -198,6 +201,7 @@ class Requeued(Answer, frozen=True):
     change_id: str
     requeued: dict[str, str]
     passed_over: dict[str, str]
+    failed_prerequisites: dict[str, list[str]] | UnsetType = UNSET
 
 
 class CancelledTasks(Answer, frozen=True):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Final
 
 from msgspec import Struct
@@ -10,9 +11,10 @@ from tessera.access.grants import Caller
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import EVENTS_SEARCHED_MAX, FAILURES_LOOKED_MAX, SECOND_US
 from tessera.core.names import EVENT_NUMBER
+from tessera.lineage.lineages import Lineages
 from tessera.queue.page_queries import first_line_at
 from tessera.storage.port import Transaction
-from tessera.triage.rows import DoneInMinute
+from tessera.triage.rows import DoneInMinute, HandledDead
 
 HOUR_US: Final = 3_600 * SECOND_US
 
@@ -47,4 +49,7 @@ def settled_dead(tx: Transaction, runtime: Runtime, caller: Caller, ask: None) -
     """How many dead tasks of each queue need nobody, because their work goes on or somebody has dismissed
     them: of the newest 5,000 of each kind. Those further back count as if they needed somebody.
     """
-    return {row.name: row.number for row in tx.all("settled_dead", limit=FAILURES_LOOKED_MAX)}
+    rows: list[HandledDead] = tx.all("settled_dead", limit=FAILURES_LOOKED_MAX)
+    lineages = Lineages(tx, (row.serial for row in rows if row.cancel_reason is None))
+    resolved = (row for row in rows if row.cancel_reason is not None or lineages.successor(row.serial))
+    return dict(Counter(row.name for row in resolved))

@@ -27,11 +27,12 @@ class DoneInMinute(Row, frozen=True):
     number: int
 
 
-class NumberInQueue(Row, frozen=True):
-    """How many there are in a queue."""
+class HandledDead(Row, frozen=True):
+    """A dead task that may be resolved, with its queue's name. A reason means that it was dismissed."""
 
     name: str
-    number: int
+    serial: int
+    cancel_reason: str | None
 
 
 class EditRow(Row, frozen=True):

@@ -155,14 +155,12 @@ where e.seq > :after and e.seq <= :until and e.type = :submitted
   and e.data like :well group by q.name, e.at / 60000000;
 
 -- name: settled_dead
--- row: NumberInQueue
--- How many dead tasks of each queue need nobody, among the newest of each lane: their work goes on, or went on until it
--- ended, or somebody has dismissed them.
-select q.name, count(*) as number
+-- row: HandledDead
+-- The dead tasks that were dismissed or belong to a lineage, among the newest of each lane.
+select q.name, t.serial, t.cancel_reason
 from lanes a cross join queues q on q.queue = a.queue cross join json_each((
     select json_group_array(y.serial) from (
       select serial from tasks where lane = a.lane and state = 4 order by serial desc limit :limit) y)) i
   cross join tasks t on t.serial = i.value
-where t.cancel_reason is not null
-  or exists (select 1 from tasks r where r.requeued_from = t.serial and r.requeued_from is not null and r.state <> 5)
-group by q.name;
+where t.cancel_reason is not null or t.requeued_from is not null
+  or exists (select 1 from tasks r where r.requeued_from = t.serial and r.requeued_from is not null);

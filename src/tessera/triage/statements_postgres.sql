@@ -92,15 +92,14 @@ select n.serial, convert_to(n.text, 'UTF8') as text
 from json_array_elements_text(cast(:serials as json)) j (value) join notes n on n.serial = j.value::bigint;
 
 -- name: settled_dead
--- row: NumberInQueue
--- How many dead tasks of each queue need nobody, among the newest of each lane: their work goes on, or went on until it
--- ended, or somebody has dismissed them.
-select q.name, count(*) as number
+-- row: HandledDead
+-- The dead tasks that were dismissed or belong to a lineage, among the newest of each lane.
+select q.name, t.serial, t.cancel_reason
 from lanes a join queues q on q.queue = a.queue join lateral (
-    select serial, cancel_reason from tasks where lane = a.lane and state = 4 order by serial desc limit :limit) t on true
-where t.cancel_reason is not null
-  or exists (select 1 from tasks r where r.requeued_from = t.serial and r.requeued_from is not null and r.state <> 5)
-group by q.name;
+    select serial, cancel_reason, requeued_from from tasks where lane = a.lane and state = 4
+    order by serial desc limit :limit) t on true
+where t.cancel_reason is not null or t.requeued_from is not null
+  or exists (select 1 from tasks r where r.requeued_from = t.serial and r.requeued_from is not null);
 
 -- name: costs_of_removed
 -- row: RemovedJobs

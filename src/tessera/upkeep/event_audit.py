@@ -41,7 +41,7 @@ def _rules() -> dict[int, tuple[int, int]]:
 
 _RULES = _rules()
 _CLAIMED, _RENEWED, _SUBMITTED = (EVENT_NUMBER[name] for name in ("claimed", "renewed", "submitted"))
-_IMPORTED = EVENT_NUMBER["imported"]
+_IMPORTED, _REQUEUED = EVENT_NUMBER["imported"], EVENT_NUMBER["requeued"]
 _PARKED, _RESTORED = EVENT_NUMBER["parked"], EVENT_NUMBER["store_restored"]
 _FAILURES = EVENT_NUMBER["retry_scheduled"], EVENT_NUMBER["dead_lettered"]
 _MAY_FAIL = _BIT[STATES[LEASED]] | _BIT[_FAILING]  # a ready task that is buried has not failed
@@ -56,6 +56,7 @@ class _History:
         "good",
         "imported",
         "is_cut",
+        "is_successor",
         "may_be",
         "parks",
         "results",
@@ -66,6 +67,7 @@ class _History:
     def __init__(self) -> None:
         self.may_be = _BIT[_NOTHING]
         self.is_cut = False  # whether its first line is gone
+        self.is_successor = False  # it may have inherited parks
         self.imported = False  # its log begins in the middle
         self.claims = self.token = self.submits = self.failures = self.parks = self.results = self.good = 0
 
@@ -134,7 +136,7 @@ class Audit:
             yield thing, f"has {task.attempts} attempts, the log has {told.claims} claims"
         if task.failures != told.failures:
             yield thing, f"has {task.failures} failures, the log has {told.failures}"
-        if task.parks != told.parks:
+        if task.parks < told.parks or (task.parks > told.parks and not told.is_successor):
             yield thing, f"has {task.parks} parks, the log has {told.parks}"
         if task.fencing_token < told.token:
             yield thing, f"has token {task.fencing_token}, but {told.token} was handed out"
@@ -151,6 +153,7 @@ class Audit:
         told.failures += event.type in _FAILURES and bool(told.may_be & _MAY_FAIL)
         told.may_be = after
         told.imported = told.imported or event.type == _IMPORTED
+        told.is_successor = told.is_successor or event.type == _REQUEUED
         told.submits += event.type == _SUBMITTED
         told.parks += event.type == _PARKED
         if event.type in (_CLAIMED, _RENEWED):

@@ -65,6 +65,7 @@ FIELDS: Final[dict[str, Word]] = {
     "descendants": Word(0, "Unfinished tasks under them that were cancelled too."),
     "description": Word("What it is for.", "A text for people."),
     "dismissed": Word(True, "Whether dead tasks need nobody."),
+    "downstream": Word(False, "Also requeue the tasks that died without its result."),
     "edited": Word([], "The tasks that were edited."),
     "effect_class": Word("read", "What the work may touch."),
     "effect_classes": Word(["read"], "What the work may touch."),
@@ -219,6 +220,11 @@ FIELDS: Final[dict[str, Word]] = {
         "What comes first: the task that is newest or oldest, that changed last, or of the highest priority.",
     ),
     "unresolved": Word(False, "Without dead tasks whose work goes on as another task."),
+    "failed_prerequisites": Word(
+        {}, "In a preview: each task's dead or cancelled children and dependencies."
+    ),
+    "from_scratch": Word(False, "Do not inherit children, resume inputs or the checkpoint."),
+    "preview": Word(False, "Change nothing; only report which tasks should be requeued first."),
     "unstarted": Word(False, "Pass over tasks that somebody has ever claimed."),
     "until": Word(None, "Only what is not newer; RFC 3339."),
     "updated_at": Word(_AT, "When it changed last."),
@@ -237,6 +243,7 @@ FIELDS: Final[dict[str, Word]] = {
 # What a field is for in one model, where its name's text would be wrong.
 _IN_ONE: Final[dict[str, str]] = {
     "AddNote.text": "What others are to know; up to 8 KiB.",
+    "AskTask.follow": "If the task was requeued, return the task that continues its work.",
     "ChunkInfo.number": "The chunk's place, from 1.",
     "ChunkInfo.total": "How many chunks there are.",
     "ClaimView.claim_id": "The claim's id, as the log shows it.",

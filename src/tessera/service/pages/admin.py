@@ -54,6 +54,7 @@ class Admin:
             visit, "story.html", story=story, task=task, did=visit.fields.get("did"),
             leases=leases_of(story.events), picture=family, title=about_it.title, goes_on=about_it.goes_on,
             costs=about_it.costs, told_progress=about_it.progress, ends=ENDS, errors=errors,
+            died_downstream=about_it.died_downstream,
             notes=notes.notes, questions=asked.questions, since=ask.since,
             now=rfc3339(self._desk.runtime.now_us()),
             told=self._changes.told(visit, visit.fields.get("change")),
@@ -86,17 +87,17 @@ class Admin:
         return elsewhere(path_of("admin", "tasks", ask.task_id, did="cancelled"))
 
     async def requeue(self, visit: Visit) -> Answer:
-        """Put the work of a dead or cancelled task on its queue again."""
-        task_id = _task_id(visit)
+        """Requeue a dead or cancelled task, optionally with the tasks that died without its result."""
+        task_id, downstream = _task_id(visit), bool(visit.told("downstream"))
         task: models.TaskView = await self._desk.look(visit, "task", models.AskTask(task_id=task_id))
-        if task.state == "cancelled":
-            ask = models.RequeueTasks(task_ids=[task_id])
+        if task.state == "cancelled" or downstream:
+            ask = models.RequeueTasks(task_ids=[task_id], downstream=downstream)
             answer: models.Requeued = await self._desk.act(visit, "requeue_tasks", ask)
-            if task_id not in answer.requeued:
+            if not answer.requeued:
                 raise InvalidState(answer.passed_over[task_id])
-            new_id = answer.requeued[task_id]
+            new_id = next(iter(answer.requeued.values()))
         else:
-            new: models.Enqueued = await self._desk.act(visit, "requeue", TaskRef(task_id=task_id))
+            new: models.Enqueued = await self._desk.act(visit, "requeue", models.Requeue(task_id=task_id))
             new_id = new.task_id
         self._watch.forget(visit)
         return elsewhere(path_of("admin", "tasks", new_id, did="requeued"))

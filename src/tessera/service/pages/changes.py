@@ -16,6 +16,7 @@ from tessera.core.canonical_json import strict_json
 from tessera.core.errors import TesseraError
 from tessera.core.limits import CHANGES_REMEMBERED_MAX, TASKS_PER_CHANGE_MAX
 from tessera.service.pages.visit import PageActions, Visit
+from tessera.triage.bulk_requeue import BulkRequeue
 
 log = logging.getLogger("tessera.service")
 UNFINISHED: Final = ("waiting", "ready", "leased")  # what waits first, or it would start
@@ -68,11 +69,21 @@ class Changes:
         """Requeue tasks that are named, or all dead or cancelled ones that a filter means."""
 
         async def act(progress: Progress, some: list[str]) -> None:
-            ask = models.RequeueTasks(task_ids=some, change_id=progress.change_id)
-            answer: models.Requeued = await self._desk.act(visit, "requeue_tasks", ask)
-            _note(progress, answer.change_id, len(answer.requeued), answer.passed_over)
+            await self._requeue(visit, progress, some)
 
-        return await self._start(visit, "requeue", self._each(visit, which, ("dead",), unresolved=True), act)
+        async def everything() -> AsyncIterator[list[str]]:
+            yield [one async for some in self._each(visit, which, ("dead",), unresolved=True) for one in some]
+
+        return await self._start(visit, "requeue", everything(), act)
+
+    async def _requeue(self, visit: Visit, progress: Progress, task_ids: list[str]) -> None:
+        bulk = BulkRequeue(task_ids, progress.change_id)
+        while (request := bulk.next_request()) is not None:
+            ask = models.RequeueTasks(**request)
+            answer: models.Requeued = await self._desk.act(visit, "requeue_tasks", ask)
+            bulk.record(answer)
+            if not ask.preview:
+                _note(progress, answer.change_id, len(answer.requeued), answer.passed_over)
 
     async def cancel(
         self, visit: Visit, which: models.TaskFilter | Sequence[str], reason: str
@@ -115,9 +126,7 @@ class Changes:
 
         async def act(progress: Progress, some: list[str]) -> None:
             if some[0] == _CANCELLED:
-                again = models.RequeueTasks(task_ids=some[1:])
-                answer: models.Requeued = await self._desk.act(visit, "requeue_tasks", again)
-                _note(progress, answer.change_id, len(answer.requeued), answer.passed_over)
+                await self._requeue(visit, progress, some[1:])
             elif some[0] == _DISMISSED:
                 recall = models.DismissTasks(task_ids=some[1:], dismissed=False)
                 recalled: models.Dismissed = await self._desk.act(visit, "dismiss_tasks", recall)
@@ -188,7 +197,7 @@ class Changes:
                 if (after := page.next) is None:
                     break
         if which.state == "cancelled":
-            meant.reverse()  # oldest first: a new task waits for what was requeued before it
+            meant.reverse()  # oldest first, so that successors keep their order in the queue
         for some in _some(meant):
             yield some
 
@@ -200,8 +209,8 @@ class Changes:
             part: models.Change = await self._desk.look(visit, "change", ask)
             for some in _some([*part.requeued.values()]):
                 yield [_NEW, *some]
-            for some in _some(part.cancelled):
-                yield [_CANCELLED, *some]
+            if part.cancelled:
+                yield [_CANCELLED, *part.cancelled]
             for some in _some(part.dismissed):
                 yield [_DISMISSED, *some]
             for some in _some(part.edited):

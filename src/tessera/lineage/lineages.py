@@ -1,0 +1,104 @@
+"""Find the lineage of a task: the task, the ones it was requeued from, and the ones it was requeued as.
+
+Only `tasks.requeued_from` is stored. A requeue always extends the current task, so a lineage is a chain, but
+stores written by earlier releases can contain branches.
+
+Why: docs/decisions/leases-and-claims.md#a-successor-takes-the-failed-tasks-place
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Protocol, TypeVar
+
+from tessera.core.canonical_json import json_text
+from tessera.core.states import CANCELLED, ENDED, FAILED
+from tessera.lineage.rows import Member
+from tessera.queue.rows import TaskRow
+from tessera.storage.port import Transaction
+
+
+class Lineages:
+    """The lineages of some tasks. A task that was never requeued has no members."""
+
+    def __init__(self, tx: Transaction, serials: Iterable[int] = ()) -> None:
+        self._tx = tx
+        self._members: dict[int, list[Member]] = {}
+        self.load(serials)
+
+    def load(self, serials: Iterable[int]) -> None:
+        """Add the lineages of more tasks, with one query."""
+        wanted = sorted(set(serials) - self._members.keys())
+        rows: list[Member] = self._tx.all("lineages_of", serials=json_text(wanted)) if wanted else []
+        by_origin: dict[int, list[Member]] = {}
+        for row in rows:
+            by_origin.setdefault(row.origin, []).append(row)
+        self._members |= {serial: [] for serial in wanted}
+        self._members |= {row.serial: by_origin[row.origin] for row in rows}
+
+    def members(self, serial: int) -> Sequence[Member]:
+        """Return the tasks of this task's lineage, oldest first."""
+        return self._members.get(serial, ())
+
+    def serials(self, serial: int) -> list[int]:
+        """Return the serials of this task's lineage, which always include its own."""
+        return [one.serial for one in self.members(serial)] or [serial]
+
+    def origin(self, serial: int) -> int:
+        """Return the serial of the first task, which identifies the lineage."""
+        members = self.members(serial)
+        return members[0].serial if members else serial
+
+    def current(self, serial: int) -> int:
+        """Return the serial of the unfinished task of the lineage if there is one, else of the newest."""
+        members = self.members(serial)
+        if not members:
+            return serial
+        return next((one for one in reversed(members) if one.state not in ENDED), members[-1]).serial
+
+    def successor(self, serial: int) -> Member | None:
+        """Return the newest later task that is not cancelled. Without one, a failure is still unresolved."""
+        later = (one for one in reversed(self.members(serial)) if one.serial > serial)
+        return next((one for one in later if one.state != CANCELLED), None)
+
+
+class Listed(Protocol):
+    """A row in a list of children or dependencies."""
+
+    @property
+    def serial(self) -> int: ...
+
+    @property
+    def requeued_from(self) -> int | None: ...
+
+
+L = TypeVar("L", bound=Listed)
+
+
+def in_place(tx: Transaction, rows: list[L], *, children: bool) -> list[L]:
+    """Sort children or dependencies, given oldest first, so that a successor has its predecessor's position.
+
+    Handlers match these lists to their inputs by index. A replaced child keeps its parent, so it is dropped
+    here; a replaced dependency is no longer linked.
+    """
+    if all(row.requeued_from is None for row in rows):
+        return rows
+    lineages = Lineages(tx, (row.serial for row in rows if row.requeued_from is not None))
+    if children:
+        rows = list({lineages.origin(row.serial): row for row in rows}.values())
+    return sorted(rows, key=lambda row: lineages.origin(row.serial))
+
+
+def successors(tx: Transaction, rows: Iterable[TaskRow]) -> dict[int, str]:
+    """Return the ids of the tasks that continue the work of dead and cancelled ones, by the old serial."""
+    failed = [row.serial for row in rows if row.state in FAILED]
+    lineages = Lineages(tx, failed)
+    return {serial: later.task_id for serial in failed if (later := lineages.successor(serial))}
+
+
+def current(tx: Transaction, task: TaskRow) -> TaskRow:
+    """Return the current task of a task's lineage: the task itself unless it was requeued."""
+    if task.state not in FAILED:
+        return task
+    serial = Lineages(tx, [task.serial]).current(task.serial)
+    return task if serial == task.serial else tx.one("task_numbered", serial=serial)

@@ -1,0 +1,124 @@
+"""Read what tasks wait for and what waits for them, following requeues.
+
+A *prerequisite* is a child or a dependency. A *waiter* is a parent or a dependent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from msgspec import Struct
+
+from tessera.core.canonical_json import json_text
+from tessera.core.states import DEAD, ENDED, FAILED
+from tessera.lineage.lineages import Lineages
+from tessera.lineage.rows import Link
+from tessera.queue import tasks
+from tessera.queue.rows import TaskRow
+from tessera.storage.port import Transaction
+
+
+class Prerequisite(Struct, frozen=True):
+    """A child or dependency that a successor inherits."""
+
+    task: TaskRow
+    is_child: bool
+
+
+class Links:
+    """The current tasks of some lineages, with their prerequisites."""
+
+    def __init__(self, tx: Transaction) -> None:
+        self._tx = tx
+        self.lineages = Lineages(tx)
+        self.rows: dict[int, TaskRow] = {}
+        self._links: dict[int, list[Link]] = {}  # by waiter, oldest prerequisite first
+        self._incomplete: set[int] = set()
+        self._without_output: set[int] = set()
+
+    def load(self, serials: Iterable[int]) -> list[TaskRow]:
+        """Load the current tasks of some tasks' lineages, and return those that were not loaded before."""
+        named = list(serials)
+        self.lineages.load(named)
+        new = sorted({self.lineages.current(serial) for serial in named} - self._links.keys())
+        self.load_rows(new)
+        self._links |= {serial: [] for serial in new}
+        ended = [serial for serial in new if self.rows[serial].state in ENDED]
+        if ended:
+            self._load_prerequisites(ended)
+        return [self.rows[serial] for serial in new]
+
+    def load_rows(self, serials: Iterable[int]) -> None:
+        """Load tasks into `rows`. On PostgreSQL this also locks them."""
+        self.rows |= tasks.numbered(self._tx, set(serials) - self.rows.keys())
+
+    def current(self, serial: int) -> TaskRow:
+        """Return the current task of a loaded lineage."""
+        return self.rows[self.lineages.current(serial)]
+
+    def prerequisites(self, task: TaskRow) -> list[Prerequisite]:
+        """Return an ended task's prerequisites, with the current task in place of each failed one."""
+        found: dict[int, Prerequisite] = {}
+        for link in self._links[task.serial]:
+            row = self.rows[link.prerequisite]
+            if row.state in FAILED:
+                row = self.current(row.serial)
+            # Of the children in one lineage only the newest counts.
+            key = self.lineages.origin(row.serial) if link.is_child else row.serial
+            found[key] = Prerequisite(row, bool(link.is_child))
+        return list(found.values())
+
+    def lacks_input(self, task: TaskRow, needed: Sequence[Prerequisite]) -> bool:
+        """Return whether retention has removed a prerequisite of a task, or the output of a needed one."""
+        return task.serial in self._incomplete or any(
+            one.task.serial in self._without_output for one in needed
+        )
+
+    def _load_prerequisites(self, serials: list[int]) -> None:
+        tx, waiters = self._tx, json_text(serials)
+        self._incomplete |= {one.value for one in tx.all("with_missing_inputs", serials=waiters)}
+        if not any(self.rows[serial].children or self.rows[serial].dependencies for serial in serials):
+            return
+        links: list[Link] = tx.all("prerequisites_of", serials=waiters)
+        for link in links:
+            self._links[link.waiter].append(link)
+        linked = {link.prerequisite for link in links}
+        self.lineages.load(linked)
+        linked |= set(map(self.lineages.current, linked))
+        self.load_rows(linked)
+        emptied = tx.all("with_removed_output", serials=json_text(sorted(linked)))
+        self._without_output |= {one.value for one in emptied}
+
+
+def waiters_of(
+    tx: Transaction, lineages: Lineages, serials: Iterable[int], state: int
+) -> dict[int, list[Link]]:
+    """Return the links from tasks in one state to the failed tasks of some lineages, by origin.
+
+    A task outside any lineage is taken to have failed. A child that was already replaced is left out.
+    """
+    states: dict[int, int] = {}
+    wanted: set[int] = set()
+    for serial in serials:
+        states |= {one.serial: one.state for one in lineages.members(serial)}
+        wanted.update(lineages.serials(serial))
+    links: list[Link] = tx.all("waiters_of", serials=json_text(sorted(wanted)), state=state)
+    effective = {
+        (link.waiter, lineages.origin(link.prerequisite) if link.is_child else link.prerequisite): link
+        for link in links
+    }
+    found: dict[int, list[Link]] = {}
+    for link in effective.values():
+        if link.prerequisite not in states or states[link.prerequisite] in FAILED:
+            found.setdefault(lineages.origin(link.prerequisite), []).append(link)
+    return found
+
+
+def has_dead_waiter(tx: Transaction, failed: TaskRow) -> bool:
+    """Return whether a parent or dependent of a failed task's lineage is dead and was not requeued."""
+    lineages = Lineages(tx, [failed.serial])
+    dead = [
+        link.waiter for links in waiters_of(tx, lineages, [failed.serial], DEAD).values() for link in links
+    ]
+    lineages.load(dead)
+    return any(lineages.successor(serial) is None for serial in dead)

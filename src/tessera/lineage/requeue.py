@@ -1,0 +1,46 @@
+"""The requeue operation for one task. `triage.changing.requeue_tasks` is the bulk form.
+
+Why: docs/decisions/leases-and-claims.md#repeated-commands-do-no-harm
+"""
+
+from __future__ import annotations
+
+from tessera.access import grants
+from tessera.access.grants import Caller
+from tessera.core.clock_and_chance import Runtime
+from tessera.core.errors import InvalidState
+from tessera.core.states import DEAD, DONE, ENDED
+from tessera.lineage.selection import Selection
+from tessera.lineage.succession import Succession
+from tessera.queue import tasks
+from tessera.queue.models import Enqueued, Requeue
+from tessera.storage.port import Transaction
+
+
+def requeue(tx: Transaction, runtime: Runtime, caller: Caller, ask: Requeue) -> Enqueued:
+    """Create a successor that takes a dead task's place in its workflow; the dead task stays dead. While the
+    successor is unfinished, requeuing again returns its id and creates no other.
+    """
+    grants.is_admin(caller)
+    dead = tasks.known(tx, caller, ask.task_id)
+    grants.covers_task(caller, tasks.queue_of(tx, dead).name, dead.kind)
+    grants.may_start(caller, dead.effect)
+    if dead.state != DEAD:
+        raise InvalidState("only a dead task can be requeued")
+    selection = Selection(tx, runtime, caller, [dead])
+    current = selection.current(dead)
+    is_requeued = current.state not in ENDED or (ask.downstream and current.state == DONE)
+    if not is_requeued:
+        selection.add(dead, from_scratch=ask.from_scratch)
+    if ask.downstream:
+        selection.add_downstream([dead])
+    selection.add_cancelled_children()
+    if selection.refused:  # this response cannot report a partial requeue
+        task_id, refusal = next(iter(selection.refused.items()))
+        raise InvalidState(f"task {task_id} would have to be requeued too, but: {refusal}")
+    succession = Succession(tx, selection)
+    runtime.reach("requeue.read")
+
+    succession.write(tx, caller.key_id)
+    runtime.reach("requeue.written")
+    return Enqueued(task_id=current.task_id if is_requeued else selection.new_ids[dead.task_id])

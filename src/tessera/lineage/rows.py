@@ -1,0 +1,32 @@
+"""Row types of the statements for lineage."""
+
+from __future__ import annotations
+
+from tessera.core.rows import Row
+
+
+class Member(Row, frozen=True):
+    """One task of a lineage. `origin` is the serial of the lineage's first task."""
+
+    origin: int
+    serial: int
+    task_id: str
+    queue: int
+    state: int
+    updated_at: int
+
+
+class Link(Row, frozen=True):
+    """A task (`waiter`) and one of its children or dependencies (`prerequisite`), both by serial."""
+
+    waiter: int
+    prerequisite: int
+    is_child: int
+
+
+class SavedState(Row, frozen=True):
+    """What a task has saved for its next attempt."""
+
+    serial: int
+    inputs: int
+    checkpoints: int

@@ -1,0 +1,114 @@
+-- name: lineages_of
+-- row: Member
+-- The lineages of some tasks (a JSON array of serials), oldest task first. Tasks that were never requeued are omitted.
+with recursive earlier (serial, requeued_from) as (
+  select t.serial, t.requeued_from from json_each(:serials) j cross join tasks t on t.serial = j.value
+  union select t.serial, t.requeued_from from earlier x cross join tasks t on t.serial = x.requeued_from
+), later (origin, serial) as (
+  select x.serial, t.serial from earlier x cross join tasks t on t.requeued_from = x.serial where x.requeued_from is null
+  union all select l.origin, t.serial from later l cross join tasks t on t.requeued_from = l.serial
+)
+select m.origin, t.serial, t.task_id, t.queue, t.state, t.updated_at
+from (select origin, serial from later union select origin, origin from later) m
+  cross join tasks t on t.serial = m.serial
+order by t.serial;
+
+-- name: prerequisites_of
+-- row: Link
+-- The children and dependencies of some tasks (a JSON array of serials), oldest first.
+select t.parent as waiter, t.serial as prerequisite, 1 as is_child
+from json_each(:serials) j cross join tasks t on t.parent = j.value
+union all
+select d.dependent, d.dependency, d.is_child from json_each(:serials) j cross join task_deps d on d.dependent = j.value
+order by 2, 1;
+
+-- name: waiters_of
+-- row: Link
+-- The parents and dependents in one state of some tasks (a JSON array of serials), oldest prerequisite first.
+select w.waiter, w.prerequisite, w.is_child from (
+  select t.parent as waiter, t.serial as prerequisite, 1 as is_child
+  from json_each(:serials) j cross join tasks t on t.serial = j.value
+  union all
+  select d.dependent, d.dependency, d.is_child from json_each(:serials) j cross join task_deps d on d.dependency = j.value
+) w cross join tasks t on t.serial = w.waiter and t.state = :state
+order by w.prerequisite, w.waiter;
+
+-- name: failed_downstream
+-- row: Scalar
+-- Some tasks (a JSON array of serials) and every dead or cancelled task that can be reached from them through parents,
+-- dependents and requeues.
+with recursive found (serial) as (
+  select value from json_each(:serials)
+  union select t.serial from found f cross join tasks c on c.serial = f.serial
+    cross join tasks t on t.serial in (c.parent, c.requeued_from) and t.state > 3
+  union select t.serial from found f cross join task_deps d on d.dependency = f.serial
+    cross join tasks t on t.serial = d.dependent and t.state > 3
+  union select t.serial from found f cross join tasks t on t.requeued_from = f.serial and t.state > 3
+)
+select serial as value from found;
+
+-- name: with_missing_inputs
+-- row: Scalar
+-- Those of some tasks (a JSON array of serials) that lost a child or dependency to retention.
+select m.serial as value from json_each(:serials) j cross join missing_inputs m on m.serial = j.value;
+
+-- name: with_removed_output
+-- row: Scalar
+-- Those of some tasks (a JSON array of serials) whose successful output retention has removed.
+select r.serial as value from json_each(:serials) j cross join results r on r.serial = j.value
+where r.ok = 1 and r.output = '';
+
+-- name: inherit_checkpoints
+-- Copy their predecessors' checkpoints to some successors (a JSON array of ids).
+insert into progress (serial, fencing_token, checkpoint, saved_at)
+select t.serial, p.fencing_token, p.checkpoint, p.saved_at
+from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join progress p on p.serial = t.requeued_from;
+
+-- name: inherit_inputs
+-- Copy their predecessors' resume inputs to some successors (a JSON array of ids).
+insert into task_inputs (serial, park, input, key_id, resumed_at)
+select t.serial, i.park, i.input, i.key_id, i.resumed_at
+from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join task_inputs i on i.serial = t.requeued_from;
+
+-- name: saved_state_of
+-- row: SavedState
+-- How many resume inputs and checkpoints each of some tasks (a JSON array of serials) has.
+select j.value as serial, (select count(*) from task_inputs i where i.serial = j.value) as inputs,
+  (select count(*) from progress p where p.serial = j.value and p.checkpoint is not null) as checkpoints
+from json_each(:serials) j;
+
+-- name: place_successors
+-- Set what `insert_task` does not: a JSON array of [id, parent's id, pending children, parks]. The parent may be new too.
+update tasks set parent = (select p.serial from tasks p where p.task_id = j.value ->> 1),
+  pending_children = j.value ->> 2, parks = j.value ->> 3
+from json_each(:places) j where tasks.task_id = j.value ->> 0;
+
+-- name: link_task
+-- rows: as arrays
+-- Give a task a dependency or an inherited child.
+insert into task_deps (dependency, dependent, is_child)
+select p.serial, t.serial, :is_child
+from given_rows j cross join tasks p cross join tasks t where p.task_id = :prerequisite_id and t.task_id = :waiter_id;
+
+-- name: unlink_dependencies
+-- Remove replaced dependencies: a JSON array of [dependency, dependent].
+delete from task_deps where (dependency, dependent) in (select value ->> 0, value ->> 1 from json_each(:links));
+
+-- name: count_links
+-- Recount the relatives of some tasks (a JSON array of ids) after their links have changed.
+update tasks set revision = revision + 1,
+  children = (select count(*) from tasks c where c.parent = tasks.serial)
+    + (select count(*) from task_deps d where d.dependent = tasks.serial and d.is_child = 1),
+  dependencies = (select count(*) from task_deps d where d.dependent = tasks.serial and d.is_child = 0),
+  dependents = (select count(*) from task_deps d where d.dependency = tasks.serial)
+where task_id in (select value from json_each(:task_ids));
+
+-- name: succeeded_since
+-- row: Scalar
+-- Whether the work of a dead task was requeued, once or again and again, and has succeeded.
+with recursive again (serial, state) as (
+  select serial, state from tasks where task_id = :task_id
+  union all
+  select t.serial, t.state from tasks t join again a on t.requeued_from = a.serial
+)
+select count(*) as value from again where state = 3;

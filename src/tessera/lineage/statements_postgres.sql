@@ -1,0 +1,118 @@
+-- name: lineages_of
+-- row: Member
+-- The lineages of some tasks (a JSON array of serials), oldest task first. Tasks that were never requeued are omitted.
+with recursive earlier (serial, requeued_from) as (
+  select t.serial, t.requeued_from from json_array_elements_text(cast(:serials as json)) j (value)
+  join tasks t on t.serial = j.value::bigint
+  union select t.serial, t.requeued_from from earlier x join tasks t on t.serial = x.requeued_from
+), later (origin, serial) as (
+  select x.serial, t.serial from earlier x join tasks t on t.requeued_from = x.serial where x.requeued_from is null
+  union all select l.origin, t.serial from later l join tasks t on t.requeued_from = l.serial
+)
+select m.origin, t.serial, t.task_id, t.queue, t.state, t.updated_at
+from (select origin, serial from later union select origin, origin from later) m
+  join tasks t on t.serial = m.serial
+order by t.serial;
+
+-- name: prerequisites_of
+-- row: Link
+-- The children and dependencies of some tasks (a JSON array of serials), oldest first.
+select t.parent as waiter, t.serial as prerequisite, 1::bigint as is_child
+from json_array_elements_text(cast(:serials as json)) j (value)
+  join tasks t on t.parent = j.value::bigint
+union all
+select d.dependent, d.dependency, d.is_child from json_array_elements_text(cast(:serials as json)) j (value)
+  join task_deps d on d.dependent = j.value::bigint
+order by 2, 1;
+
+-- name: with_missing_inputs
+-- row: Scalar
+-- Those of some tasks (a JSON array of serials) that lost a child or dependency to retention.
+select m.serial as value from json_array_elements_text(cast(:serials as json)) j (value)
+  join missing_inputs m on m.serial = j.value::bigint;
+
+-- name: with_removed_output
+-- row: Scalar
+-- Those of some tasks (a JSON array of serials) whose successful output retention has removed.
+select r.serial as value from results r
+where r.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint)) and r.ok = 1 and r.output = '';
+
+-- name: inherit_checkpoints
+-- Copy their predecessors' checkpoints to some successors (a JSON array of ids).
+insert into progress (serial, fencing_token, checkpoint, saved_at)
+select t.serial, p.fencing_token, p.checkpoint, p.saved_at
+from json_array_elements_text(cast(:task_ids as json)) j (value)
+  join tasks t on t.task_id = j.value join progress p on p.serial = t.requeued_from;
+
+-- name: inherit_inputs
+-- Copy their predecessors' resume inputs to some successors (a JSON array of ids).
+insert into task_inputs (serial, park, input, key_id, resumed_at)
+select t.serial, i.park, i.input, i.key_id, i.resumed_at
+from json_array_elements_text(cast(:task_ids as json)) j (value)
+  join tasks t on t.task_id = j.value join task_inputs i on i.serial = t.requeued_from;
+
+-- name: saved_state_of
+-- row: SavedState
+-- How many resume inputs and checkpoints each of some tasks (a JSON array of serials) has.
+select j.value::bigint as serial, (select count(*) from task_inputs i where i.serial = j.value::bigint) as inputs,
+  (select count(*) from progress p where p.serial = j.value::bigint and p.checkpoint is not null) as checkpoints
+from json_array_elements_text(cast(:serials as json)) j (value);
+
+-- name: count_links
+-- Recount the relatives of some tasks (a JSON array of ids) after their links have changed.
+update tasks set revision = revision + 1,
+  children = (select count(*) from tasks c where c.parent = tasks.serial)
+    + (select count(*) from task_deps d where d.dependent = tasks.serial and d.is_child = 1),
+  dependencies = (select count(*) from task_deps d where d.dependent = tasks.serial and d.is_child = 0),
+  dependents = (select count(*) from task_deps d where d.dependency = tasks.serial)
+where task_id = any (array(select json_array_elements_text(cast(:task_ids as json))));
+
+-- name: waiters_of
+-- row: Link
+-- The parents and dependents in one state of some tasks (a JSON array of serials), oldest prerequisite first.
+-- (The offset keeps the planner from scanning the tasks in that state instead.)
+select w.waiter, w.prerequisite, w.is_child from (
+  select t.parent as waiter, t.serial as prerequisite, 1 as is_child
+  from json_array_elements_text(cast(:serials as json)) j (value)
+  join tasks t on t.serial = j.value::bigint
+  union all
+  select d.dependent, d.dependency, d.is_child from json_array_elements_text(cast(:serials as json)) j (value)
+  join task_deps d on d.dependency = j.value::bigint
+) w join lateral (select from tasks t where t.serial = w.waiter and t.state = :state offset 0) t on true
+order by w.prerequisite, w.waiter;
+
+-- name: failed_downstream
+-- row: Scalar
+-- Some tasks (a JSON array of serials) and every dead or cancelled task that can be reached from them through parents,
+-- dependents and requeues.
+with recursive found (serial) as (
+  select json_array_elements_text(cast(:serials as json))::bigint
+  union select n.serial from found f join lateral (
+    select unnest(array[c.parent, c.requeued_from]) as serial from tasks c where c.serial = f.serial
+    union all select d.dependent from task_deps d where d.dependency = f.serial
+    union all select r.serial from tasks r where r.requeued_from = f.serial
+  ) n on true join lateral (select from tasks t where t.serial = n.serial and t.state > 3 offset 0) t on true
+)
+select serial as value from found;
+
+-- name: place_successors
+-- Set what `insert_task` does not: a JSON array of [id, parent's id, pending children, parks]. The parent may be new too.
+update tasks t set parent = (select p.serial from tasks p where p.task_id = j.value ->> 1),
+  pending_children = (j.value ->> 2)::bigint, parks = (j.value ->> 3)::bigint
+from json_array_elements(cast(:places as json)) j (value) where t.task_id = j.value ->> 0;
+
+-- name: link_task
+-- rows: as arrays
+-- Give tasks dependencies or inherited children.
+with changed as (
+  insert into task_deps (dependency, dependent, is_child)
+  select p.serial, t.serial, v.is_child
+  from unnest(:is_child::bigint[], :prerequisite_id::text[], :waiter_id::text[]) v (is_child, prerequisite_id, waiter_id)
+    join tasks p on p.task_id = v.prerequisite_id collate "C" join tasks t on t.task_id = v.waiter_id collate "C"
+  returning 1)
+select 1 / (count(*) = cardinality(:waiter_id::text[]))::int as all_of_them from changed;
+
+-- name: unlink_dependencies
+-- Remove replaced dependencies: a JSON array of [dependency, dependent].
+delete from task_deps d using json_array_elements(cast(:links as json)) j (value)
+where d.dependency = (j.value ->> 0)::bigint and d.dependent = (j.value ->> 1)::bigint;

@@ -1,0 +1,142 @@
+"""Put successors into the places of the tasks that they continue.
+
+Why: docs/decisions/leases-and-claims.md#a-successor-takes-the-failed-tasks-place
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from tessera.core.canonical_json import json_text
+from tessera.core.states import ENDED, WAITING
+from tessera.lineage.links import waiters_of
+from tessera.lineage.rows import SavedState
+from tessera.lineage.selection import Selected, Selection
+from tessera.queue import tasks, transitions
+from tessera.queue.transitions import NewTask
+from tessera.storage.port import Transaction
+
+
+class _NewLink(NamedTuple):
+    waiter_id: str
+    prerequisite_id: str
+    is_child: int
+
+
+class Succession:
+    """Everything that a requeue changes. The constructor only reads; `write` applies it."""
+
+    def __init__(self, tx: Transaction, selection: Selection) -> None:
+        self._links = selection.links
+        self._selected = dict(sorted(selection.selected.items()))  # parents before their children
+        self._new_links: set[_NewLink] = set()
+        self._old_links: list[tuple[int, int]] = []  # (dependency, dependent)
+        self._parents: dict[str, str] = {}  # a successor's parent, both by id
+        self._depths: dict[str, int] = {}
+        self._pending: Counter[tuple[str, bool]] = Counter()  # added waits, by (waiter's id, is_child)
+        self._waiters: set[int] = set()
+        if self._selected:
+            self._replace_in_waiting_tasks(tx)
+        selected = self._selected.values()
+        self._new = [self._inherit(one) for one in selected]
+        continued = {one.source.serial: one.new.task_id for one in selected if not one.from_scratch}
+        saved: list[SavedState] = (
+            tx.all("saved_state_of", serials=json_text([*continued])) if continued else []
+        )
+        self._inputs = {continued[one.serial]: one.inputs for one in saved if one.inputs}
+        self._with_checkpoint = [continued[one.serial] for one in saved if one.checkpoints]
+
+    def write(self, tx: Transaction, key_id: str | None, **event_data: object) -> None:
+        """Create the successors and link them. `event_data` is added to the events of listed tasks."""
+        if not self._new:
+            return
+        rows, selected = self._links.rows, self._selected.values()
+        # The new revision makes a concurrent removal of the source start over.
+        changed = [replace(one.source, revision=one.source.revision + 1) for one in selected]
+        for row in map(rows.__getitem__, sorted(self._waiters)):
+            added = self._pending[row.task_id, True], self._pending[row.task_id, False]
+            changed.append(transitions.held_back(row, *added))
+        tx.save_all("save_task", changed)
+        data = {
+            one.new.task_id: json_text(
+                {**(event_data if one.is_listed else {}), "requeued_from": one.task_id}
+            )
+            for one in selected
+        }
+        tasks.add_all(tx, self._new, "requeued", key_id, data)
+        if self._with_checkpoint:
+            tx.write("inherit_checkpoints", task_ids=json_text(self._with_checkpoint))
+        if self._inputs:
+            tx.write("inherit_inputs", task_ids=json_text([*self._inputs]))
+        self._write_links(tx)
+
+    def _replace_in_waiting_tasks(self, tx: Transaction) -> None:
+        waiters = waiters_of(tx, self._links.lineages, self._selected, WAITING)
+        self._links.load_rows(link.waiter for links in waiters.values() for link in links)
+        rows = self._links.rows
+        for origin, links in waiters.items():
+            new_id = self._selected[origin].new.task_id
+            for link in links:
+                waiter = rows[link.waiter]
+                self._waiters.add(waiter.serial)
+                if link.is_child:
+                    self._depths[waiter.task_id] = waiter.depth
+                    self._adopt(waiter.task_id, new_id)
+                else:
+                    self._old_links.append((link.prerequisite, waiter.serial))
+                    self._link(_NewLink(waiter.task_id, new_id, 0), is_pending=True)
+        self._links.load_rows(dependency for dependency, _ in self._old_links)
+
+    def _inherit(self, selected: Selected) -> NewTask:
+        new_id = selected.new.task_id
+        for one in selected.prerequisites:
+            later = self._selected.get(self._links.lineages.origin(one.task.serial))
+            if later is None or not (one.is_child or one.task.serial == later.source.serial):
+                link = _NewLink(new_id, one.task.task_id, int(one.is_child))
+                self._link(link, is_pending=one.task.state not in ENDED)
+            elif one.is_child:
+                self._adopt(new_id, later.new.task_id)
+            else:
+                self._link(_NewLink(new_id, later.new.task_id, 0), is_pending=True)
+        return replace(
+            selected.new, pending_children=self._pending[new_id, True],
+            pending_deps=self._pending[new_id, False], depth=self._depths.setdefault(new_id, 0),
+        )  # fmt: skip
+
+    def _adopt(self, parent_id: str, child_id: str) -> None:
+        if child_id in self._parents or child_id in self._depths:  # it already has its place in a family
+            self._link(_NewLink(parent_id, child_id, 1), is_pending=True)
+            return
+        self._parents[child_id] = parent_id
+        self._depths[child_id] = self._depths.setdefault(parent_id, 0) + 1
+        self._pending[parent_id, True] += 1
+
+    def _link(self, link: _NewLink, *, is_pending: bool) -> None:
+        if link not in self._new_links:
+            self._new_links.add(link)
+            self._pending[link.waiter_id, bool(link.is_child)] += is_pending
+
+    def _write_links(self, tx: Transaction) -> None:
+        places = [
+            (
+                new.task_id,
+                self._parents.get(new.task_id),
+                new.pending_children,
+                self._inputs.get(new.task_id, 0),
+            )
+            for new in self._new
+        ]
+        if places := [place for place in places if any(place[1:])]:
+            tx.write("place_successors", places=json_text(places))
+        if self._old_links:
+            tx.write("unlink_dependencies", links=json_text(self._old_links))
+        if self._new_links:
+            tx.save_all("link_task", sorted(self._new_links))
+        linked = {task_id for link in self._new_links for task_id in link[:2]}
+        linked.update(self._parents.values())
+        linked.update(self._links.rows[dependency].task_id for dependency, _ in self._old_links)
+        if linked:
+            tx.write("count_links", task_ids=json_text(sorted(linked)))

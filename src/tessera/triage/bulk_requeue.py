@@ -1,0 +1,71 @@
+"""Split a requeue of many tasks into transactions, in an order that keeps their workflow intact.
+
+A successor only waits for successors that already exist. If a parent or dependent were requeued in an
+earlier transaction than its failed prerequisites, a worker could claim it in between and run it without their
+results.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from graphlib import TopologicalSorter
+from typing import Any
+
+from tessera.core.limits import TASKS_PER_CHANGE_MAX
+from tessera.triage.models import Requeued
+
+
+class BulkRequeue:
+    """The `requeue_tasks` requests for any number of tasks, and their combined result.
+
+    It does no I/O, so that the library, the async client and the web UI can share it: send each
+    `next_request()` and pass the response to `record`.
+    """
+
+    def __init__(
+        self, task_ids: Sequence[str], change_id: str | None = None, *, downstream: bool = False,
+        from_scratch: bool = False,
+    ) -> None:  # fmt: skip
+        self.change_id = change_id
+        self.requeued: dict[str, str] = {}
+        self.passed_over: dict[str, str] = {}
+        self._failed: dict[str, list[str]] = {}
+        self._requests = self._plan(list(dict.fromkeys(task_ids)), downstream, from_scratch)
+
+    def next_request(self) -> dict[str, Any] | None:
+        """Return the fields of the next request, or None after the last."""
+        request = next(self._requests, None)
+        if request is None:
+            return None
+        # Unset options are omitted, since an older service refuses fields that it does not know.
+        return {name: value for name, value in request.items() if value} | {"change_id": self.change_id}
+
+    def record(self, response: Requeued) -> None:
+        """Add the response to the last request."""
+        self.change_id = response.change_id
+        self._failed |= response.failed_prerequisites or {}
+        self.requeued |= response.requeued
+        self.passed_over |= {
+            old: why for old, why in response.passed_over.items() if old not in self.requeued
+        }
+
+    def _plan(self, task_ids: list[str], downstream: bool, from_scratch: bool) -> Iterator[dict[str, Any]]:
+        is_split = len(task_ids) > TASKS_PER_CHANGE_MAX
+        if is_split:
+            yield from _batches(task_ids, preview=True)
+            task_ids = self._prerequisites_first(task_ids)
+        yield from _batches(task_ids, from_scratch=from_scratch, downstream=downstream and not is_split)
+        if downstream and is_split:  # only now, so that a downstream task finds all of the successors
+            yield from _batches(task_ids, from_scratch=from_scratch, downstream=True)
+
+    def _prerequisites_first(self, task_ids: list[str]) -> list[str]:
+        named = set(task_ids)
+        sorter = TopologicalSorter[str](dict.fromkeys(task_ids, ()))
+        for task_id, prerequisites in self._failed.items():
+            sorter.add(task_id, *(one for one in prerequisites if one in named))
+        return list(sorter.static_order())
+
+
+def _batches(task_ids: list[str], **options: bool) -> Iterator[dict[str, Any]]:
+    for start in range(0, len(task_ids), TASKS_PER_CHANGE_MAX):
+        yield {"task_ids": task_ids[start : start + TASKS_PER_CHANGE_MAX], **options}

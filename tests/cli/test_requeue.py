@@ -1,0 +1,37 @@
+"""Requeuing a workflow from the command line, and following an old id."""
+
+from __future__ import annotations
+
+import pytest
+
+
+@pytest.fixture(autouse=True)
+def _dead_workflow(store):
+    """`total` depends on `part`, and both have died."""
+    store.define_queue("once", max_attempts=1)
+    for task_id, depends_on in (("part", []), ("total", ["part"])):
+        store.enqueue(queue="once", kind="k", brief={}, task_id=task_id, depends_on=depends_on)
+        store.claim("once", "w")
+        store.heartbeat(task_id, 1, checkpoint=task_id)
+        store.submit(task_id, 1, None, task_id, ok=False, error="boom")
+
+
+@pytest.mark.parametrize("command", [["requeue"], ["tasks", "requeue"]])
+def test_downstream_and_from_scratch(cli, store, command):
+    cli(*command, "part", "--downstream", "--from-scratch")
+
+    part, total = (store.task(one, follow=True) for one in ("part", "total"))
+    assert (part.state, total.state, total.depends_on) == ("ready", "waiting", [part.task_id])
+    assert [store.handover(one.task_id).checkpoint for one in (part, total)] == [None, "total"]
+
+
+def test_an_old_id_leads_to_the_successor(cli, store):
+    successor = store.requeue("part")
+    store.claim("once", "w")
+    store.submit(successor, 1, 42, "second")
+
+    assert f"requeued as {successor}, which is done" in cli("tasks", "wait", "part", code=1).stderr
+    assert "--follow" in cli("tasks", "show", "part").stderr
+    assert cli.json("tasks", "wait", "part", "--follow")["tasks"][0]["task_id"] == successor
+    assert cli.json("tasks", "show", "part", "--follow")["task_id"] == successor
+    assert cli.json("tasks", "results", "part", "--follow")["results"][0]["output"] == 42
