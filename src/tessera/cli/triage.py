@@ -64,13 +64,14 @@ def find(
       tessera tasks find --state ready --min-priority 5 --sort oldest
     """
     from tessera import models
+    from tessera.triage.full_pages import full_page
 
     given = _which(**which)
     if count:
         number = store.count_tasks(**given)
         say(models.TaskCount(count=number, looked=number, next=None))
         return
-    say(store.find_tasks(sort=sort, limit=limit, after=after, **given))
+    say(full_page(store.find_tasks, limit, after, sort=sort, **given))
 
 
 @click.command()
@@ -350,11 +351,13 @@ def _all_meant(
 def _found(
     store: Tessera, several: list[dict[str, Any]], act: str, *, dry_run: bool, yes: bool
 ) -> list[str]:  # fmt: skip
+    from tessera.triage.full_pages import full_page
+
     seen_until = store.counts().as_of  # what happens from here on was not agreed to
     several = [{"until": seen_until, **one} for one in several]
     count = sum(store.count_tasks(**one) for one in several)
     tell = _telling(count, act)
-    sample = [task for one in several for task in store.find_tasks(limit=SAMPLE, **one).tasks][:SAMPLE]
+    sample = [task for one in several for task in full_page(store.find_tasks, SAMPLE, **one).tasks][:SAMPLE]
     for task in sample:
         tell(f"  {task.task_id}  {task.queue}  {task.title or task.kind}")
     if count > len(sample):
