@@ -105,7 +105,8 @@ def _at_its_place(sweep: Sweep, progress: Mapping[tuple[str, str], SweepRow], no
 def _named(tx: Transaction, sorts: set[str]) -> Iterator[tuple[str, str, int]]:
     """What can have a term, of some sorts: its sort, its name, its number."""
     if not sorts.isdisjoint(OF_QUEUES):
-        queues: list[QueueRow] = tx.all("all_queues")
+        # Above 1, an import holds the queue. The tasks that it has yet to bring may need those that are here.
+        queues: list[QueueRow] = [queue for queue in tx.all("all_queues") if queue.paused <= 1]
         for what in OF_QUEUES:
             if what in sorts:
                 yield from ((what, queue.name, queue.queue) for queue in queues)
