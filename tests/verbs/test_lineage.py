@@ -271,3 +271,13 @@ def test_no_worker_gets_a_parent_between_the_transactions_of_a_requeue(bench, do
 
     assert (len(answer.requeued), answer.passed_over) == (241, {})
     assert merged == ["done"] * 240
+
+
+def test_a_task_that_succeeded_can_be_run_again_and_followed(bench):
+    dead = bench.dead()
+    done = bench.store.requeue(dead)
+    bench.ok(bench.claim())
+
+    again = bench.store.requeue(dead)
+
+    assert bench.store.task(done, follow=True).task_id == again != done

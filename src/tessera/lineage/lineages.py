@@ -98,7 +98,7 @@ def successors(tx: Transaction, rows: Iterable[TaskRow]) -> dict[int, str]:
 
 def current(tx: Transaction, task: TaskRow) -> TaskRow:
     """Return the current task of a task's lineage: the task itself unless it was requeued."""
-    if task.state not in FAILED:
+    if task.state not in ENDED:
         return task
     serial = Lineages(tx, [task.serial]).current(task.serial)
     return task if serial == task.serial else tx.one("task_numbered", serial=serial)
