@@ -8,7 +8,9 @@ Why: docs/decisions/schedules.md
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from itertools import chain
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -17,7 +19,7 @@ from tessera.access.grants import OWNER, Caller
 from tessera.core.canonical_json import json_text
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, TesseraError
-from tessera.core.limits import MISSED_SLOTS_MAX
+from tessera.core.limits import DUE_PER_SETTLE_MAX, MISSED_SLOTS_MAX
 from tessera.core.models import decode
 from tessera.core.states import ENDED
 from tessera.core.timestamps import rfc3339
@@ -31,32 +33,41 @@ from tessera.schedules.slot_clock import LATE_US, wall_clock
 from tessera.schedules.slots import Times, checked, latest_slots, next_slot
 from tessera.storage.port import Transaction
 
+_PAGE_CHARS_MAX: Final = 128 << 10  # of the task descriptions on a page, not counting the last one
 
-def settle_schedule(queue: int, tx: Transaction, runtime: Runtime) -> int:
-    """Make the tasks of a queue's first schedule that has a slot to settle. Returns how many."""
+
+def settle_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
+    """Create the tasks for one page of a queue's due schedules. Return the number of new tasks."""
     now = wall_clock(runtime)
-    row: ScheduleRow | None = tx.one("schedule_due", queue=queue, now=now, ahead=now + LATE_US)
-    if row is None:
-        return 0
-    try:
-        times = checked(times_of(row))
-    except InvalidRequest as refusal:  # such as a time zone that this machine does not know
-        runtime.reach("settle_schedule.read")
-        tx.save("save_schedule", replace(row, revision=row.revision + 1, paused=1))
-        data = {"schedule": row.name, "slots": [], "refusal": refusal.code}
-        tx.event("slots_skipped", row.queue, data=json_text(data))
-        return 0
-    task_ids = [f"{row.name}:{rfc3339(slot)[:19]}Z" for slot in _chosen(row, times, now)]
-    there = tasks.named(tx, task_ids) | removed_tasks.named(tx, task_ids)
-    made = plan(tx, runtime, OWNER, row, [task_id for task_id in task_ids if task_id not in there])
-    after = replace(
-        row, revision=row.revision + 1, settled_at=now, next_at=next_slot(times, now),
-        last_task_id=made.last_task_id,
+    due: list[ScheduleRow] = tx.all(
+        "schedules_due", queue=queue, now=now, ahead=now + LATE_US, limit=DUE_PER_SETTLE_MAX,
+        chars=_PAGE_CHARS_MAX,
     )  # fmt: skip
+    page: list[Slots] = []
+    invalid: list[tuple[ScheduleRow, InvalidRequest]] = []
+    room = DUE_PER_SETTLE_MAX
+    for row in due:
+        try:
+            times = checked(times_of(row))
+        except InvalidRequest as refusal:  # such as a time zone that this machine does not know
+            invalid.append((row, refusal))
+            continue
+        task_ids = [f"{row.name}:{rfc3339(slot)[:19]}Z" for slot in _chosen(row, times, now)]
+        page.append(Slots(replace(row, settled_at=now, next_at=next_slot(times, now)), task_ids))
+        room -= max(1, len(task_ids))
+        if room <= 0:
+            break
+    named = [task_id for slots in page for task_id in slots.task_ids]
+    there = tasks.named(tx, named) | removed_tasks.named(tx, named)
+    page = [Slots(one.row, [task_id for task_id in one.task_ids if task_id not in there]) for one in page]
+    made = plan(tx, runtime, OWNER, page)
     runtime.reach("settle_schedule.read")
 
-    tx.save("save_schedule", after)
-    made.write(tx, OWNER, row)
+    for row, error in invalid:
+        tx.save("save_schedule", replace(row, revision=row.revision + 1, paused=1))
+        data = {"schedule": row.name, "slots": [], "refusal": error.code}
+        tx.event("slots_skipped", row.queue, data=json_text(data))
+    made.write(tx, OWNER)
     runtime.reach("settle_schedule.written")
     return len(made.new.tasks)
 
@@ -77,59 +88,126 @@ def spec_of(task: str, task_id: str | None = None, depends_on: str | None = None
     return replace(spec, task_id=task_id, depends_on=[] if depends_on is None else [depends_on])
 
 
+class Slots(Struct, frozen=True):
+    """A schedule and the ids of the tasks that it is about to create, in order."""
+
+    row: ScheduleRow
+    task_ids: list[str]
+
+
+class Outcome(Struct, frozen=True):
+    """What becomes of one schedule's slots."""
+
+    row: ScheduleRow  # as it will be saved
+    skipped: Sequence[str]  # ids of tasks that are not created
+    replaced: int | None = None  # serial of the previous task, if the new one cancels it
+
+
 class Made(Struct, frozen=True):
-    """What a schedule is about to make, and what becomes of the task that it made before."""
+    """The tasks that some schedules are about to create or cancel."""
 
     new: NewTasks
-    last_task_id: str | None
+    outcomes: list[Outcome]
     cancelled: Cancellation | None = None
-    skipped: Sequence[str] = ()  # ids of tasks that are not made
-    refusal: TesseraError | None = None  # why none could be made
+    refusal: TesseraError | None = None  # why no task could be created; only with a single schedule
 
-    def write(self, tx: Transaction, caller: Caller, row: ScheduleRow) -> None:
-        """Make it so."""
+    def write(self, tx: Transaction, caller: Caller) -> None:
+        """Save the schedules, cancel the replaced tasks and add the new ones."""
+        if self.outcomes:
+            tx.save_all("save_schedule", [outcome.row for outcome in self.outcomes])
         if self.cancelled is not None:
-            reason = f"{self.new.task_ids[0]} takes its place"
-            carry_out(tx, self.cancelled, reason, caller.key_id)
+            successors = {outcome.replaced: outcome.row.last_task_id for outcome in self.outcomes}
+            for root in self.cancelled.roots:  # each has its own reason; what they share is written last
+                alone = replace(self.cancelled, roots=[root], waiters=[], running={})
+                carry_out(tx, alone, f"{successors[root.serial]} takes its place", caller.key_id)
+            carry_out(tx, replace(self.cancelled, roots=[]), "", caller.key_id)
         enqueue.add(tx, caller, self.new)
-        if self.skipped:
-            data = {"schedule": row.name, "slots": list(self.skipped)}
-            if self.refusal is not None:
-                data["refusal"] = self.refusal.code
-            tx.event("slots_skipped", row.queue, key_id=caller.key_id, data=json_text(data))
+        for outcome in self.outcomes:
+            if outcome.skipped:
+                data = {"schedule": outcome.row.name, "slots": list(outcome.skipped)}
+                if self.refusal is not None:
+                    data["refusal"] = self.refusal.code
+                tx.event("slots_skipped", outcome.row.queue, key_id=caller.key_id, data=json_text(data))
 
 
-def plan(tx: Transaction, runtime: Runtime, caller: Caller, row: ScheduleRow, task_ids: list[str]) -> Made:
-    """What a schedule makes under some new ids, in their order."""
-    before = _unfinished(tx, row) if task_ids else None
-    wanted = task_ids
+def plan(tx: Transaction, runtime: Runtime, caller: Caller, page: list[Slots]) -> Made:
+    """Plan the slots of several schedules together, with the same result as one after the other.
+
+    If one schedule is refused, or cancels a task that another one refers to, only the first part of the page
+    is planned. The other schedules stay due.
+    """
+    unfinished = _unfinished(tx, [slots.row for slots in page if slots.task_ids])
+    while True:
+        try:
+            made = _plan_together(tx, runtime, caller, page, unfinished)
+        except TesseraError as refusal:
+            if len(page) <= 1:
+                refused = [
+                    Outcome(replace(one.row, revision=one.row.revision + 1), one.task_ids) for one in page
+                ]
+                return Made(enqueue.plan(tx, runtime, caller, []), refused, refusal=refusal)
+        else:
+            if len(page) <= 1 or not _interfere(made, [unfinished.get(slots.row.name) for slots in page]):
+                return made
+        page = page[: len(page) // 2]
+
+
+def _plan_together(
+    tx: Transaction, runtime: Runtime, caller: Caller, page: list[Slots], unfinished: Mapping[str, TaskRow]
+) -> Made:
+    specs = [_specs(slots, unfinished.get(slots.row.name)) for slots in page]
+    new = enqueue.plan(tx, runtime, caller, list(chain.from_iterable(specs)))
+    created = {task.task_id for task in new.tasks}
+    resulting_ids = iter(new.task_ids)  # a unique key may give the id of an existing task
+    outcomes: list[Outcome] = []
+    replaced: list[TaskRow] = []
+    for slots, wanted in zip(page, specs, strict=True):
+        row, before = slots.row, unfinished.get(slots.row.name)
+        last_task_id = row.last_task_id if before is None else before.task_id
+        for _ in wanted:
+            last_task_id = next(resulting_ids)
+        after = replace(row, revision=row.revision + 1, last_task_id=last_task_id)
+        outcome = Outcome(after, slots.task_ids[: len(slots.task_ids) - len(wanted)])
+        if row.overlap == "cancel" and before is not None and wanted[-1].task_id in created:
+            replaced.append(before)
+            outcome = replace(outcome, replaced=before.serial)
+        outcomes.append(outcome)
+    return Made(new, outcomes, plan_cancellation(tx, replaced) if replaced else None)
+
+
+def _specs(slots: Slots, before: TaskRow | None) -> list[TaskSpec]:
+    """The tasks to enqueue for a schedule's slots, given its unfinished task."""
+    row, wanted = slots.row, slots.task_ids
     if row.overlap in ("skip", "cancel"):  # one at a time, so of several slots the last
-        wanted = [] if row.overlap == "skip" and before is not None else task_ids[-1:]
-    skipped = task_ids[: len(task_ids) - len(wanted)]
+        wanted = [] if row.overlap == "skip" and before is not None else wanted[-1:]
     specs: list[TaskSpec] = []
     previous = before.task_id if row.overlap == "wait" and before is not None else None
-    try:
-        for task_id in wanted:
-            specs.append(spec_of(row.task, task_id, previous))
-            previous = task_id if row.overlap == "wait" else None
-        new = enqueue.plan(tx, runtime, caller, specs)
-    except TesseraError as refusal:
-        nothing = enqueue.plan(tx, runtime, caller, [])
-        return Made(nothing, row.last_task_id, skipped=task_ids, refusal=refusal)
-    cancelled = None
-    if row.overlap == "cancel" and before is not None and new.tasks:
-        cancelled = plan_cancellation(tx, [before])
-    last_task_id = row.last_task_id if before is None else before.task_id
-    return Made(new, new.task_ids[-1] if new.task_ids else last_task_id, cancelled, skipped)
+    for task_id in wanted:
+        specs.append(spec_of(row.task, task_id, previous))
+        previous = task_id if row.overlap == "wait" else None
+    return specs
 
 
-def _unfinished(tx: Transaction, row: ScheduleRow) -> TaskRow | None:
-    """The task that a schedule's next one would overlap, if that matters to it."""
-    if row.last_task_id is None or row.overlap == "allow":
-        return None
-    found = tx.one("unfinished_of_schedule", task_id=row.last_task_id, beginning=f"{row.name}:")
-    task: TaskRow | None = None if found is None else tx.one("task_named", task_id=found.value)
-    return None if task is None or task.state in ENDED else task
+def _interfere(made: Made, unfinished: list[TaskRow | None]) -> bool:
+    """Whether one schedule cancels the unfinished task of another. Unique keys can make them share one."""
+    if made.cancelled is None:
+        return False
+    affected = [task for task in unfinished if task is not None and task.serial in made.cancelled.family]
+    return len(affected) != len({task.serial for task in made.cancelled.roots})
+
+
+def _unfinished(tx: Transaction, rows: list[ScheduleRow]) -> dict[str, TaskRow]:
+    """The task that each schedule's next one would overlap, by name, where the overlap policy needs it."""
+    asked = [(row.name, row.last_task_id) for row in rows if row.last_task_id and row.overlap != "allow"]
+    if not asked:
+        return {}
+    newest = {one.name: one.task_id for one in tx.all("unfinished_of_schedules", schedules=json_text(asked))}
+    found = tasks.each_known(tx, list(newest.values())) if newest else {}
+    return {
+        name: task
+        for name, task_id in newest.items()
+        if (task := found.get(task_id)) is not None and task.state not in ENDED
+    }
 
 
 def _chosen(row: ScheduleRow, times: Times, now: int) -> list[int]:

@@ -28,3 +28,10 @@ class SlotClock(Row, frozen=True):
 
     next_at: int | None
     settled_at: int | None
+
+
+class ScheduleTask(Row, frozen=True):
+    """An unfinished task of a schedule."""
+
+    name: str
+    task_id: str

@@ -62,15 +62,14 @@ def run_schedule(tx: Transaction, runtime: Runtime, caller: Caller, ask: Schedul
     """
     grants.is_admin(caller)
     row = _known(tx, caller, ask)
-    made = making.plan(tx, runtime, caller, row, [runtime.new_id(f"{row.name}:now_")])
+    made = making.plan(tx, runtime, caller, [making.Slots(row, [runtime.new_id(f"{row.name}:now_")])])
     if made.refusal is not None:
         raise made.refusal
     runtime.reach("run_schedule.read")
     if not made.new.tasks:
-        return EnqueuedBefore(task_id=made.last_task_id or "")
+        return EnqueuedBefore(task_id=made.outcomes[0].row.last_task_id or "")
 
-    tx.save("save_schedule", replace(row, revision=row.revision + 1, last_task_id=made.last_task_id))
-    made.write(tx, caller, row)
+    made.write(tx, caller)
     runtime.reach("run_schedule.written")
     return Enqueued(task_id=made.new.task_ids[-1])
 

@@ -44,6 +44,6 @@ def next_due(tx: Transaction, runtime: Runtime, queue: int) -> int | None:
 
 
 def _settle(queue: int, tx: Transaction, runtime: Runtime) -> int:
-    from tessera.schedules.making import settle_schedule  # here, for most claims make no task
+    from tessera.schedules.making import settle_schedules  # here, for most claims make no task
 
-    return settle_schedule(queue, tx, runtime)
+    return settle_schedules(queue, tx, runtime)

@@ -2,7 +2,8 @@
 -- row: SlotClock
 -- remembered until: save_schedule, remove_schedule
 -- When the next slot of a queue's schedules is, and when one of them was last settled.
-select min(next_at) as next_at, max(settled_at) as settled_at from schedules where queue = :queue and paused = 0;
+select (select min(next_at) from schedules where queue = :queue and paused = 0) as next_at,
+  (select max(settled_at) from schedules where queue = :queue and paused = 0) as settled_at;
 
 -- name: slot_clock_of_all
 -- row: SlotClock
@@ -13,14 +14,29 @@ select min(next_at) as next_at, max(settled_at) as settled_at from schedules whe
 -- row: Scalar
 -- The queues with a schedule that has a slot to settle, or was settled in what is the future (`ahead`) by a clock that
 -- has been put back since.
-select distinct queue as value from schedules
-where paused = 0 and (next_at <= :now or settled_at > :ahead) order by queue;
+select q.queue as value from queues q
+where (select min(next_at) from schedules where queue = q.queue and paused = 0) <= :now
+   or (select max(settled_at) from schedules where queue = q.queue and paused = 0) > :ahead
+order by q.queue;
 
--- name: schedule_due
+-- name: schedules_due
 -- row: ScheduleRow
--- The first such schedule of a queue.
-select s.* from schedules s
-where s.queue = :queue and s.paused = 0 and (s.next_at <= :now or s.settled_at > :ahead) order by s.name limit 1;
+-- A page of a queue's due schedules, longest due first. It ends after about `chars` characters of task descriptions.
+select name, revision, queue, task, cron, timezone, every_seconds, missed, overlap, paused, settled_at, next_at,
+  last_task_id
+from (
+  select p.*, sum(length(p.task)) over (order by p.next_at, p.name) - length(p.task) as chars_before
+  from (
+    select * from (
+      select * from schedules where queue = :queue and paused = 0 and next_at <= :now
+      order by next_at, name limit :limit) due
+    union all
+    select * from (
+      select * from schedules
+      where queue = :queue and paused = 0 and settled_at > :ahead and (next_at is null or next_at > :now)
+      order by settled_at, name limit :limit) ahead
+  ) p
+) page where chars_before < :chars order by next_at, name;
 
 -- name: schedule_named
 -- row: ScheduleRow
@@ -50,17 +66,19 @@ where schedules.revision = excluded.revision - 1;
 -- A schedule that makes no more tasks.
 delete from schedules where name = :name and revision = :revision;
 
--- name: unfinished_of_schedule
--- row: Text
--- The task that a schedule's next one would overlap: its last one, or one that this was requeued as. Behind a cancelled
--- task whose id begins as the schedule's do, the one that it has waited for counts too.
-with recursive earlier (serial, state, task_id) as (
-  select serial, state, task_id from tasks where task_id = :task_id
-  union select t.serial, t.state, t.task_id
+-- name: unfinished_of_schedules
+-- row: ScheduleTask
+-- The tasks that the next task of some schedules would overlap, oldest first: a schedule's last task, or one that it was
+-- requeued as. If a task of the schedule was cancelled, the one that it waited for counts too. `schedules` is a JSON
+-- array of pairs: name and last task id.
+with recursive earlier (name, serial, state, task_id) as (
+  select j.value ->> 0, t.serial, t.state, t.task_id
+  from json_each(:schedules) j cross join tasks t on t.task_id = j.value ->> 1
+  union select x.name, t.serial, t.state, t.task_id
   from earlier x cross join task_deps d on d.dependent = x.serial cross join tasks t on t.serial = d.dependency
-  where x.state = 5 and substr(x.task_id, 1, length(cast(:beginning as text))) = :beginning
-), later (serial, state, task_id) as (
-  select x.serial, x.state, x.task_id from earlier x
-  union select t.serial, t.state, t.task_id from later l cross join tasks t on t.requeued_from = l.serial
+  where x.state = 5 and substr(x.task_id, 1, length(x.name) + 1) = x.name || ':'
+), later (name, serial, state, task_id) as (
+  select x.name, x.serial, x.state, x.task_id from earlier x
+  union select l.name, t.serial, t.state, t.task_id from later l cross join tasks t on t.requeued_from = l.serial
 )
-select l.task_id as value from later l where l.state < 3 order by l.serial desc limit 1;
+select l.name, l.task_id from later l where l.state < 3 order by l.serial;

@@ -148,11 +148,15 @@ class Overdue(Exception):
     """A verb found something that has fallen due. Its engine settles that in a transaction of its own, then
     runs the verb again: this is how a claim reaps first, and how a lapse is kept though the caller is
     refused. Raised before the verb's first write only.
+
+    If several steps are given, the engine runs them in order before it reruns the operation. A step may find
+    nothing left to do, and steps may be dropped after a rollback.
     """
 
-    def __init__(self, settle: Settle) -> None:
+    def __init__(self, settle: Settle, *more: Settle) -> None:
         super().__init__("settle first")
         self.settle = settle
+        self.more = more
 
 
 class NotThereYet(Unavailable):

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 from tessera.core.loggers import logger
-from tessera.storage.port import Verb
+from tessera.storage.port import Overdue, Verb
 
 if TYPE_CHECKING:
     import asyncio
@@ -18,12 +19,22 @@ _is_patient = attrgetter("patient")
 AGAIN = object()  # an attempt's answer: what is settled stays, run the verb again in the next turn
 
 
+class Backlog:
+    """The settle steps that must run before an operation is retried, kept from one turn to the next."""
+
+    __slots__ = ("passed_over", "steps")
+
+    def __init__(self, overdue: Overdue) -> None:
+        self.steps = deque((overdue.settle, *overdue.more))
+        self.passed_over: set[int] = set()  # queues whose overdue work cannot be processed now
+
+
 class Job:
     """A verb on its way: what to run, then what came out."""
 
     __slots__ = (
-        "answer", "args", "number", "outcome", "patient", "presses", "provisional", "settled", "since",
-        "until", "verb",
+        "answer", "args", "backlog", "number", "outcome", "patient", "presses", "provisional", "settled",
+        "since", "until", "verb",
     )  # fmt: skip
 
     def __init__(
@@ -38,6 +49,7 @@ class Job:
         self.presses = getattr(verb, "presses", False)  # it goes before others
         self.number = 0  # the commit that must be on disk before the answer is given
         self.settled = 0
+        self.backlog: Backlog | None = None  # while the operation is between two turns
         self.since: int | None = None  # when it first found the store locked by another process
         self.until: int | None = None  # when it stops waiting for a database that does not answer
 

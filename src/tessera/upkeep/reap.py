@@ -23,12 +23,11 @@ def reap(tx: Transaction, runtime: Runtime, caller: Caller, ask: Nothing) -> Rea
     All of it is done in small transactions before this one, so a crash loses nothing.
     """
     grants.is_admin(caller)
-    for row in tx.all("overdue_queues", now=tx.now):
-        if not tx.quiet(row.value):
-            raise Overdue(partial(overdue.settle_queue, row.value))
+    if queues := [row.value for row in tx.all("overdue_queues", now=tx.now) if not tx.quiet(row.value)]:
+        raise Overdue(*(partial(overdue.settle_queue, queue) for queue in queues))
     now = slot_clock.wall_clock(runtime)
-    for row in tx.all("queues_with_slots", now=now, ahead=now + slot_clock.LATE_US):
-        raise Overdue(partial(making.settle_schedule, row.value))
+    if due := tx.all("queues_with_slots", now=now, ahead=now + slot_clock.LATE_US):
+        raise Overdue(*(partial(making.settle_schedules, row.value) for row in due))
     if tx.one("upload_left_behind", now=tx.now) is not None:
         raise Overdue(stored_blobs.sweep)
     if index.left(tx):

@@ -37,7 +37,7 @@ from tessera.storage.postgres.row_locks import Named
 from tessera.storage.postgres.rows import Opening
 from tessera.storage.postgres.statements import Asked, Link
 from tessera.storage.postgres.transaction import PostgresTransaction
-from tessera.storage.verb_jobs import AGAIN, Job, run_grouped
+from tessera.storage.verb_jobs import AGAIN, Backlog, Job, run_grouped
 
 log = logging.getLogger("tessera.storage")
 
@@ -174,16 +174,21 @@ class Writer(Batching):
     def _settling(self, job: Job, verb: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         """Run a verb, settling first what it finds overdue."""
         tx = self._transaction
-        tx.passed_over.clear()
+        backlog, job.backlog = job.backlog, None
+        tx.passed_over = set() if backlog is None else backlog.passed_over
         for _ in range(SETTLES_PER_TURN_MAX):
-            try:
-                return self._locking(job, lambda: verb(tx, self.runtime, *args))
-            except Overdue as overdue:
-                assert not tx.wrote, "a verb may not find something overdue after its first write"
-                job.settled += self._locking(job, partial(overdue.settle, tx, self.runtime))
-            except TesseraError as refusal:
-                assert not tx.wrote, "a verb may not refuse after its first write"
-                return refusal
+            if backlog is None or not backlog.steps:
+                try:
+                    return self._locking(job, lambda: verb(tx, self.runtime, *args))
+                except Overdue as overdue:
+                    assert not tx.wrote, "a verb may not find something overdue after its first write"
+                    backlog = Backlog(overdue)
+                except TesseraError as refusal:
+                    assert not tx.wrote, "a verb may not refuse after its first write"
+                    return refusal
+            job.settled += self._locking(job, partial(backlog.steps.popleft(), tx, self.runtime))
+        assert backlog is not None
+        job.backlog, backlog.passed_over = backlog, tx.passed_over
         return AGAIN
 
     def _locking(self, job: Job, step: Callable[[], Any]) -> Any:

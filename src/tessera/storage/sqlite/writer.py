@@ -29,7 +29,7 @@ from tessera.storage.sqlite.lasting_locks import LastingLocks, hold, let_go
 from tessera.storage.sqlite.migrate import migrate
 from tessera.storage.sqlite.prepared_statements import Remembered, prepare
 from tessera.storage.sqlite.wal import Wal
-from tessera.storage.verb_jobs import AGAIN, Job, run_grouped
+from tessera.storage.verb_jobs import AGAIN, Backlog, Job, run_grouped
 
 log = logger("tessera.storage")
 _AT_ONCE: Final = 16  # events in one statement: to look a statement up takes a third of a row's time
@@ -174,17 +174,24 @@ class Writer:
         """Run a verb, settling first what it finds overdue."""
         tx = self._transaction
         tx.passed_over.clear()
+        if (backlog := job.backlog) is not None:
+            job.backlog = None
+            tx.passed_over.update(backlog.passed_over)
         for _ in range(SETTLES_PER_TURN_MAX):
-            tx.renew(job.settled)
-            try:
-                return verb(tx, self.runtime, *args)
-            except Overdue as overdue:
-                assert not tx.wrote, "a verb may not find something overdue after its first write"
+            if backlog is None or not backlog.steps:
                 tx.renew(job.settled)
-                job.settled += overdue.settle(tx, self.runtime)
-            except TesseraError as refusal:
-                assert not tx.wrote, "a verb may not refuse after its first write"
-                return refusal
+                try:
+                    return verb(tx, self.runtime, *args)
+                except Overdue as overdue:
+                    assert not tx.wrote, "a verb may not find something overdue after its first write"
+                    backlog = Backlog(overdue)
+                except TesseraError as refusal:
+                    assert not tx.wrote, "a verb may not refuse after its first write"
+                    return refusal
+            tx.renew(job.settled)
+            job.settled += backlog.steps.popleft()(tx, self.runtime)
+        assert backlog is not None
+        job.backlog, backlog.passed_over = backlog, set(tx.passed_over)
         return AGAIN
 
     def commit(self) -> int:
