@@ -12,6 +12,7 @@ from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import canonical, json_text
 from tessera.core.clock_and_chance import Runtime
+from tessera.core.cron_syntax import reject_oversized_steps
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.core.models import NULL, ListNames
@@ -114,6 +115,8 @@ def _changed(before: ScheduleRow | None, ask: DefineSchedule, now: int) -> Sched
     if ask.timezone is not UNSET:
         times = replace(times, timezone=ask.timezone)
     checked(times)
+    if times.cron is not None and times.cron != before.cron:  # a stored expression stays valid
+        reject_oversized_steps(times.cron)
     given: dict[str, Any] = {
         name: value for name in ("missed", "overlap", "paused") if (value := getattr(ask, name)) is not UNSET
     }

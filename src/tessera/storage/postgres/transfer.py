@@ -86,8 +86,8 @@ class _End:
             raise
 
     def rows(self, table: Table, start: Row | None = None) -> Iterator[Row]:
-        values = "value, words" if table.name == "meta" else ", ".join(table.columns[1:])
-        asked = f"select {table.columns[0]}, {values} from {table.name} {after(table, start, lambda _: '%s')}"
+        columns = ", ".join([table.columns[0], "value", "words"] if table.name == "meta" else table.columns)
+        asked = f"select {columns} from {table.name} {after(table, start, lambda _: '%s')}"
         with told(), self.connection.transaction(), self.connection.cursor("moving") as cursor:
             cursor.itersize = _HEAVY_AT_ONCE if table.is_heavy else _ROWS_AT_ONCE
             for row in cursor.execute(asked.encode(), start or ()):

@@ -1,0 +1,34 @@
+"""A cron step larger than its field is rejected for new schedules and tolerated in stored ones."""
+
+from __future__ import annotations
+
+from contextlib import closing
+
+import apsw
+from verbs.bench import Bench
+from verbs.refusals import refused
+
+TASK = {"queue": "q", "kind": "k", "brief": {}}
+OVERSIZED = "*/90 * * * *"
+
+
+def test_a_new_expression_is_rejected(bench: Bench) -> None:
+    error = refused(bench, "invalid_request", bench.store.define_schedule, "s", task=TASK, cron=OVERSIZED)
+    assert "--every 90m" in error.detail
+
+
+def test_a_stored_expression_keeps_working(bench: Bench) -> None:
+    """It can be defined again unchanged, paused and resumed, and it stays due every hour."""
+    bench.store.define_schedule("s", task=TASK, cron="0 * * * *", missed="all", overlap="allow")
+    with closing(apsw.Connection(str(bench.path))) as connection:
+        connection.execute("update schedules set cron = ?", (OVERSIZED,))
+    store = bench.reopened()
+
+    store.define_schedule("s", task=TASK, cron=OVERSIZED)
+    store.pause_schedule("s")
+    store.resume_schedule("s")
+    bench.world.pass_seconds(3 * 3_600)
+    store.reap()
+
+    assert len(store.tasks("q").tasks) == 3
+    refused(bench, "invalid_request", store.define_schedule, "s", cron="*/120 * * * *")
