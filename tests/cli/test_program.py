@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tessera.cli.run_program import STDOUT_BYTES_MAX, Verdict, judge
-from tessera.cli.safe_text import cut_front, shortened, visible
+from tessera.cli.safe_text import shortened, visible
 from tessera.core.limits import ERROR_BYTES_MAX
 
 
@@ -95,12 +95,6 @@ def test_a_silent_failure_says_how_it_ended(code, words) -> None:
 def test_a_failure_told_on_stdout_is_the_error() -> None:
     """Some programs, Claude Code among them, say on stdout why they failed."""
     assert judge(1, b"Credit balance is too low\n", b"\n").error == "Credit balance is too low\n"
-
-
-def test_cut_front_keeps_a_short_text() -> None:
-    """A text within the size stays as it is."""
-    assert cut_front("aé", 3) == "aé"
-    assert cut_front("aé", 1) == ""
 
 
 def test_visible_and_shortened() -> None:

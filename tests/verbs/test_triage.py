@@ -139,7 +139,7 @@ def test_a_key_finds_what_it_covers(town: Bench) -> None:
 def test_failures_are_grouped_by_what_went_wrong(town: Bench) -> None:
     """Errors are alike that differ in numbers, ids, paths, addresses and times; a requeued task is none."""
     for n in range(3):
-        broken(town, f"HTTP 50{n} from https://api.example/v1/{n} after {n}.5 s")
+        broken(town, f"HTTP 502 from https://api.example/v1/{n} after {n}.5 s")
     trace = 'Traceback (most recent call last):\n  File "/tmp/a{n}.py", line {n}\nKeyError: {n}'
     for n in range(2):
         broken(town, trace.format(n=n), "other" if n else "q")

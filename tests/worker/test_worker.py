@@ -131,7 +131,7 @@ def test_a_task_is_given_back(place) -> None:
         (KeyError("colour"), "KeyError: 'colour'"),
         (Failed("it rained"), "it rained"),
         (StopIteration("over"), "RuntimeError: StopIteration: over"),
-        (ValueError("€" * ERROR_BYTES_MAX), "ValueError: " + "€" * ((ERROR_BYTES_MAX - 12) // 3)),
+        (ValueError("x\n" + "€" * ERROR_BYTES_MAX), "ValueError: x\n" + "€" * ((ERROR_BYTES_MAX - 14) // 3)),
         (ValueError("\ud800"), "ValueError: ?"),
         (SystemExit(3), "SystemExit: 3"),
     ],

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from tessera.triage.causes import cause_of
+
 FAILURES_AT_FIRST: Final = 3  # alike, while the command has not succeeded for any task
 FAILURES_LATER: Final = 10  # alike and in a row, after a success: a few tasks may be at fault themselves
 PAUSE_SECONDS: Final = 1.0  # before a task that was given back is claimed again, so that others come first
@@ -36,12 +38,13 @@ class CircuitBreaker:
         self._has_succeeded = True
         self._failures = 0
 
-    def failed(self, cause: str | None) -> None:
-        """The command has failed. `cause` is what seems wrong with the set-up, if anything does."""
-        if cause is None:
+    def failed(self, error: str | None) -> None:
+        """Count a failure. `error` says what seems wrong with the set-up; it is None if nothing does."""
+        if error is None:
             if self._has_succeeded:
                 self._failures = 0
             return
+        cause = cause_of(error)
         self._failures = self._failures + 1 if cause == self._cause else 1
         self._cause = cause
 

@@ -13,12 +13,13 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Final
 
-from tessera.cli.safe_text import cut_front, json_value, shortened
-from tessera.core.limits import ERROR_BYTES_MAX, OUTPUT_BYTES_MAX
+from tessera.cli.safe_text import json_value, shortened
+from tessera.core.limits import OUTPUT_BYTES_MAX
 from tessera.core.process_group import Leash
 from tessera.core.temporary_folders import Scratch
 from tessera.core.text_decoding import NotText, decoded, encoding_of
 from tessera.swarm.agent_runs import AgentRun, run_in
+from tessera.triage.causes import ANALYZED_BYTES_MAX, truncate_error
 
 FOLDERS: Final = "tessera-work."  # how the names of private directories begin
 STDOUT_BYTES_MAX: Final = 4 * OUTPUT_BYTES_MAX  # white space and escapes may fall away; beyond, nobody looks
@@ -89,7 +90,7 @@ def _why(code: int, stdout: bytes, stderr: bytes, run: AgentRun | None) -> str:
         return run.error
     for printed in (stderr, stdout):
         if printed.strip():
-            return cut_front(printed.decode(encoding_of(printed), errors="replace"), ERROR_BYTES_MAX)
+            return truncate_error(printed.decode(encoding_of(printed), errors="replace"), keep_end=True)
     if code > 0:
         return f"the command ended with exit code {code} and wrote nothing"
     return f"the command was killed by {signal.Signals(-code).name} and wrote nothing"
@@ -201,7 +202,7 @@ class Program:
 
 
 def _end_of(file: Any) -> bytes:
-    """As much from the end of a file as an error may have, and some more: it is cut between characters."""
+    """Read as much from the end of a file as is searched for the cause of an error."""
     size = file.seek(0, os.SEEK_END)
-    file.seek(max(0, size - 2 * ERROR_BYTES_MAX))
+    file.seek(max(0, size - ANALYZED_BYTES_MAX))
     return bytes(file.read())

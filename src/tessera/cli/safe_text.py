@@ -28,8 +28,3 @@ def shortened(text: str, width: int) -> str:
     """One visible line of at most `width` characters."""
     line = visible(" ".join(text.split()))
     return line if len(line) <= width else line[: width - 1] + "…"
-
-
-def cut_front(text: str, size: int) -> str:
-    """The end of a text, at most `size` UTF-8 bytes and never half a character."""
-    return text.encode()[-size:].decode(errors="ignore") if size else ""

@@ -10,6 +10,7 @@ from tessera import models
 from tessera.cli import text_layout
 from tessera.cli.safe_text import shortened
 from tessera.cli.text_layout import Group, Shown, Text
+from tessera.triage.causes import telling_line
 
 TITLE: Final = 50
 ERROR: Final = 70
@@ -29,7 +30,7 @@ def found(answer: models.FoundTasks) -> Shown:
 def _last_word(task: models.FoundTask) -> str:
     if task.requeued_as:
         return f"requeued as {task.requeued_as}"
-    return shortened(task.progress or task.last_error or "", ERROR)
+    return shortened(task.progress or (telling_line(task.last_error) if task.last_error else ""), ERROR)
 
 
 def count(answer: models.TaskCount) -> Shown:

@@ -81,7 +81,8 @@ class Carry:
         """Whether a failure is not the task's. Raises `Unfit` when the worker has to stop."""
         if verdict.setup is not None and not await asyncio.to_thread(_is_live, context.store, context.lease):
             return False  # the command has ended its lease by itself: what it printed is no output
-        breaker.failed(verdict.setup)
+        no_model = verdict.setup is not None and verdict.run is not None and verdict.run.reached_no_model
+        breaker.failed(verdict.error if no_model else verdict.setup)  # `setup` has only its beginning
         if verdict.setup is None or not breaker.spares_tasks:
             return False
         says = verdict.setup

@@ -5,7 +5,6 @@ failure after the other. The first two are in the store, so they count for every
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -20,6 +19,7 @@ from tessera.core.timestamps import instant_us, rfc3339
 from tessera.library import Tessera
 from tessera.swarm.permissions import ALLOW, ANSWER_SCHEMA
 from tessera.swarm.task_costs import TOKENS, USD, amount
+from tessera.triage.causes import cause_of, telling_line
 
 QUEUE: Final = "agent-limits"  # of the questions about budgets; the pauses of accounts are on it, too
 ACCOUNT: Final = "account:"
@@ -30,7 +30,6 @@ SLOW_AFTER_TASKS: Final = 3  # that have failed in a row with the same error
 STOP_AFTER_TASKS: Final = 5
 SLOW_SECONDS: Final = 2  # twice as many after each further one
 ERROR_CHARS_SHOWN: Final = 300
-_NUMBERS: Final = re.compile(r"\w*\d\w*")  # ids and times, which differ in errors that are the same
 
 
 class Budget(Struct, frozen=True, forbid_unknown_fields=True):
@@ -128,7 +127,7 @@ class AgentLimits:
 
     def failed(self, task_id: str, error: str) -> None:
         """An attempt has failed. If other tasks have failed in the same way, the fault is hardly theirs."""
-        if _NUMBERS.sub("", error) != _NUMBERS.sub("", self._error):
+        if cause_of(error) != cause_of(self._error):
             self._failed.clear()
         self._error = error
         self._failed.add(task_id)
@@ -145,7 +144,7 @@ class AgentLimits:
         if self._stopped_by is not None:
             what = (
                 f"May the agents of {self._worker} go on? {STOP_AFTER_TASKS} tasks in a row have failed with:"
-                f" {self._error[:ERROR_CHARS_SHOWN]}"
+                f" {telling_line(self._error)[:ERROR_CHARS_SHOWN]}"
             )
             with suppress(Forbidden, NotFound):  # under this key nobody can be asked
                 if self._answer(self._stopped_by, what) != ALLOW:

@@ -1,7 +1,6 @@
-"""What went wrong, in one line, and which failures are alike. Pure: an error's text in, words out.
+"""The one definition of "the same error": two errors are the same if `cause_of` returns the same id.
 
-Two errors are alike if their telling lines are equal once numbers, ids, paths, addresses and times are taken
-out.
+The id is a hash of the error's key lines (`error_lines`) without their variable parts (`error_signature`).
 """
 
 from __future__ import annotations
@@ -9,58 +8,83 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Iterable
-from functools import lru_cache
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from tessera.core.limits import ERROR_SHOWN_CHARS_MAX
-from tessera.triage.models import FailureGroup
+from tessera.core.limits import ERROR_BYTES_MAX, ERROR_SHOWN_CHARS_MAX
+from tessera.triage.error_lines import key_lines
+from tessera.triage.error_signature import signature
+
+if TYPE_CHECKING:
+    from tessera.triage.models import FailureGroup
 
 NO_ERROR: Final = "no error was given"
-_TELLS: Final = re.compile(
-    r"error|exception|fail|fatal|panic|denied|refused|time[d ]*out|not found|cannot|killed|lapsed|limit",
-    re.IGNORECASE,
-)
-_TRACEBACK: Final = "Traceback (most recent call last)"
-# What differs between two failures of one kind, in the order in which it is taken out.
-_TAKEN_OUT: Final = (
-    (re.compile(r"\x1b\[[0-9;]*m"), ""),
-    (re.compile(r"\b[a-z][a-z0-9+.-]*://[^\s'\"<>)]+", re.IGNORECASE), "<address>"),
-    (re.compile(r"\b\d{4}-\d\d-\d\d(?:[T ]\d\d:\d\d(?::\d\d(?:[.,]\d+)?)?(?:Z|[+-]\d\d:?\d\d)?)?"), "<time>"),
-    (re.compile(r"\b\d{1,2}:\d\d(?::\d\d(?:[.,]\d+)?)?\b"), "<time>"),
-    (re.compile(r"\b[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", re.IGNORECASE), "<id>"),
-    (re.compile(r"(?:\b[A-Za-z]:|(?<![\w<]))(?:[\w.@~-]*[\\/]){1,}[\w.@~-]+(?::\d+)*"), "<path>"),
-    (re.compile(r"\b(?:0x|[a-z]{1,3}_)?(?=[a-f]*[0-9])[0-9a-f]{7,}\b", re.IGNORECASE), "<id>"),
-    (re.compile(r"[-+]?\d+(?:[.,_]\d+)*"), "<n>"),
-)  # fmt: skip
+ANALYZED_BYTES_MAX: Final = 256 << 10  # of an error before it is truncated
+_TRUNCATED: Final = re.compile(r"([^\n]*+)\n\[truncated; cause ([0-9a-f]{12})\]\n")
+_CACHED_MAX: Final = 20_000
+_cached: Final[
+    dict[bytes, str]
+] = {}  # by the error's hash: the web UI groups the same errors every few seconds
 
 
 def telling_line(error: str | None) -> str:
-    """The line of an error that says what went wrong: of a Python traceback the last that is not indented,
-    else the first that sounds like an error, else the first.
-    """
-    lines = [line.rstrip() for line in (error or "").splitlines() if line.strip()]
-    if not lines:
-        return NO_ERROR
-    outer = [line for line in lines if not line[0].isspace()] or lines
-    if any(_TRACEBACK in line for line in lines):
-        found = outer[-1]
-    else:
-        found = next((line for line in outer if _TELLS.search(line)), outer[0])
-    return found.strip()[:ERROR_SHOWN_CHARS_MAX]
+    """Summarize an error in one line: its exception, its first failed test or its first error message."""
+    if truncated := _TRUNCATED.match(error or ""):
+        error = truncated[1]
+    first, *others = key_lines(error or "") or [NO_ERROR]
+    more = f" (and {len(others):,} more)" if others and first.startswith(("FAILED ", "ERROR ")) else ""
+    return first[: ERROR_SHOWN_CHARS_MAX - len(more)] + more
 
 
 def cause_of(error: str | None) -> str:
-    """The name of all failures that are alike: twelve hex digits."""
-    return _cause_of_line(telling_line(error))
+    """Return the id, twelve hex digits, that all occurrences of the same error share."""
+    error = error or ""
+    if truncated := _TRUNCATED.match(error):
+        return truncated[2]
+    key = _sha256(error)
+    cause = _cached.get(key)
+    if cause is None:
+        if len(_cached) >= _CACHED_MAX:
+            _cached.clear()
+        signatures = set(map(signature, key_lines(error) or [NO_ERROR]))
+        cause = _cached[key] = _sha256("\n".join(sorted(signatures))).hex()[:12]
+    return cause
 
 
-@lru_cache(maxsize=10_000)  # a page that is looked at again meets the same errors
-def _cause_of_line(line: str) -> str:
-    for pattern, word in _TAKEN_OUT:
-        line = pattern.sub(word, line)
-    return hashlib.sha256(" ".join(line.casefold().split()).encode()).hexdigest()[:12]
+def truncate_error(error: str, *, keep_end: bool = False) -> str:
+    """Shorten an error to what a task can store, without changing its cause.
+
+    Keeps the beginning, or with `keep_end` the end. If that part alone would have another cause, it is
+    preceded by the whole error's summary and cause id.
+    """
+    data = error.encode(errors="replace")
+    if len(data) <= ERROR_BYTES_MAX:
+        return data.decode()
+    half = ANALYZED_BYTES_MAX // 2
+    whole = (data if len(data) <= 2 * half else data[:half] + b"\n" + data[-half:]).decode(errors="ignore")
+
+    def part(size: int) -> str:
+        return (data[-size:] if keep_end else data[:size]).decode(errors="ignore")
+
+    cause = cause_of(whole)
+    if cause_of(plain := part(ERROR_BYTES_MAX)) == cause:
+        return plain
+    header = f"{telling_line(whole)}\n[truncated; cause {cause}]\n"
+    return header + part(ERROR_BYTES_MAX - len(header.encode()))
+
+
+def error_excerpt(error: str) -> str:
+    """Shorten an error for a list: its beginning, or its summary if the beginning does not contain that."""
+    beginning = error[:ERROR_SHOWN_CHARS_MAX]
+    if beginning == error:
+        return error
+    summary = telling_line(error)
+    return beginning if telling_line(beginning) == summary else summary
+
+
+def _sha256(text: str) -> bytes:
+    return hashlib.sha256(text.encode(errors="replace")).digest()
 
 
 def merged(groups: Iterable[FailureGroup]) -> list[FailureGroup]:

@@ -14,8 +14,9 @@ from typing import Any, Final
 from tessera.core import errors
 from tessera.core.canonical_json import canonical, receipt_hash, strict_json
 from tessera.core.clock_and_chance import Runtime
-from tessera.core.limits import ERROR_BYTES_MAX, OUTPUT_BYTES_MAX, SECOND_US
+from tessera.core.limits import OUTPUT_BYTES_MAX, SECOND_US
 from tessera.queue.models import Lease, Receipt
+from tessera.triage.causes import truncate_error
 from tessera.worker import reports
 from tessera.worker.context import Context
 from tessera.worker.held_lease import NO_ANSWER, Holding, Kept
@@ -186,7 +187,7 @@ class Attempt:
         return self._report(reports.DONE, receipt=receipt)
 
     async def _failed(self, why: str) -> Report:
-        error = cut(why, ERROR_BYTES_MAX)
+        error = truncate_error(why)
         receipt = await self._holding.hand_in(False, None, error)
         if receipt.replayed and receipt.ok:
             return self._report(reports.HANDED_BACK)
@@ -210,8 +211,3 @@ class Attempt:
     ) -> Report:  # fmt: skip
         seconds = (self._runtime.elapsed_us() - self._start_us) / SECOND_US
         return Report(self._holding.lease, word, seconds, why, receipt, result_lost)
-
-
-def cut(text: str, size: int) -> str:
-    """The beginning of a text, at most `size` UTF-8 bytes, never half a character, no lone surrogate."""
-    return text.encode(errors="replace")[:size].decode(errors="ignore")
