@@ -273,6 +273,7 @@ _IN_ONE: Final[dict[str, str]] = {
     "DeadEnd.score": "How alike it is, from 0 to 1.",
     "Details.brief": "What is to be done, in words.",
     "Details.input": "What comes with the brief: any JSON.",
+    "ExportEntries.format": "2 for a complete export. 1 omits what readers of format 1 would reject.",
     "ExportEntries.queues": "Names of queues with commas between; left out: all.",
     "Event.data": "What else belongs to it.",
     "Dismissed.dismissed": "The tasks that were dismissed.",
