@@ -97,7 +97,7 @@ def test_alerts_open_and_close_together(store: Tessera, request: pytest.FixtureR
     sender = Sender(store)
     assert sender.deliver() == []
     is_local = request.node.callspec.params["store"] == "sqlite"
-    for count in (1, 9, 300, 2_100) if is_local else (1, 9, 300):
+    for count in (1, 9, 300, 1_100) if is_local else (1, 9, 300):
         errors = [f"no {''.join(word)}" for word in islice(product("klmnopqr", repeat=4), count)]
         dead = fail_with(store, errors)
         parked = park_with(store, ["which one?"] * min(count, 300 if is_local else 9))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Mapping
 from typing import Final
 
@@ -21,13 +21,21 @@ from tessera.alerts.details import (
     with_deaths,
 )
 from tessera.alerts.due_messages import Messages, due_by_channel
-from tessera.alerts.rows import AlertMessageRow, AlertRow, DeadLeft, QuestionOver, QueueInLog, TaskDied
+from tessera.alerts.rows import (
+    AlertMessageRow,
+    AlertRow,
+    HandledAlertTask,
+    QuestionOver,
+    QueueInLog,
+    TaskDied,
+)
 from tessera.alerts.rules_file import DEAD, QUESTION, STALLED, Rules
 from tessera.core.canonical_json import json_text
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import ALERT_CHARS_MAX, ALERT_LOG_LINES, ALERTS_PER_LOOK, SECOND_US
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.states import ENDED, STATES
+from tessera.lineage.lineages import Lineages
 from tessera.queue.page_queries import first_line_at
 from tessera.queue.rows import HealthRow
 from tessera.storage.port import Transaction
@@ -169,22 +177,27 @@ def _deaths(tx: Transaction, rules: Rules, alerts: list[AlertRow], after: int, u
 def _dead_over(tx: Transaction, alerts: list[AlertRow], changes: list[Change]) -> dict[str, str]:
     """Alerts whose tasks were all requeued or dismissed. Where some were, that is a change."""
     by_id = {alert.alert_id: alert for alert in alerts if alert.about == DEAD}
-    grown = {change.alert_id for change in changes}
-    over = {}
-    rows: list[DeadLeft] = tx.all("dead_left") if by_id else []
+    rows: list[HandledAlertTask] = tx.all("handled_alert_tasks") if by_id else []
+    lineages = Lineages(tx, (row.serial for row in rows))
+    resolved: defaultdict[str, Counter[str]] = defaultdict(Counter)
     for row in rows:
-        if row.alert_id in grown:
-            continue
-        alert = by_id[row.alert_id]
-        details = details_of(alert)
+        if lineages.successor(row.serial):  # not if the requeue was undone
+            resolved[row.alert_id]["requeued"] += 1
+        elif row.cancel_reason is not None:
+            resolved[row.alert_id]["dismissed"] += 1
+    grown = {change.alert_id: index for index, change in enumerate(changes)}
+    over = {}
+    for alert_id, alert in by_id.items():
+        index, ways = grown.get(alert_id), resolved[alert_id]
+        details = details_of(alert) if index is None else changes[index].details
         assert isinstance(details, Dead)
-        settled = row.requeued + row.dismissed
-        if settled == row.died:
-            ways = {"requeued": row.requeued, "dismissed": row.dismissed}
-            over[row.alert_id] = " or ".join(way for way, number in ways.items() if number)
-        elif settled != details.requeued:
-            told = replace(details, requeued=settled)
-            changes.append(Change(row.alert_id, alert.subject, DEAD, told))
+        updated = replace(details, requeued=ways.total())
+        if index is not None:
+            changes[index] = replace(changes[index], details=updated)
+        elif updated.requeued == updated.died:
+            over[alert_id] = " or ".join(sorted(ways, reverse=True))
+        elif updated != details:
+            changes.append(Change(alert_id, alert.subject, DEAD, updated))
     return over
 
 

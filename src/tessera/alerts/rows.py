@@ -85,10 +85,9 @@ class TaskDied(Row, frozen=True):
     at: int
 
 
-class DeadLeft(Row, frozen=True):
-    """How many tasks an alert is about, and how many of them were requeued or dismissed since."""
+class HandledAlertTask(Row, frozen=True):
+    """A dead task of an open alert that was dismissed (it has a `cancel_reason`) or has been requeued."""
 
     alert_id: str
-    died: int
-    requeued: int
-    dismissed: int
+    serial: int
+    cancel_reason: str | None

@@ -95,24 +95,20 @@ where a.about = 'question' and a.closed_at is null and (q.answered_at is not nul
 
 -- name: tasks_died
 -- row: TaskDied
--- Tasks that died in a stretch of the log and were not requeued since.
+-- Tasks that died in a stretch of the log and were neither requeued nor dismissed since.
 select t.serial, t.task_id, q.name as queue, t.last_error as error, e.at
 from events e join tasks t on t.task_id = e.task_id join queues q on q.queue = t.queue
-where e.seq > :after and e.seq <= :until and e.type = :dead_lettered and t.state = 4
+where e.seq > :after and e.seq <= :until and e.type = :dead_lettered and t.state = 4 and t.cancel_reason is null
   and not exists (select 1 from tasks r where r.requeued_from = t.serial)
 order by e.seq;
 
--- name: dead_left
--- row: DeadLeft
--- Of each alert of dead tasks, how many it is about, how many of them were requeued, and how many others dismissed.
-select m.alert_id, count(*) as died, sum(m.requeued) as requeued,
-  sum(case when m.requeued = 0 and t.cancel_reason is not null then 1 else 0 end) as dismissed
-from (
-  select a.alert_id, m.serial,
-    case when exists (select 1 from tasks r where r.requeued_from = m.serial) then 1 else 0 end as requeued
-  from alerts a cross join alert_tasks m on m.alert_id = a.alert_id
-  where a.about = 'dead' and a.closed_at is null
-) m cross join tasks t on t.serial = m.serial group by m.alert_id;
+-- name: handled_alert_tasks
+-- row: HandledAlertTask
+-- The tasks of open alerts about dead tasks that were dismissed or have ever been requeued.
+select a.alert_id, m.serial, t.cancel_reason
+from alerts a cross join alert_tasks m on m.alert_id = a.alert_id cross join tasks t on t.serial = m.serial
+where a.about = 'dead' and a.closed_at is null
+  and (t.cancel_reason is not null or exists (select 1 from tasks r where r.requeued_from = m.serial));
 
 -- name: add_alert
 -- Something that people are told of from now on.
