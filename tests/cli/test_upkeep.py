@@ -198,13 +198,74 @@ def test_an_export_that_fails_leaves_the_one_before(cli, store, enqueue) -> None
         next(store.as_key(store.issue_key(scopes=["admin"]).key).export())
 
 
-def test_an_export_tells_that_removed_tasks_are_left_out(cli, store, enqueue) -> None:
-    for _ in range(2):
-        store.cancel(enqueue(), "no need")
-    assert cli("export").stderr == ""
-    store.set_retention("tasks", "q", 0)
-    store.remove_expired()
-    assert "retention has removed" in cli("export").stderr
+def test_an_export_lists_what_no_export_contains(cli, store, enqueue) -> None:
+    enqueue(brief={"picture": store.put_blob(b"used")})
+    store.put_blob(b"unused")
+    store.claim("q", "w")
+    store.issue_key()
+    store.set_retention("tasks", "q", 30)
+    store.publish_feed("news", 1)
+    listed = "keys (1), leases (1), retention periods (1), feeds (1), blobs"
+    assert f"{listed} (2). Use `tessera backup`" in cli("export").stderr
+    assert f"{listed} (1). Use `tessera backup`" in cli("export", "--blobs").stderr
+
+
+def test_whatever_is_left_out_gives_exit_code_1(cli, store, enqueue, tmp_path) -> None:
+    """The export is still written, and its import fails as well, so that a pipeline does."""
+    enqueue()
+    store.define_workspace("ws_acme", "Acme")
+    store.define_role("ws_acme", "role_a", "A")
+    store.define_queue("theirs")
+    store.assign_queue("ws_acme", "theirs")
+    store.define_lite_task(
+        workspace_id="ws_acme", queue_id="theirs", title="T", brief="B", required_role_id="role_a"
+    )
+    other = ("--store", str(tmp_path / "other.db"))
+    assert "left out: queue theirs: its tasks (1)" in cli("export", "--output", "all.jsonl", code=1).stderr
+    assert "left out: queue theirs" in cli("import", "all.jsonl", *other, code=1).stdout
+    assert '"imported":0,"known":1' in cli("import", "all.jsonl", "--json", *other, code=1).stdout
+    cli("export", "q")
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "message"),
+    [
+        ('"format":2', '"format":"2"', 'line 1: this export has format "2", this version reads 1 to 2'),
+        ('"format":2', '"format":3', "upgrade Tessera"),
+        ('"weight":1', '"weight":"x"', "line 3: weight:"),
+        ('"weight":1', '"colour":1', "line 3: Unknown field 'colour'"),
+        ('"limits":[]', '"limits":[{"at_once":0}]', "line 3: at_once:"),
+        ('"instructions":[]', '"instructions":[{"kind":"k"}]', "line 3: Field 'text' is missing"),
+        ('"instructions":[]', '"instructions":7', "line 3: instructions:"),
+        ('"priority":0', '"priority":0.5', "line 5: priority:"),
+        ('"attempts":0', f'"attempts":{10**30}', "line 5: attempts:"),
+        ('"type":"task"', '"type":[]', "line 5: not an object with a type"),
+        ('"brief":{}', '"brief":' + "[" * 100_000 + "]" * 100_000, "line 5: nested too deeply"),
+        ('"lines":4', '"lines":5', "line 7: the export had 5 lines"),
+    ],
+    ids=lambda value: value[:24],
+)
+def test_an_invalid_line_is_named(cli, enqueue, tmp_path, old: str, new: str, message: str) -> None:
+    """Blank lines count, as they do in an editor."""
+    enqueue(brief={})
+    Path("edited.jsonl").write_text(cli("export").stdout.replace(old, new).replace("\n", "\n\n"))
+    error = cli("import", "edited.jsonl", "--store", str(tmp_path / "other.db"), code=1).stderr
+    assert message in error
+    assert len(error.splitlines()) == 1
+
+
+@pytest.mark.parametrize(("line_end", "encoding"), [("\r", "utf-8"), ("\r\n", "utf-8-sig"), ("\n", "utf-16")])
+def test_an_export_that_another_program_has_saved(
+    cli, enqueue, tmp_path, line_end: str, encoding: str
+) -> None:
+    task_id = enqueue(brief={"text": "naïve\u2028🙂"}, priority=5)
+    text = (
+        cli("export").stdout.replace('"priority":5', '"priority":5.0').replace('"weight":1', '"weight":1.0')
+    )
+    Path("saved.jsonl").write_bytes(text.replace("\n", line_end).encode(encoding))
+    other = ("--store", str(tmp_path / "other.db"))
+    cli("import", "saved.jsonl", *other)
+    assert cli.json("tasks", "show", task_id, *other) == cli.json("tasks", "show", task_id)
 
 
 def test_export_and_import(cli, store, enqueue, tmp_path) -> None:

@@ -23,9 +23,10 @@ def test_what_is_no_entry_refuses_the_batch(bench: Bench) -> None:
         refusal = refused(bench, "invalid_request", bench.store.import_entries, [entry("a"), wrong])
         assert refusal.detail.startswith("entries[1]")
     refused(bench, "invalid_request", bench.store.import_lines, [entry("a")])
-    refused(bench, "invalid_request", bench.store.import_lines, [{"type": "tessera", "format": 2}])
+    refused(bench, "invalid_request", bench.store.import_lines, [{"type": "tessera", "format": 3}])
     refused(bench, "not_found", bench.store.export_entries, queues=["nowhere"])
     refused(bench, "invalid_request", bench.store.export_entries, "keys")
+    refused(bench, "invalid_request", bench.store.export_entries, "removed")  # only in format 2
     key = bench.store.as_key(bench.store.issue_key(queues=["q"], effect_classes=["read"]).key)
     refused(bench, "scope_denied", key.export_entries)
     refused(bench, "scope_denied", key.import_entries, [])
@@ -39,7 +40,7 @@ def test_what_cannot_be_made_is_passed_over(bench: Bench) -> None:
     )  # fmt: skip
     given = [entry("a", depends_on=["gone"], parent_id="gone"), entry("b", queue="nowhere"), forged]
     done = bench.store.import_entries(given)
-    assert (done.imported, set(done.passed_over)) == (1, {"b", "i"})
+    assert (done.imported, set(done.passed_over)) == (1, {"a -> gone", "b", "i"})
     assert bench.store.claim("q", "w") is None
     assert not bench.store.import_entries([], finish=True).left
     assert bench.claim().task_id == "a"

@@ -71,3 +71,9 @@ def test_the_upgrade_finds_workers_in_the_event_log(bench: Bench, url: str) -> N
         connection.execute(backfill)
 
     assert costs_by_worker(bench.store) == COSTS
+
+
+def test_costs_name_the_worker_after_export_and_import(bench: Bench, tmp_path: Path) -> None:
+    with tessera.open(str(tmp_path / "copy.db")) as copy:
+        copy.import_lines(bench.store.export())
+        assert costs_by_worker(copy) == COSTS

@@ -1234,17 +1234,30 @@ class AsyncVerbs:
         *,
         limit: int = 1000,
         after: str | None = None,
+        format: int = 1,
     ) -> models.Exported:
         """A page of `tasks` with all that belongs to them, of `notes` about queues or of `records`, as JSON
-        values. Pass `next` as `after` for the page that follows. `export` gives all of it.
+        values. Pass `next` as `after` for the page that follows. `export` gives all of it. Format 1 omits
+        what its readers would reject; format 2 is complete, and also has `queues`, `removed`, `costs`,
+        `pauses` and `schedules`.
         """
         names = None if queues is None else ",".join(queues)
-        return await self._call("export_entries", what=what, queues=names, limit=limit, after=after)
+        newer = {} if format == 1 else {"format": format}
+        return await self._call("export_entries", what=what, queues=names, limit=limit, after=after, **newer)
 
     async def import_entries(
-        self, entries: Iterable[Mapping[str, Any]], *, finish: bool = False
+        self,
+        entries: Iterable[Mapping[str, Any]],
+        *,
+        finish: bool = False,
+        queues: Iterable[str] | None = None,
+        conflicts: Iterable[str] = (),
     ) -> models.Imported:
         """Import some entries of an export, in its order, all in one transaction. `finish` goes alone behind
-        the last ones, and again while there is something `left`. `import_lines` does all of that.
+        the last ones, and again while there is something `left`. It applies to `queues`, by default to all.
+        Pass the `conflicts` of earlier calls. `import_lines` does all of that.
         """
-        return await self._call("import_entries", entries=list(entries), finish=finish)
+        newer = {} if queues is None else {"queues": list(queues)}
+        if taken := list(conflicts):
+            newer["conflicts"] = taken
+        return await self._call("import_entries", entries=list(entries), finish=finish, **newer)

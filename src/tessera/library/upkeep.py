@@ -58,6 +58,9 @@ class UpkeepVerbs:
         """The lines of an export, one JSON object after another: queues with their tasks, results, notes and
         so on; all queues and all records, or some queues, and records only if `records` asks for them.
         `blobs` adds the blobs that tasks and records refer to. Others may work meanwhile.
+
+        Check the last line: `left_out` names what could not be exported, and `not_exported` counts the data
+        that no export contains, such as keys.
         """
         from tessera.upkeep.export_lines import exported
 
@@ -69,9 +72,10 @@ class UpkeepVerbs:
     ) -> models.Imported:
         """Import the lines of an export. Ids, receipts and idempotency keys stay; what is there already stays
         as it is, so an import that was cut short is begun again. Its queues give no leases before the end.
-        `tell` is called with the number of lines that are done.
+        `tell` is called with the number of lines that are done. The import is complete only if
+        `passed_over` is empty.
         """
-        from tessera.upkeep.export_lines import imported
+        from tessera.upkeep.import_lines import imported
 
         return imported(self, lines, tell)
 

@@ -16,7 +16,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import IdempotencyConflict, NotFound, StaleLease
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.states import DONE, STATES
-from tessera.core.timestamps import rfc3339
+from tessera.core.timestamps import instant_us, rfc3339
 from tessera.queue.models import Receipt, Submit
 from tessera.queue.rows import NamedTask, RemovedTask
 from tessera.storage.port import Transaction
@@ -46,6 +46,21 @@ def packed_key(idempotency_key: str) -> bytes:
 def own_key(task_id: str, fencing_token: int) -> str:
     """The key that most results are handed in under. It is not kept, for it is known from the rest."""
     return f"{task_id}:{fencing_token}"
+
+
+def key_hash(task_id: str, fencing_token: int, idempotency_key: str | None) -> str | None:
+    """Return the stored form of a result's idempotency key in hex, or None if it need not be stored."""
+    if idempotency_key is None or idempotency_key == own_key(task_id, fencing_token):
+        return None
+    return packed_key(idempotency_key).hex()
+
+
+def taken_hashes(tx: Transaction, hashes: Sequence[str]) -> set[str]:
+    """Return those of some key hashes that belong to results of removed tasks."""
+    if not hashes or not _any(tx):
+        return set()
+    keys = json_text([[one, None, 0] for one in hashes])
+    return {row.found_by for row in tx.all("removed_tasks_keyed", keys=keys)}
 
 
 def of_tasks(tx: Transaction, task_ids: Iterable[str]) -> dict[str, list[RemovedTask]]:
@@ -150,6 +165,11 @@ def told(row: RemovedTask) -> str:
 def day_text(day: int) -> str:
     """A day since 1970 as a date."""
     return rfc3339(day * DAY_US)[:10]
+
+
+def day_number(text: str) -> int:
+    """Return the day since 1970 of a date. Raises ValueError if the text is not a date."""
+    return instant_us(f"{text}T00:00:00Z") // DAY_US
 
 
 def _any(tx: Transaction) -> bool:

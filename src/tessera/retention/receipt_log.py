@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from tessera.core.rows import Text
 from tessera.core.states import STATES
@@ -61,13 +62,20 @@ class Additions:
         idempotency_key: str | None = None,
     ) -> None:  # fmt: skip
         """Add one result, or the end of a task that no result brought."""
+        key_hash = removed_tasks.key_hash(task_id, fencing_token, idempotency_key)
+        self.add_kept(task_id, lane, fencing_token, state, at, sha256, key_hash, self._day)
+
+    def add_kept(
+        self, task_id: str, lane: int, fencing_token: int, state: int, at: int, sha256: str | None,
+        key_hash: str | None, removed_on: int,
+    ) -> None:  # fmt: skip
+        """Add a receipt in its stored form: with the hash of its idempotency key and its day of removal."""
         leaf = self._tree.size
-        has_own_key = idempotency_key not in (None, removed_tasks.own_key(task_id, fencing_token))
-        if idempotency_key is not None and has_own_key:
-            self._keys.append(KeptKey(removed_tasks.packed_key(idempotency_key).hex(), leaf))
+        if key_hash is not None:
+            self._keys.append(KeptKey(key_hash, leaf))
         task = removed_tasks.packed(task_id).hex()
         self._rows.append(
-            KeptTask(leaf, task, lane, fencing_token, state, at, sha256, self._day, int(has_own_key))
+            KeptTask(leaf, task, lane, fencing_token, state, at, sha256, removed_on, int(bool(key_hash)))
         )
         for level, place, digest in self._tree.add(entry(task_id, fencing_token, state, at, sha256)):
             self._nodes.append(NodeRow(level, place, digest))
@@ -78,9 +86,13 @@ class Additions:
         return {"receipts": self._tree.size, "root": self._tree.root().hex()}
 
     def write(self, tx: Transaction) -> None:
-        """Write what was added. The tree must be as it was read, else the race is lost."""
+        """Write what was added. The tree must be as it was read, else the race is lost.
+
+        This also reads, so it must be the first write of its transaction.
+        """
         if not self._rows:
             return
+        self._drop_taken_keys(tx)
         if self._log is None:
             tx.write("begin_receipt_log", peaks=b"", secret=signed_roots.new_secret())
         tx.write(
@@ -91,6 +103,16 @@ class Additions:
             tx.save_all("keep_removed_key", self._keys)
         if self._nodes:
             tx.save_all("add_receipt_node", self._nodes)
+
+    def _drop_taken_keys(self, tx: Transaction) -> None:
+        """Leave an idempotency key with the removed task that has it already.
+
+        An import knows the keys of removed tasks only by hash, so it cannot see that a live result uses one.
+        """
+        taken = removed_tasks.taken_hashes(tx, [key.key for key in self._keys])
+        leaves = {key.leaf for key in self._keys if key.key in taken}
+        self._keys = [key for key in self._keys if key.leaf not in leaves]
+        self._rows = [replace(row, has_own_key=0) if row.leaf in leaves else row for row in self._rows]
 
 
 def entry(task_id: str, fencing_token: int, state: int, at: int, sha256: str | None) -> bytes:

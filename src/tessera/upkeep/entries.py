@@ -1,13 +1,19 @@
 """The entries of an export: what each line of the file holds. `docs/guides/export.md` is about the format.
 
 A field that is added has a default, so that files of earlier versions are read. A reader refuses what it does
-not know, so a new kind of entry raises FORMAT.
+not know, so a new field or kind of entry raises FORMAT. Fields that format 2 added are UNSET unless they have
+a value, and always in format 1.
 """
 
 from __future__ import annotations
 
-from typing import Final, Literal
+from typing import Annotated, Final, Literal, get_args
 
+import msgspec
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from tessera.core.errors import InvalidRequest
+from tessera.core.limits import INTEGER_MAX
 from tessera.core.models import (
     NULL,
     Document,
@@ -17,12 +23,32 @@ from tessera.core.models import (
     Model,
     Name,
     Priority,
+    Resource,
     Resources,
     State,
     TaskId,
+    Version,
+    decode,
 )
+from tessera.core.names import SHA256_PATTERN
+from tessera.schedules.models import Cron, Every, Missed, Overlap, Zone
 
-FORMAT: Final = 1
+FORMAT: Final = 2
+
+Count = Annotated[int, Meta(ge=0, le=INTEGER_MAX)]
+Seconds = Annotated[float, Meta(ge=0, le=INTEGER_MAX // 1_000_000)]
+Sha256 = Annotated[str, Meta(pattern=SHA256_PATTERN)]
+KeyHash = Annotated[str, Meta(pattern=r"^[0-9a-f]{32}$(?!\n)")]
+
+
+class TaskProgress(Model, frozen=True):
+    """The progress that a task's last attempt reported, and when it saved its checkpoint."""
+
+    fencing_token: Count
+    line: str | None
+    fraction: float | None
+    reported_at: str | None
+    saved_at: str | None
 
 
 class TaskEntry(Model, frozen=True, tag="task"):
@@ -45,10 +71,10 @@ class TaskEntry(Model, frozen=True, tag="task"):
     waits_for: Literal["children", "dependencies", "input"] | None = None
     not_before: str | None = None
     cancel_at: str | None = None
-    fencing_token: int = 0
-    attempts: int = 0
-    failures: int = 0
-    parks: int = 0
+    fencing_token: Count = 0
+    attempts: Count = 0
+    failures: Count = 0
+    parks: Count = 0
     park_reason: str | None = None
     parked_by: str | None = None
     resume_at: str | None = None
@@ -59,7 +85,13 @@ class TaskEntry(Model, frozen=True, tag="task"):
     uses: Resources = []
     alone: Resources = []
     unique_key: str | None = None
-    unique_seconds: float | None = None  # null: until it is claimed
+    unique_seconds: Seconds | None = None  # null: until it is claimed
+    unique_key_released: bool | UnsetType = UNSET  # another task has taken the key over
+    inherited_children: list[KnownId] | UnsetType = UNSET  # of a requeued parent
+    later: dict[KnownId, str] | UnsetType = UNSET  # `created_at` of the inputs that follow later in the file
+    not_exported: list[KnownId] | UnsetType = UNSET  # children and successors in queues outside the export
+    missing_inputs: bool | UnsetType = UNSET  # retention removed a child or a dependency
+    progress: TaskProgress | UnsetType = UNSET
 
 
 class ResultEntry(Model, frozen=True, tag="result"):
@@ -67,21 +99,22 @@ class ResultEntry(Model, frozen=True, tag="result"):
 
     task_id: KnownId
     idempotency_key: str
-    fencing_token: int
+    fencing_token: Count
     worker: str
     ok: bool
     output: Document
     error: str | None
-    sha256: str
+    sha256: Sha256
     submitted_at: str
     state: State
+    removed_on: str | UnsetType = UNSET  # the day on which retention removed its output and error
 
 
 class InputEntry(Model, frozen=True, tag="input"):
     """What answered a park of a task."""
 
     task_id: KnownId
-    park: int
+    park: Count
     input: Document
     key_id: str | None
     resumed_at: str
@@ -92,8 +125,8 @@ class QuestionEntry(Model, frozen=True, tag="question"):
 
     task_id: KnownId
     question_id: str
-    park: int | None
-    fencing_token: int
+    park: Count | None
+    fencing_token: Count
     worker: str | None
     key_id: str | None
     text: str
@@ -122,7 +155,7 @@ class JobEntry(Model, frozen=True, tag="job"):
 
     task_id: KnownId
     job_id: str
-    fencing_token: int
+    fencing_token: Count
     key_id: str | None
     model: str
     status: str
@@ -130,6 +163,7 @@ class JobEntry(Model, frozen=True, tag="job"):
     cost_usd: float | None
     created_at: str
     updated_at: str
+    worker: str | UnsetType = UNSET
 
 
 class RecordEntry(Model, frozen=True, tag="record"):
@@ -137,10 +171,139 @@ class RecordEntry(Model, frozen=True, tag="record"):
 
     store: Name
     key: Key
-    version: int
+    version: Version
     value: Document
     created_at: str
+    oldest: bool | UnsetType = UNSET  # retention removed the versions before this one
 
 
-Entry = TaskEntry | ResultEntry | InputEntry | QuestionEntry | NoteEntry | JobEntry | RecordEntry
-OfTask = ResultEntry | InputEntry | QuestionEntry | JobEntry
+class EditEntry(Model, frozen=True, tag="edit"):
+    """The values that a task had before an edit. `number` counts the task's edits from 1."""
+
+    task_id: KnownId
+    number: Version
+    change_id: str
+    key_id: str | None
+    edited_at: str
+    queue: Name
+    priority: Priority
+    not_before: str | None
+    cancel_at: str | None
+    sha256: Sha256
+    brief: Document  # null unless the edit changed the brief or the title
+    title: str | None
+
+
+class RemovedReceipt(Model, frozen=True):
+    """The receipt of a removed task's result. `sha256` is null for a task that ended without a result."""
+
+    fencing_token: Count
+    state: State
+    at: str
+    sha256: Sha256 | None
+    key_hash: KeyHash | None  # of the idempotency key; null if that was TASK_ID:FENCING_TOKEN
+
+
+class Tombstone(Model, frozen=True):
+    """The record that a dead task left, and the words of its brief by which recall finds it."""
+
+    value: Document
+    created_at: str
+    words: str
+
+
+class RemovedEntry(Model, frozen=True, tag="removed"):
+    """What remains of a task that retention removed."""
+
+    task_id: TaskId
+    queue: Name
+    kind: Name
+    effect_class: EffectClass
+    removed_on: str
+    receipts: Annotated[list[RemovedReceipt], Meta(min_length=1)]
+    tombstone: Tombstone | None = None
+
+
+class CostEntry(Model, frozen=True, tag="cost"):
+    """What the model jobs of removed tasks cost on one day, for one worker and model."""
+
+    queue: Name
+    day: str
+    worker: str
+    model: str
+    jobs: Count
+    unpriced: Count
+    cost_usd: float
+
+
+class InstructionsEntry(Model, frozen=True, tag="instructions"):
+    """The instructions of a queue or of one kind. A file has them in the line of their queue."""
+
+    queue: Name
+    text: str
+    kind: Name | None = None
+    version: Version = 1
+    key_id: str | None = None
+    created_at: str | None = None
+
+
+class PauseEntry(Model, frozen=True, tag="pause"):
+    """A timed pause of a queue, a kind or a resource."""
+
+    queue: Name
+    kind: Name | None
+    resource: Resource | None
+    until: str
+    reason: str | None
+
+
+class ScheduleEntry(Model, frozen=True, tag="schedule"):
+    """A schedule, and the time up to which its slots have been processed."""
+
+    name: Name
+    task: Document
+    cron: Cron | None
+    timezone: Zone
+    every_seconds: Every | None
+    missed: Missed
+    overlap: Overlap
+    paused: bool
+    settled_at: str
+    next_at: str | None
+    last_task_id: KnownId | None
+
+
+TaskPart = ResultEntry | InputEntry | QuestionEntry | NoteEntry | JobEntry | EditEntry
+Setting = CostEntry | InstructionsEntry | PauseEntry | ScheduleEntry
+Entry = TaskEntry | TaskPart | RemovedEntry | RecordEntry | Setting
+
+_KINDS: Final[dict[str, type[Entry]]] = {kind.__struct_config__.tag: kind for kind in get_args(Entry)}
+
+
+class _Typed(Struct):
+    type: str = ""
+
+
+def read_entry(document: bytes) -> Entry:
+    """Decode an entry, or raise `InvalidRequest` with the name of the invalid field."""
+    try:
+        kind = _KINDS.get(msgspec.json.decode(document, type=_Typed).type)
+    except RecursionError as error:
+        raise InvalidRequest("nested too deeply") from error
+    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+        raise InvalidRequest("not an object with a type") from error
+    if kind is None:
+        raise InvalidRequest(f"type: one of {', '.join(_KINDS)}")
+    entry: Entry = decode(document, kind)
+    return entry
+
+
+def references(entry: Entry) -> set[str]:
+    """Return the ids of the tasks that an entry names, or STORE/KEY for a record."""
+    if isinstance(entry, RecordEntry):
+        return {f"{entry.store}/{entry.key}"}
+    named = [getattr(entry, "task_id", None)]
+    if isinstance(entry, TaskEntry):
+        named += [entry.parent_id, entry.requeued_from, *entry.depends_on]
+        named += [*(entry.inherited_children or ()), *(entry.not_exported or ())]
+    return {task_id for task_id in named if task_id}

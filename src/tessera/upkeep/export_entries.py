@@ -2,212 +2,228 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import groupby
-from typing import Any
+from typing import Final, cast
 
 import msgspec
-from msgspec import Raw
+from msgspec import UNSET, Raw
+from msgspec.structs import asdict
 
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
 from tessera.core.clock_and_chance import Runtime
-from tessera.core.errors import NotFound
-from tessera.core.limits import PAGE_BYTES_MAX, SECOND_US, TASKS_PER_EXPORT_READ
-from tessera.core.models import NULL
-from tessera.core.names import EFFECT_CLASSES, TOMBSTONES
-from tessera.core.states import INPUT, STATES, WAIT_REASONS, WAITING
+from tessera.core.errors import InvalidRequest, NotFound
+from tessera.core.limits import PAGE_BYTES_MAX, PAGE_MAX, TASKS_PER_EXPORT_READ
+from tessera.core.names import TOMBSTONES
+from tessera.core.states import STATES
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
-from tessera.handover import handover, titles
-from tessera.limits import resources
-from tessera.queue import briefs, tasks
-from tessera.queue.rows import TaskRow
+from tessera.queue import define_queue, removed_tasks, tasks
+from tessera.queue.rows import QueueRow, TaskRow
+from tessera.schedules.models import Missed, Overlap
 from tessera.storage.port import Transaction
-from tessera.upkeep.entries import (
-    Entry,
-    InputEntry,
-    JobEntry,
-    NoteEntry,
-    QuestionEntry,
-    RecordEntry,
-    ResultEntry,
-    TaskEntry,
-)
+from tessera.upkeep import export_tasks
+from tessera.upkeep.entries import CostEntry, NoteEntry, PauseEntry, RecordEntry, ScheduleEntry
+from tessera.upkeep.export_tasks import TaskPage, raw
+from tessera.upkeep.import_plan import HELD
 from tessera.upkeep.models import Exported, ExportEntries
-from tessera.upkeep.rows import ExportedRecord
+from tessera.upkeep.rows import ExportedLeaf, ExportedRecord
 
 _encode = msgspec.json.Encoder().encode
-_ANY_STATE = json_text(list(range(len(STATES))))
+_ANY_STATE: Final = json_text(list(range(len(STATES))))
+_CURSORS_MAX: Final = 10_000  # ends a page on which most rows belong to other queues
+_NEED_STORE_SCOPE: Final = ("feeds", "buckets", "objects", "blobs")
+
+Pages = Iterator[tuple[str, Sequence[object]]]  # a cursor, and the entries that end there
 
 
 def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, ask: ExportEntries) -> Exported:
     """A page of tasks, oldest first, each followed by its results, inputs, questions, notes and model jobs;
-    or a page of notes about queues, or of records. A page ends after some 4 MiB. Tasks of workspaces are left
-    out.
+    or a page of another part of an export. A page ends after some 4 MiB. Tasks of workspaces are left out.
+    Ask for `format` 2: format 1 omits whatever its readers would reject.
     """
     grants.is_admin(caller)
-    read = {"tasks": _tasks, "notes": _notes, "records": _records}[ask.what]
+    if ask.format == 1 and ask.what not in ("tasks", "notes", "records"):
+        raise InvalidRequest(f"format: {ask.what} needs format 2")
+    reader = _Reader(tx, caller, ask)
     entries: list[Raw] = []
     size, after = 0, None
-    for cursor, some in read(tx, caller, ask):
+    for cursors, (cursor, some) in enumerate(getattr(reader, ask.what)(), 1):
         documents = [_encode(one) for one in some]
         entries += map(Raw, documents)
-        size, after = size + sum(map(len, documents)), cursor
-        if size >= PAGE_BYTES_MAX or len(entries) >= ask.limit:
-            return Exported(entries=entries, next=after)
-    return Exported(entries=entries, next=None)
+        size += sum(map(len, documents))
+        if size >= PAGE_BYTES_MAX or len(entries) >= ask.limit or cursors >= _CURSORS_MAX:
+            after = cursor
+            break
+    return Exported(entries, after, reader.left_out, reader.not_exported)
 
 
-Pages = Iterator[tuple[str, Sequence[Entry]]]  # a cursor, and the entries that end there
+class _Reader:
+    """Reads one part of an export. Each value of `what` is a method that yields cursors with entries."""
 
+    def __init__(self, tx: Transaction, caller: Caller, ask: ExportEntries) -> None:
+        self._tx, self._caller, self._ask = tx, caller, ask
+        self._asked = [] if ask.what == "records" else _queues(tx, caller, ask.queues)
+        self._names = {one.queue: one.name for one in self._asked if one.workspace_id is None}
+        self._numbers = json_text(list(self._names))
+        self.left_out: dict[str, str] = {}
+        self.not_exported: dict[str, int] = {}
 
-def _queues(tx: Transaction, caller: Caller, names: str | None) -> str:
-    """The numbers of the queues that are meant, as a JSON array."""
-    if names is None:
-        found = [one for one in tasks.queues_in_sight(tx, caller) if grants.sees_queue(caller, one.name)]
-    else:
-        found = [tasks.queue_known(tx, caller, name) for name in names.split(",")]
-        for one in found:
-            grants.covers_queue(caller, one.name)
-    return json_text([one.queue for one in found if one.workspace_id is None])
-
-
-def _tasks(tx: Transaction, caller: Caller, ask: ExportEntries) -> Pages:
-    queues = _queues(tx, caller, ask.queues)
-    last = 0 if not ask.after else tasks.known(tx, caller, ask.after).serial
-    while True:
-        rows: list[TaskRow] = tx.all(
-            "tasks_page_of", after=last, limit=TASKS_PER_EXPORT_READ, queues=queues, kind=None,
-            states=_ANY_STATE,
-        )  # fmt: skip
-        if not rows:
-            return
-        about = _About(tx, rows)
-        for row in rows:
-            yield row.task_id, [about.task(row), *about.following(row)]
-        last = rows[-1].serial
-
-
-class _About:
-    """All that the store keeps of some tasks beside their rows."""
-
-    def __init__(self, tx: Transaction, rows: Sequence[TaskRow]) -> None:
-        serials = json_text([row.serial for row in rows])
-        self._tx = tx
-        self._briefs = briefs.each_intact(tx, rows)
-        self._titles = handover.titles_of(tx, [row.serial for row in rows])
-        self._keys = {one.serial: one for one in tx.all("keys_of_tasks", serials=serials)}
-        self._results = _by_task(tx.all("exported_results", serials=serials))
-        self._inputs = _by_task(tx.all("exported_inputs", serials=serials))
-        self._questions = _by_task(tx.all("exported_questions", serials=serials))
-        self._notes = _by_task(tx.all("exported_notes", serials=serials))
-        self._jobs = _by_task(tx.all("exported_jobs", serials=serials))
-
-    def task(self, row: TaskRow) -> TaskEntry:
-        """The task itself. A damaged brief is null, so that whoever imports it is told."""
-        brief = self._briefs.get(row.serial)
-        title = self._titles.get(row.serial)
-        parked = row.state == WAITING and row.wait_reason == INPUT
-        schema = self._tx.one("schema_of_park", serial=row.serial, park=row.parks) if parked else None
-        told = self._tx.one("progress_of", serial=row.serial) if row.attempts or row.requeued_from else None
-        key = self._keys.get(row.serial)
-        return TaskEntry(
-            task_id=row.task_id,
-            queue=tasks.queue_of(self._tx, row).name,
-            kind=row.kind,
-            effect_class=EFFECT_CLASSES[row.effect],
-            priority=row.priority,
-            state=STATES[row.state],
-            brief=NULL if brief is None else Raw(brief.text.encode()),
-            created_at=rfc3339(row.created_at),
-            updated_at=rfc3339(row.updated_at),
-            title=None if brief is None or title == titles.of_brief(brief.text) else title,
-            traceparent=None if brief is None else brief.traceparent,
-            parent_id=tasks.id_of(self._tx, row.parent),
-            depends_on=tasks.dependency_ids(self._tx, row),
-            requeued_from=tasks.id_of(self._tx, row.requeued_from),
-            waits_for=None if row.wait_reason is None else WAIT_REASONS[row.wait_reason],
-            not_before=rfc3339_or_none(row.not_before),
-            cancel_at=rfc3339_or_none(row.cancel_at),
-            fencing_token=row.fencing_token,
-            attempts=row.attempts,
-            failures=row.failures,
-            parks=row.parks,
-            park_reason=row.park_reason,
-            parked_by=row.parked_by,
-            resume_at=rfc3339_or_none(row.due) if parked else None,
-            input_schema=NULL if schema is None else Raw(schema.value.encode()),
-            last_error=row.last_error,
-            cancel_reason=row.cancel_reason,
-            checkpoint=_raw(None if told is None else told.checkpoint),
-            uses=resources.named(row.uses, resources.TOGETHER),
-            alone=resources.named(row.uses, resources.ALONE),
-            unique_key=None if key is None else key.unique_key,
-            unique_seconds=None if key is None or key.after_end is None else key.after_end / SECOND_US,
-        )
-
-    def following(self, row: TaskRow) -> Iterator[Entry]:
-        """What came of it, and what was said about it."""
-        task_id, queue = row.task_id, tasks.queue_of(self._tx, row).name
-        for one in self._results.get(row.serial, ()):
-            if not one.output:  # removed, and with it what its receipt is made of
+    def queues(self) -> Pages:
+        """Queues with their settings, instructions and limits."""
+        tx, after = self._tx, self._ask.after or ""
+        if not after:
+            self._count_omissions()
+        for queue in self._asked:
+            if queue.name <= after or queue.workspace_id is not None:
                 continue
-            yield ResultEntry(
-                task_id, one.idempotency_key, one.fencing_token, one.worker, bool(one.ok), _raw(one.output),
-                one.error, one.sha256, rfc3339(one.submitted_at), STATES[one.state],
+            instructions = [
+                {**asdict(row), "kind": row.kind or None, "created_at": rfc3339(row.created_at)}
+                for row in tx.all("instructions_of", queue=queue.queue, kind=None)
+                if row.text
+            ]
+            limits = [
+                dict(kind=row.kind or None, resource=row.resource or None, at_once=row.at_once,
+                     per_minute=row.per_minute)
+                for row in tx.all("limits_page", queue=queue.queue)
+            ]  # fmt: skip
+            settings = asdict(define_queue.shown(queue))
+            yield queue.name, [{"type": "queue", **settings, "instructions": instructions, "limits": limits}]
+
+    def _count_omissions(self) -> None:
+        counts = asdict(self._tx.one("not_exported", now=self._tx.now))
+        hidden = () if "store" in self._caller.scopes else _NEED_STORE_SCOPE
+        self.not_exported = {name: number for name, number in counts.items() if number and name not in hidden}
+        for queue in self._asked:
+            if queue.paused >= HELD:
+                self.left_out[f"queue {queue.name}"] = (
+                    "an import into it has not finished: run that again first"
+                )
+        in_workspaces = {queue.name for queue in self._asked if queue.workspace_id is not None}
+        for row in self._tx.all("counts") if in_workspaces else ():
+            if row.name in in_workspaces and (number := sum(getattr(row, state) for state in STATES)):
+                self.left_out[f"queue {row.name}"] = (
+                    f"its tasks ({number:,}) belong to a workspace: export the other queues by name, or use "
+                    "`tessera backup`"
+                )
+
+    def tasks(self) -> Pages:
+        """Tasks with all that belongs to them.
+
+        The cursor of format 1 is a task's id. That of format 2 stays valid if retention removes the task.
+        """
+        tx, ask = self._tx, self._ask
+        by_id = ask.format == 1
+        last = tasks.known(tx, self._caller, ask.after).serial if by_id and ask.after else _number(ask.after)
+        while True:
+            rows: list[TaskRow] = tx.all(
+                "tasks_page_of", after=last, limit=TASKS_PER_EXPORT_READ, queues=self._numbers, kind=None,
+                states=_ANY_STATE,
             )  # fmt: skip
-        for one in self._inputs.get(row.serial, ()):
-            yield InputEntry(task_id, one.park, _raw(one.input), one.key_id, rfc3339(one.resumed_at))
-        for one in self._questions.get(row.serial, ()):
-            yield QuestionEntry(
-                task_id, one.question_id, one.park, one.fencing_token, one.worker, one.key_id, one.text,
-                _raw(one.answer_schema), rfc3339(one.asked_at), _raw(one.answer), one.answered_by,
-                one.answer_key, rfc3339_or_none(one.answered_at),
-            )  # fmt: skip
-        for one in self._notes.get(row.serial, ()):
-            yield NoteEntry(
-                one.note_id, queue, task_id, one.worker, one.key_id, one.text, rfc3339(one.created_at)
-            )  # fmt: skip
-        for one in self._jobs.get(row.serial, ()):
-            yield JobEntry(
-                task_id, one.job_id, one.fencing_token, one.key_id, one.model, one.status, _raw(one.usage),
-                one.cost_usd, rfc3339(one.created_at), rfc3339(one.updated_at),
-            )  # fmt: skip
+            if not rows:
+                return
+            page = TaskPage(tx, rows, self._names, ask.format, self.left_out)
+            for row in rows:
+                yield row.task_id if by_id else str(row.serial), page.entries(row)
+            last = rows[-1].serial
+
+    def removed(self) -> Pages:
+        """Tasks that retention removed, in the order of their removal."""
+        first = _number(self._ask.after)
+        while True:
+            leaves: list[ExportedLeaf] = self._tx.all("exported_leaves", first=first, limit=PAGE_MAX)
+            if not leaves:
+                return
+            found = export_tasks.removed(self._tx, leaves, self._names)
+            for row in leaves:
+                first = row.leaf + 1
+                yield str(first), [found[row.leaf]] if row.leaf in found else []
+
+    def costs(self) -> Pages:
+        """The costs of removed tasks, day by day."""
+        first = _number(self._ask.after)
+        while (last := self._tx.one("next_cost_day", first=first, limit=PAGE_MAX).value) is not None:
+            rows = self._tx.all("exported_costs", first=first, last=last, queues=self._numbers)
+            for day, some in groupby(rows, lambda row: row.day):
+                date = removed_tasks.day_text(day)
+                yield str(day + 1), [
+                    CostEntry(
+                        self._names[row.queue], date, row.worker, row.model, row.jobs, row.unpriced,
+                        row.cost_usd,
+                    )
+                    for row in some
+                ]  # fmt: skip
+            first = last + 1
+
+    def notes(self) -> Pages:
+        """The notes about queues themselves."""
+        after, limit = _number(self._ask.after), self._ask.limit
+        while rows := self._tx.all("exported_queue_notes", queues=self._numbers, after=after, limit=limit):
+            for row in rows:
+                note = NoteEntry(
+                    row.note_id, self._names[row.queue], None, row.worker, row.key_id, row.text,
+                    rfc3339(row.created_at),
+                )  # fmt: skip
+                yield str(row.note), [note]
+            after = rows[-1].note
+
+    def records(self) -> Pages:
+        """Every version of every record, but for the tombstones: these go with their tasks."""
+        grants.holds_store(self._caller)
+        store, key, version = "", "", 0
+        if self._ask.after:
+            store, _, rest = self._ask.after.partition("/")
+            key, _, number = rest.rpartition("/")
+            version = _number(number)
+        while True:
+            rows: list[ExportedRecord] = self._tx.all(
+                "exported_records", store=store, key=key, version=version, tombstones=TOMBSTONES, limit=8
+            )
+            if not rows:
+                return
+            for row in rows:
+                oldest = bool(row.is_oldest and row.version > 1 and self._ask.format > 1) or UNSET
+                at = rfc3339(row.created_at)
+                entry = RecordEntry(row.store, row.key, row.version, raw(row.value), at, oldest)
+                yield f"{row.store}/{row.key}/{row.version}", [entry]
+            store, key, version = rows[-1].store, rows[-1].key, rows[-1].version
+
+    def pauses(self) -> Pages:
+        """Timed pauses that have not ended, queue by queue."""
+        numbers = [number for number in self._names if number > _number(self._ask.after)]
+        rows = self._tx.all("exported_pauses", queues=json_text(numbers), now=self._tx.now)
+        for queue, some in groupby(rows, lambda row: row.queue):
+            name = self._names[queue]
+            yield str(queue), [
+                PauseEntry(
+                    name, row.kind or None, row.resource or None, rfc3339(row.paused_until), row.reason
+                )
+                for row in some
+            ]  # fmt: skip
+
+    def schedules(self) -> Pages:
+        """Schedules, by name."""
+        after, limit = self._ask.after or "", TASKS_PER_EXPORT_READ
+        while rows := self._tx.all("schedules_page", after=after, queues=self._numbers, limit=limit):
+            for row in rows:
+                entry = ScheduleEntry(
+                    row.name, raw(row.task), row.cron, row.timezone, row.every_seconds,
+                    cast(Missed, row.missed), cast(Overlap, row.overlap), bool(row.paused),
+                    rfc3339(row.settled_at), rfc3339_or_none(row.next_at), row.last_task_id,
+                )  # fmt: skip
+                yield row.name, [entry]
+            after = rows[-1].name
 
 
-def _notes(tx: Transaction, caller: Caller, ask: ExportEntries) -> Pages:
-    """The notes about queues themselves."""
-    queues = _queues(tx, caller, ask.queues)
-    after = _number(ask.after)
-    while rows := tx.all("exported_queue_notes", queues=queues, after=after, limit=ask.limit):
-        for row in rows:
-            name = tx.one("queue_numbered", queue=row.queue).name
-            note = NoteEntry(
-                row.note_id, name, None, row.worker, row.key_id, row.text, rfc3339(row.created_at)
-            )  # fmt: skip
-            yield str(row.note), [note]
-        after = rows[-1].note
-
-
-def _records(tx: Transaction, caller: Caller, ask: ExportEntries) -> Pages:
-    """Every version of every record, but for the tombstones: these go with their tasks."""
-    grants.holds_store(caller)
-    store, key, version = "", "", 0
-    if ask.after:
-        store, _, rest = ask.after.partition("/")
-        key, _, number = rest.rpartition("/")
-        version = _number(number)
-    while True:
-        rows: list[ExportedRecord] = tx.all(
-            "exported_records", store=store, key=key, version=version, tombstones=TOMBSTONES, limit=8
-        )
-        if not rows:
-            return
-        for row in rows:
-            entry = RecordEntry(row.store, row.key, row.version, _raw(row.value), rfc3339(row.created_at))
-            yield f"{row.store}/{row.key}/{row.version}", [entry]
-        store, key, version = rows[-1].store, rows[-1].key, rows[-1].version
+def _queues(tx: Transaction, caller: Caller, names: str | None) -> list[QueueRow]:
+    """The queues to export, by name."""
+    if names is None:
+        return [one for one in tasks.queues_in_sight(tx, caller) if grants.sees_queue(caller, one.name)]
+    found = [tasks.queue_known(tx, caller, name) for name in sorted(set(names.split(",")))]
+    for one in found:
+        grants.covers_queue(caller, one.name)
+    return found
 
 
 def _number(cursor: str | None) -> int:
@@ -216,11 +232,3 @@ def _number(cursor: str | None) -> int:
     if not (cursor.isascii() and cursor.isdigit() and len(cursor) < 19):
         raise NotFound("after: no such place: give the next of a page")
     return int(cursor)
-
-
-def _by_task(rows: Iterable[Any]) -> dict[int, list[Any]]:
-    return {serial: list(some) for serial, some in groupby(rows, lambda row: row.serial)}
-
-
-def _raw(text: str | None) -> Raw:
-    return NULL if text is None else Raw(text.encode())

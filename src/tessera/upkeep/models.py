@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 from msgspec import Meta
 
 from tessera.core import limits
-from tessera.core.models import Answer, Document, Limit, Model
+from tessera.core.models import Answer, Document, Limit, Model, Name
 
 
 class Check(Answer, frozen=True):
@@ -127,35 +127,50 @@ class Diagnosis(Answer, frozen=True):
 
 class ExportEntries(Model, frozen=True):
     """What to export: tasks with all that belongs to them, or notes about queues, both of some queues or of
-    all, or records. `after` is the `next` of the page before.
+    all, or records. Format 2 adds fields and entries to these, and also has `queues`, `removed` tasks, their
+    `costs`, `pauses` and `schedules`. `after` is the `next` of the page before.
     """
 
-    what: Literal["tasks", "notes", "records"] = "tasks"
+    what: Literal["tasks", "notes", "records", "queues", "removed", "costs", "pauses", "schedules"] = "tasks"
     queues: Annotated[str, Meta(max_length=6_500)] | None = None  # names with commas between; null: all
     limit: Limit = limits.PAGE_MAX
     after: Annotated[str, Meta(max_length=400)] | None = None
+    format: Annotated[int, Meta(ge=1, le=2)] = 1
 
 
 class Exported(Answer, frozen=True):
-    """A page of entries, each with a `type`; `next` is the cursor of the next page, null at the end."""
+    """A page of entries, each with a `type`; `next` is the cursor of the next page, null at the end.
+
+    In format 2, `left_out` names what could not be exported and why, and the first page of `queues` counts in
+    `not_exported` the data that no export contains.
+    """
 
     entries: list[Document]
     next: str | None
+    left_out: dict[str, str] = {}
+    not_exported: dict[str, int] = {}
 
 
 class ImportEntries(Model, frozen=True):
     """Entries of an export, in its order. `finish` goes alone behind the last of them, and again while there
-    is something `left`.
+    is something `left`; it applies to `queues`, by default to all. `conflicts` repeats those of earlier
+    responses.
     """
 
     entries: Annotated[list[Document], Meta(max_length=limits.PAGE_MAX)]
     finish: bool = False
+    queues: list[Name] | None = None
+    conflicts: list[str] = []
 
 
 class Imported(Answer, frozen=True):
-    """How many entries were imported, how many were there already, and why others were passed over."""
+    """How many entries were imported, how many were there already, and why others were passed over.
+
+    `conflicts` lists the task ids and records (STORE/KEY) that belong to something else in this store.
+    """
 
     imported: int
     known: int
     passed_over: dict[str, str]
     left: bool = False
+    conflicts: list[str] = []

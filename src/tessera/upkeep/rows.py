@@ -113,8 +113,8 @@ class ExportedResult(Row, frozen=True):
     fencing_token: int
     worker: str
     ok: int
-    output: str
-    error: str | None
+    output: bytes
+    error: bytes | None
     sha256: str
     submitted_at: int
     state: int
@@ -174,6 +174,7 @@ class ExportedJob(Row, frozen=True):
     cost_usd: float | None
     created_at: int
     updated_at: int
+    worker: str | None
 
 
 class ExportedRecord(Row, frozen=True):
@@ -184,3 +185,133 @@ class ExportedRecord(Row, frozen=True):
     version: int
     value: str
     created_at: int
+    is_oldest: int  # 1: the version before it does not exist
+
+
+class TaskDetails(Row, frozen=True):
+    """What other tables hold about a task, at most one row of each."""
+
+    serial: int
+    parent_id: str | None
+    requeued_from: str | None
+    input_schema: str | None
+    unique_key: str | None
+    after_end: int | None
+    holds_key: int
+    missing_inputs: int
+    progress_token: int | None
+    line: str | None
+    fraction: float | None
+    told_at: int | None
+    checkpoint: str | None
+    saved_at: int | None
+
+
+class ExportedLink(Row, frozen=True):
+    """A task's dependency (role 0), inherited child (1), or own child or successor in another queue (2)."""
+
+    serial: int
+    role: int
+    other: int
+    task_id: str
+    queue: int
+    created_at: int
+
+
+class ExportedEdit(Row, frozen=True):
+    """The values that a task had before an edit."""
+
+    serial: int
+    change_id: str
+    key_id: str | None
+    edited_at: int
+    queue: int
+    priority: int
+    not_before: int | None
+    cancel_at: int | None
+    sha256: str
+    brief: str | None
+    title: str | None
+
+
+class ExportedLeaf(Row, frozen=True):
+    """A receipt of a removed task. `is_last` is 1 for the task's last one."""
+
+    leaf: int
+    task: bytes
+    queue: int
+    kind: str
+    effect: int
+    is_last: int
+
+
+class LeafKey(Row, frozen=True):
+    """The hashed idempotency key of a removed task's result."""
+
+    leaf: int
+    key: bytes
+
+
+class ExportedTombstone(Row, frozen=True):
+    """A tombstone, and its text in the index of dead ends."""
+
+    task_id: str
+    value: str
+    created_at: int
+    text: str | None
+
+
+class ExportedPause(Row, frozen=True):
+    """A timed pause of a queue, a kind or a resource."""
+
+    queue: int
+    kind: str
+    resource: str
+    paused_until: int
+    reason: str | None
+
+
+class NotExported(Row, frozen=True):
+    """Counts of the data that no export contains."""
+
+    events: int
+    keys: int
+    leases: int
+    retention_periods: int
+    signing_keys: int
+    open_alerts: int
+    workspaces: int
+    feeds: int
+    buckets: int
+    objects: int
+    blobs: int
+
+
+class StoredPart(Row, frozen=True):
+    """Something that belongs to a task, found by name. `detail` is a receipt or the time of a change."""
+
+    type: str
+    name: str
+    task_id: str | None
+    detail: str
+
+
+class StoredVersion(Row, frozen=True):
+    """What identifies a stored version of a record, without its value."""
+
+    store: str
+    key: str
+    version: int
+    created_at: int
+    size: int
+
+
+class PendingLink(Row, frozen=True):
+    """A link from an imported task to a dependency or inherited child that followed later in the export."""
+
+    serial: int
+    task_id: str
+    other_id: str
+    other_created_at: int
+    is_child: int
+    is_counted: int

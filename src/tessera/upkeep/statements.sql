@@ -403,8 +403,9 @@ from nouns n where n.noun not in (select rowid from nouns_words);
 
 -- name: exported_results
 -- row: ExportedResult
--- The results of some tasks (a JSON array of serials), in order.
-select r.serial, r.idempotency_key, r.fencing_token, r.worker, r.ok, r.output, r.error, r.sha256, r.submitted_at, r.state
+-- The results of some tasks (a JSON array of serials), in order. Texts are bytes, because they may be damaged.
+select r.serial, r.idempotency_key, r.fencing_token, r.worker, r.ok, cast(r.output as blob) as output,
+  cast(r.error as blob) as error, r.sha256, r.submitted_at, r.state
 from json_each(:serials) j cross join results r on r.serial = j.value order by r.serial, r.result;
 
 -- name: exported_inputs
@@ -429,7 +430,8 @@ from json_each(:serials) j cross join notes n on n.serial = j.value order by n.s
 -- name: exported_jobs
 -- row: ExportedJob
 -- The model jobs of some tasks: a JSON array of serials.
-select m.serial, m.job_id, m.fencing_token, m.key_id, m.model, m.status, m.usage, m.cost_usd, m.created_at, m.updated_at
+select m.serial, m.job_id, m.fencing_token, m.key_id, m.model, m.status, m.usage, m.cost_usd, m.created_at, m.updated_at,
+  m.worker
 from json_each(:serials) j cross join jobs m on m.serial = j.value order by m.serial, m.job;
 
 -- name: exported_queue_notes
@@ -442,90 +444,52 @@ order by n.note limit :limit;
 -- name: exported_records
 -- row: ExportedRecord
 -- A page of all versions of all records but the tombstones.
-select store, key, version, value, created_at from records
-where (store, key, version) > (:store, :key, :version) and store <> :tombstones
-order by store, key, version limit :limit;
+select r.store, r.key, r.version, r.value, r.created_at, case when exists (
+  select 1 from records o where o.store = r.store and o.key = r.key and o.version = r.version - 1) then 0 else 1 end
+  as is_oldest
+from records r where (r.store, r.key, r.version) > (:store, :key, :version) and r.store <> :tombstones
+order by r.store, r.key, r.version limit :limit;
 
 -- name: hold_queue
--- A queue gives no leases until an import ends.
-update queues set paused = 2 where queue = :queue and paused = 0;
-
--- name: held_queues
--- row: Scalar
--- The queues that give no leases until an import ends.
-select queue as value from queues where paused = 2 order by queue;
+-- A queue gives no leases until an import ends: `paused` becomes 2, or 3 if the queue was paused already.
+update queues set paused = paused + 2 where queue = :queue and paused < 2;
 
 -- name: open_held_queues
--- They give leases again.
-update queues set paused = 0 where paused = 2;
+-- A queue that an import held is as it was before.
+update queues set paused = paused - 2 where queue = :queue and paused >= 2;
 
 -- name: import_task
--- A task as another store has had it. Its next token lies above that of every lease it ever had, there and here.
+-- An imported task, without its relatives. Its next token is above that of every lease it has had in either store.
 insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, fencing_token, attempts,
-                   failures, parks, parent, depth, dependencies, pending_deps, wait_reason, park_reason, parked_by,
-                   last_error, cancel_reason, requeued_from, cancel_at, uses)
-select :task_id, :queue, l.lane, :state, :priority, :created_at, :updated_at, :due, :not_before,
-  (select max(v) from (select cast(:fencing_token as bigint) as v
-                       union all select value from meta where name = 'epoch') e),
-  :attempts, :failures, :parks, (select serial from tasks where task_id = :parent_id),
-  coalesce((select depth + 1 from tasks where task_id = :parent_id), 0), :dependencies, :pending_deps, :wait_reason,
-  :park_reason, :parked_by, :last_error, :cancel_reason, (select serial from tasks where task_id = :requeued_from), :cancel_at,
-  :uses
-from lanes l where l.queue = :queue and l.kind = :kind and l.effect = :effect;
-
--- name: import_brief
--- Its brief.
-insert into briefs (serial, sha256, brief, traceparent, title)
-select serial, :sha256, :brief, :traceparent, :title from tasks where task_id = :task_id;
-
--- name: import_child
--- A parent has one child more, which may be open.
-update tasks set children = children + 1, pending_children = pending_children + :is_open, revision = revision + 1
-where task_id = :task_id;
-
--- name: import_checkpoint
--- What the next attempt can go on from.
-insert into progress (serial, fencing_token, checkpoint, saved_at)
-select serial, :fencing_token, :checkpoint, :saved_at from tasks where task_id = :task_id;
+                   failures, parks, depth, wait_reason, park_reason, parked_by, last_error, cancel_reason, cancel_at, uses)
+values (:task_id, :queue, :lane, :state, :priority, :created_at, :updated_at, :due, :not_before, :fencing_token, :attempts,
+        :failures, :parks, :depth, :wait_reason, :park_reason, :parked_by, :last_error, :cancel_reason, :cancel_at, :uses);
 
 -- name: import_park_schema
 -- What the input of its park must look like.
 insert into park_schemas (serial, park, input_schema)
-select serial, :park, :input_schema from tasks where task_id = :task_id;
-
--- name: import_unique_key
--- It stands for its key, unless another task does here.
-insert into unique_keys (queue, unique_key, serial, after_end)
-select :queue, :unique_key, serial, :after_end from tasks where task_id = :task_id
-on conflict (queue, unique_key) do update set after_end = unique_keys.after_end;
+values ((select serial from tasks where task_id = :task_id), :park, :input_schema);
 
 -- name: import_result
 -- A result with its receipt.
 insert into results (result, idempotency_key, serial, fencing_token, worker, ok, output, error, sha256, submitted_at,
                      state)
-select 1 + (select max(v) from (select max(result) as v from results union all select 0
-                                union all select value from meta where name = 'epoch') n),
-  :idempotency_key, serial, :fencing_token, :worker, :ok, :output, :error, :sha256, :submitted_at, :state
-from tasks where task_id = :task_id;
-
--- name: imported_input
--- row: Scalar
--- Whether a park of a task has an answer.
-select i.park as value from tasks t cross join task_inputs i on i.serial = t.serial and i.park = :park
-where t.task_id = :task_id;
+values (1 + max(coalesce((select max(result) from results), 0),
+                coalesce((select value from meta where name = 'epoch'), 0)),
+        :idempotency_key, (select serial from tasks where task_id = :task_id), :fencing_token, :worker, :ok, :output,
+        :error, :sha256, :submitted_at, :state);
 
 -- name: import_input
 -- What answered a park.
 insert into task_inputs (serial, park, input, key_id, resumed_at)
-select serial, :park, :input, :key_id, :resumed_at from tasks where task_id = :task_id;
+values ((select serial from tasks where task_id = :task_id), :park, :input, :key_id, :resumed_at);
 
 -- name: import_question
 -- A question with its answer.
 insert into questions (question_id, serial, queue, park, fencing_token, worker, key_id, text, answer_schema, asked_at,
                        answer, answered_by, answer_key, answered_at)
-select :question_id, serial, queue, :park, :fencing_token, :worker, :key_id, :text, :answer_schema, :asked_at,
-  :answer, :answered_by, :answer_key, :answered_at
-from tasks where task_id = :task_id;
+values (:question_id, (select serial from tasks where task_id = :task_id), :queue, :park, :fencing_token, :worker,
+        :key_id, :text, :answer_schema, :asked_at, :answer, :answered_by, :answer_key, :answered_at);
 
 -- name: import_note
 -- A note about a task, or about a queue where `task_id` is null.
@@ -534,19 +498,193 @@ values (:note_id, :queue, (select serial from tasks where task_id = :task_id), :
 
 -- name: import_job
 -- A model job.
-insert into jobs (job_id, serial, fencing_token, key_id, model, status, usage, cost_usd, created_at, updated_at)
-select :job_id, serial, :fencing_token, :key_id, :model, :status, :usage, :cost_usd, :created_at, :updated_at
-from tasks where task_id = :task_id;
+insert into jobs (job_id, serial, fencing_token, key_id, model, status, usage, cost_usd, created_at, updated_at, worker)
+values (:job_id, (select serial from tasks where task_id = :task_id), :fencing_token, :key_id, :model, :status, :usage,
+        :cost_usd, :created_at, :updated_at, :worker);
 
--- name: record_created
+-- name: exported_details
+-- row: TaskDetails
+-- The relatives, park schema, unique key and progress of some tasks: a JSON array of serials.
+select t.serial, p.task_id as parent_id, d.task_id as requeued_from, s.input_schema,
+  coalesce(u.unique_key, k.unique_key) as unique_key, coalesce(u.after_end, k.after_end) as after_end,
+  case when u.queue = t.queue then 1 else 0 end as holds_key,
+  case when m.serial is null then 0 else 1 end as missing_inputs,
+  g.fencing_token as progress_token, g.line, g.fraction, g.told_at, g.checkpoint, g.saved_at
+from json_each(:serials) j cross join tasks t on t.serial = j.value
+  left join tasks p on p.serial = t.parent left join tasks d on d.serial = t.requeued_from
+  left join park_schemas s on s.serial = t.serial and s.park = t.parks
+  left join unique_keys u on u.serial = t.serial left join task_keys k on k.serial = t.serial
+  left join missing_inputs m on m.serial = t.serial left join progress g on g.serial = t.serial;
+
+-- name: exported_links
+-- row: ExportedLink
+-- The dependencies and inherited children of some tasks (a JSON array of serials), and their children and successors
+-- outside some queues (a JSON array of numbers).
+select n.serial, n.role, n.other, n.task_id, n.queue, n.created_at from (
+  select d.dependent as serial, d.is_child as role, o.serial as other, o.task_id, o.queue, o.created_at
+  from json_each(:serials) j cross join task_deps d on d.dependent = j.value cross join tasks o on o.serial = d.dependency
+  union all
+  select o.parent, 2, o.serial, o.task_id, o.queue, o.created_at
+  from json_each(:serials) j cross join tasks o on o.parent = j.value
+  union all
+  select o.requeued_from, 2, o.serial, o.task_id, o.queue, o.created_at
+  from json_each(:serials) j cross join tasks o on o.requeued_from = j.value
+) n where n.role < 2 or n.queue not in (select value from json_each(:queues)) order by n.serial, n.other;
+
+-- name: exported_edits
+-- row: ExportedEdit
+-- The edits of some tasks (a JSON array of serials), in order.
+select e.serial, e.change_id, e.key_id, e.edited_at, e.queue, e.priority, e.not_before, e.cancel_at, e.sha256, e.brief,
+  e.title
+from json_each(:serials) j cross join task_edits e on e.serial = j.value order by e.serial, e.edit;
+
+-- name: exported_leaves
+-- row: ExportedLeaf
+-- A page of the receipts that retention has kept.
+select r.leaf, r.task, l.queue, l.kind, l.effect,
+  case when exists (select 1 from removed_tasks o where o.task = r.task and o.leaf > r.leaf) then 0 else 1 end as is_last
+from removed_tasks r cross join lanes l on l.lane = r.lane where r.leaf >= :first order by r.leaf limit :limit;
+
+-- name: exported_leaf_keys
+-- row: LeafKey
+-- The hashed idempotency keys of some receipts: a JSON array of leaves.
+select k.leaf, k.key from json_each(:leaves) j cross join removed_keys k on k.leaf = j.value;
+
+-- name: exported_tombstones
+-- row: ExportedTombstone
+-- The tombstones of some tasks: a JSON array of ids.
+select r.key as task_id, r.value, r.created_at, x.text
+from json_each(:task_ids) j cross join records r on r.store = :tombstones and r.key = j.value
+  left join nouns n on n.in_bucket = 0 and n.place = r.store and n.key = r.key left join reflexes x on x.noun = n.noun;
+
+-- name: exported_costs
+-- row: CostRow
+-- The costs of removed tasks on some days, in some queues: a JSON array of numbers.
+select day, queue, worker, model, jobs, unpriced, cost_usd from removed_costs
+where day >= :first and day <= :last and queue in (select value from json_each(:queues))
+order by day, queue, worker, model;
+
+-- name: next_cost_day
 -- row: Scalar
--- When a version of a record was written.
-select created_at as value from records where store = :store and key = :key and version = :version;
+-- The last of the next days for which there are costs of removed tasks.
+select max(day) as value from (select day from removed_costs where day >= :first order by day limit :limit) c;
 
--- name: parents_of_none
+-- name: exported_pauses
+-- row: ExportedPause
+-- The timed pauses of some queues (a JSON array of numbers) that have not ended.
+select queue, kind, resource, paused_until, reason from limit_states
+where queue in (select value from json_each(:queues)) and paused_until > :now
+order by queue, resource, kind;
+
+-- name: not_exported
+-- row: NotExported
+-- Counts of the data that no export contains. Built-in buckets exist in every store, and have no time of creation.
+select (select count(*) from events) as events,
+  (select count(*) from keys where revoked_at is null and expires_at > :now) as keys,
+  (select count(*) from leases) as leases, (select count(*) from retention_terms) as retention_periods,
+  (select count(*) from receipt_log) as signing_keys,
+  (select count(*) from alerts where closed_at is null) as open_alerts,
+  (select count(*) from workspaces) as workspaces, (select count(*) from feeds) as feeds,
+  (select count(*) from buckets where created_at is not null) as buckets,
+  (select count(*) from object_heads) as objects, (select count(*) from blobs where stands_alone = 1) as blobs;
+
+-- name: stored_parts_named
+-- row: StoredPart
+-- The results, questions, notes and jobs that have some keys or ids: four JSON arrays.
+select 'result' as type, r.idempotency_key as name, t.task_id, r.sha256 as detail
+from json_each(:results) j cross join results r on r.idempotency_key = j.value cross join tasks t on t.serial = r.serial
+union all
+select 'question', q.question_id, t.task_id, cast(coalesce(q.answered_at, 0) as text)
+from json_each(:questions) j cross join questions q on q.question_id = j.value cross join tasks t on t.serial = q.serial
+union all
+select 'note', n.note_id, t.task_id, '0'
+from json_each(:notes) j cross join notes n on n.note_id = j.value left join tasks t on t.serial = n.serial
+union all
+select 'job', m.job_id, t.task_id, cast(m.updated_at as text)
+from json_each(:jobs) j cross join jobs m on m.job_id = j.value cross join tasks t on t.serial = m.serial;
+
+-- name: stored_parts_of
+-- row: StoredPart
+-- The inputs (by park), edits (by change) and results (by token) of some tasks: a JSON array of ids.
+select 'input' as type, cast(i.park as text) as name, t.task_id, '' as detail
+from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join task_inputs i on i.serial = t.serial
+union all
+select 'edit', e.change_id, t.task_id, ''
+from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join task_edits e on e.serial = t.serial
+union all
+select 'token', cast(r.fencing_token as text), t.task_id, r.sha256
+from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join results r on r.serial = t.serial;
+
+-- name: stored_versions
+-- row: StoredVersion
+-- Some versions of records: a JSON array of triples of store, key and version.
+select r.store, r.key, r.version, r.created_at, octet_length(r.value) as size
+from json_each(:versions) j cross join records r
+  on r.store = j.value ->> 0 and r.key = j.value ->> 1 and r.version = cast(j.value ->> 2 as bigint);
+
+-- name: stored_schedules
+-- row: ScheduleRow
+-- Some schedules: a JSON array of names.
+select s.* from json_each(:names) j cross join schedules s on s.name = j.value;
+
+-- name: import_relatives
+-- Set a task's parent and predecessor if they are given, and add to its counts of relatives.
+update tasks set parent = coalesce((select p.serial from tasks p where p.task_id = :parent_id), parent),
+  requeued_from = coalesce((select p.serial from tasks p where p.task_id = :predecessor_id), requeued_from),
+  children = children + :children, pending_children = pending_children + :pending_children,
+  dependencies = dependencies + :dependencies, pending_deps = pending_deps + :pending_deps,
+  dependents = dependents + :dependents, revision = revision + 1
+where task_id = :task_id;
+
+-- name: import_link
+-- A dependency or an inherited child of a task.
+insert into task_deps (dependency, dependent, is_child)
+values ((select serial from tasks where task_id = :other_id), (select serial from tasks where task_id = :task_id),
+        :is_child);
+
+-- name: defer_link
+-- The same for a task that has not been imported yet.
+insert into import_links (serial, other_id, other_created_at, is_child, is_counted)
+values ((select serial from tasks where task_id = :task_id), :other_id, :other_created_at, :is_child, :is_counted);
+
+-- name: deferred_links
+-- row: PendingLink
+-- A page of the deferred links of tasks in some queues: a JSON array of numbers.
+select i.serial, t.task_id, i.other_id, i.other_created_at, i.is_child, i.is_counted
+from import_links i cross join tasks t on t.serial = i.serial
+where t.queue in (select value from json_each(:queues)) order by i.serial, i.other_id limit :limit;
+
+-- name: drop_deferred_link
+-- A deferred link has been resolved.
+delete from import_links where serial = :serial and other_id = :other_id;
+
+-- name: import_missing_inputs
+-- A task lacks a child or a dependency, so it cannot be requeued.
+insert into missing_inputs (serial) select serial from tasks where task_id = :task_id and queue = :queue
+on conflict (serial) do nothing;
+
+-- name: import_task_key
+-- The unique key that a task was enqueued with.
+insert into task_keys (serial, unique_key, after_end)
+values ((select serial from tasks where task_id = :task_id), :unique_key, :unique_after);
+
+-- name: import_progress
+-- A task's progress and checkpoint.
+insert into progress (serial, fencing_token, line, fraction, told_at, checkpoint, saved_at)
+values ((select serial from tasks where task_id = :task_id), :fencing_token, :line, :fraction, :told_at, :checkpoint,
+        :saved_at);
+
+-- name: import_edit
+-- The values that a task had before an edit.
+insert into task_edits (change_id, serial, key_id, edited_at, queue, priority, not_before, cancel_at, sha256, brief, title)
+values (:change_id, (select serial from tasks where task_id = :task_id), :key_id, :edited_at, :queue, :priority,
+        :not_before, :cancel_at, :sha256, :brief, :title);
+
+-- name: waiting_for_nothing
 -- row: TaskRow
--- Parents that wait for children, none of which is open.
-select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null as claimed_at,
-  null as expires_at, null as hard_expires_at
-from lanes l cross join tasks t on t.lane = l.lane and t.state = 2
-where t.wait_reason = 0 and t.pending_children = 0 order by t.serial limit :limit;
+-- Tasks of some queues (a JSON array of numbers) that wait for children or dependencies, none of which is unfinished.
+select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
+from json_each(:queues) j cross join lanes l on l.queue = j.value cross join tasks t on t.lane = l.lane and t.state = 2
+  left join leases h on h.serial = t.serial
+where (t.wait_reason = 0 and t.pending_children = 0) or (t.wait_reason = 1 and t.pending_deps = 0)
+order by t.serial limit :limit;

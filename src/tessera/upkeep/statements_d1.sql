@@ -2,3 +2,39 @@
 -- row: Text
 -- What D1 finds wrong with the database's pages and tables; one row `ok` when nothing is. It allows no longer check.
 pragma quick_check;
+
+-- name: import_task
+-- rows: as arrays
+-- Imported tasks, numbered in the order given.
+insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, fencing_token, attempts,
+                   failures, parks, depth, wait_reason, park_reason, parked_by, last_error, cancel_reason, cancel_at, uses)
+select :task_id, :queue, :lane, :state, :priority, :created_at, :updated_at, :due, :not_before, :fencing_token, :attempts,
+  :failures, :parks, :depth, :wait_reason, :park_reason, :parked_by, :last_error, :cancel_reason, :cancel_at, :uses
+from given_rows j order by j.key;
+
+-- name: import_relatives
+-- rows: as arrays
+-- Set the parents and predecessors that are given, and add to the counts of relatives. Each task has one row.
+update tasks set parent = coalesce((select p.serial from tasks p where p.task_id = :parent_id), tasks.parent),
+  requeued_from = coalesce((select p.serial from tasks p where p.task_id = :predecessor_id), requeued_from),
+  children = children + :children, pending_children = pending_children + :pending_children,
+  dependencies = dependencies + :dependencies, pending_deps = pending_deps + :pending_deps,
+  dependents = dependents + :dependents, revision = revision + 1
+from given_rows j where tasks.task_id = :task_id;
+
+-- name: import_link
+-- rows: as arrays
+-- Dependencies and inherited children.
+insert into task_deps (dependency, dependent, is_child)
+select o.serial, t.serial, :is_child
+from given_rows j cross join tasks o on o.task_id = :other_id cross join tasks t on t.task_id = :task_id;
+
+-- name: import_result
+-- rows: as arrays
+-- Results with their receipts, numbered in the order given.
+insert into results (result, idempotency_key, serial, fencing_token, worker, ok, output, error, sha256, submitted_at,
+                     state)
+select 1 + j.key + max(coalesce((select max(result) from results), 0),
+                       coalesce((select value from meta where name = 'epoch'), 0)),
+  :idempotency_key, t.serial, :fencing_token, :worker, :ok, :output, :error, :sha256, :submitted_at, :state
+from given_rows j cross join tasks t on t.task_id = :task_id order by j.key;

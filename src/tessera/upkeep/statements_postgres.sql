@@ -231,9 +231,12 @@ where r.has_own_key = 1 and not exists (select 1 from removed_keys k where k.lea
 
 -- name: exported_results
 -- row: ExportedResult
--- The results of some tasks (a JSON array of serials), in order.
-select r.serial, r.idempotency_key, r.fencing_token, r.worker, r.ok, r.output, r.error, r.sha256, r.submitted_at, r.state
-from json_array_elements_text(cast(:serials as json)) j (value) join results r on r.serial = j.value::bigint order by r.serial, r.result;
+-- The results of some tasks (a JSON array of serials), in order. Texts are bytes, because they may be damaged.
+select r.serial, r.idempotency_key, r.fencing_token, r.worker, r.ok, convert_to(r.output, 'UTF8') as output,
+  case when r.error ~ ('^' || chr(64976) || '\\x([0-9a-f]{2})+$') then decode(substr(r.error, 4), 'hex')
+  else convert_to(r.error, 'UTF8') end as error, r.sha256, r.submitted_at, r.state
+from json_array_elements_text(cast(:serials as json)) j (value)
+  join results r on r.serial = j.value::bigint order by r.serial, r.result;
 
 -- name: exported_inputs
 -- row: ExportedInput
@@ -257,7 +260,8 @@ from json_array_elements_text(cast(:serials as json)) j (value) join notes n on 
 -- name: exported_jobs
 -- row: ExportedJob
 -- The model jobs of some tasks: a JSON array of serials.
-select m.serial, m.job_id, m.fencing_token, m.key_id, m.model, m.status, m.usage, m.cost_usd, m.created_at, m.updated_at
+select m.serial, m.job_id, m.fencing_token, m.key_id, m.model, m.status, m.usage, m.cost_usd, m.created_at, m.updated_at,
+  m.worker
 from json_array_elements_text(cast(:serials as json)) j (value) join jobs m on m.serial = j.value::bigint order by m.serial, m.job;
 
 -- name: exported_queue_notes
@@ -266,14 +270,6 @@ from json_array_elements_text(cast(:serials as json)) j (value) join jobs m on m
 select n.note, n.serial, n.queue, n.note_id, n.worker, n.key_id, n.text, n.created_at
 from notes n where n.serial is null and n.note > :after and n.queue in (select json_array_elements_text(cast(:queues as json))::bigint)
 order by n.note limit :limit;
-
--- name: parents_of_none
--- row: TaskRow
--- Parents that wait for children, none of which is open.
-select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null::bigint as claimed_at,
-  null::bigint as expires_at, null::bigint as hard_expires_at
-from lanes l join tasks t on t.lane = l.lane and t.state = 2
-where t.wait_reason = 0 and t.pending_children = 0 order by t.serial limit :limit;
 
 -- name: uses_wrong
 -- row: Wrong
@@ -291,3 +287,141 @@ from (
     group by t.queue, substr(j.value, 2)) u on u.queue = s.queue and u.resource = s.resource
   where s.resource <> ''
 ) r where kept <> counted;
+
+-- name: exported_details
+-- row: TaskDetails
+-- The relatives, park schema, unique key and progress of some tasks: a JSON array of serials.
+select t.serial, p.task_id as parent_id, d.task_id as requeued_from, s.input_schema,
+  coalesce(u.unique_key, k.unique_key) as unique_key, coalesce(u.after_end, k.after_end) as after_end,
+  case when u.queue = t.queue then 1 else 0 end as holds_key,
+  case when m.serial is null then 0 else 1 end as missing_inputs,
+  g.fencing_token as progress_token, g.line, g.fraction, g.told_at, g.checkpoint, g.saved_at
+from json_array_elements_text(cast(:serials as json)) j (value)
+  join tasks t on t.serial = j.value::bigint
+  left join tasks p on p.serial = t.parent left join tasks d on d.serial = t.requeued_from
+  left join park_schemas s on s.serial = t.serial and s.park = t.parks
+  left join unique_keys u on u.serial = t.serial left join task_keys k on k.serial = t.serial
+  left join missing_inputs m on m.serial = t.serial left join progress g on g.serial = t.serial;
+
+-- name: exported_links
+-- row: ExportedLink
+-- The dependencies and inherited children of some tasks (a JSON array of serials), and their children and successors
+-- outside some queues (a JSON array of numbers).
+select n.serial, n.role, n.other, n.task_id, n.queue, n.created_at from (
+  select d.dependent as serial, d.is_child as role, o.serial as other, o.task_id, o.queue, o.created_at
+  from json_array_elements_text(cast(:serials as json)) j (value)
+    join task_deps d on d.dependent = j.value::bigint join tasks o on o.serial = d.dependency
+  union all
+  select o.parent, 2, o.serial, o.task_id, o.queue, o.created_at
+  from json_array_elements_text(cast(:serials as json)) j (value)
+    join tasks o on o.parent = j.value::bigint
+  union all
+  select o.requeued_from, 2, o.serial, o.task_id, o.queue, o.created_at
+  from json_array_elements_text(cast(:serials as json)) j (value)
+    join tasks o on o.requeued_from = j.value::bigint
+) n where n.role < 2 or n.queue not in (select json_array_elements_text(cast(:queues as json))::bigint) order by n.serial, n.other;
+
+-- name: exported_edits
+-- row: ExportedEdit
+-- The edits of some tasks (a JSON array of serials), in order.
+select e.serial, e.change_id, e.key_id, e.edited_at, e.queue, e.priority, e.not_before, e.cancel_at, e.sha256, e.brief,
+  e.title
+from json_array_elements_text(cast(:serials as json)) j (value)
+  join task_edits e on e.serial = j.value::bigint order by e.serial, e.edit;
+
+-- name: exported_leaf_keys
+-- row: LeafKey
+-- The hashed idempotency keys of some receipts: a JSON array of leaves.
+select k.leaf, k.key from json_array_elements_text(cast(:leaves as json)) j (value) join removed_keys k on k.leaf = j.value::bigint;
+
+-- name: exported_tombstones
+-- row: ExportedTombstone
+-- The tombstones of some tasks: a JSON array of ids.
+select r.key as task_id, r.value, r.created_at, x.text
+from json_array_elements_text(cast(:task_ids as json)) j (value)
+  join records r on r.store = :tombstones and r.key = j.value
+  left join nouns n on n.in_bucket = 0 and n.place = r.store and n.key = r.key left join reflexes x on x.noun = n.noun;
+
+-- name: exported_costs
+-- row: CostRow
+-- The costs of removed tasks on some days, in some queues: a JSON array of numbers.
+select day, queue, worker, model, jobs, unpriced, cost_usd from removed_costs
+where day >= :first and day <= :last and queue in (select json_array_elements_text(cast(:queues as json))::bigint)
+order by day, queue, worker, model;
+
+-- name: exported_pauses
+-- row: ExportedPause
+-- The timed pauses of some queues (a JSON array of numbers) that have not ended.
+select queue, kind, resource, paused_until, reason from limit_states
+where queue in (select json_array_elements_text(cast(:queues as json))::bigint) and paused_until > :now
+order by queue, resource, kind;
+
+-- name: stored_parts_named
+-- row: StoredPart
+-- The results, questions, notes and jobs that have some keys or ids: four JSON arrays.
+select 'result' as type, r.idempotency_key as name, t.task_id, r.sha256 as detail
+from json_array_elements_text(cast(:results as json)) j (value)
+  join results r on r.idempotency_key = j.value join tasks t on t.serial = r.serial
+union all
+select 'question', q.question_id, t.task_id, cast(coalesce(q.answered_at, 0) as text)
+from json_array_elements_text(cast(:questions as json)) j (value)
+  join questions q on q.question_id = j.value join tasks t on t.serial = q.serial
+union all
+select 'note', n.note_id, t.task_id, '0'
+from json_array_elements_text(cast(:notes as json)) j (value)
+  join notes n on n.note_id = j.value left join tasks t on t.serial = n.serial
+union all
+select 'job', m.job_id, t.task_id, cast(m.updated_at as text)
+from json_array_elements_text(cast(:jobs as json)) j (value)
+  join jobs m on m.job_id = j.value join tasks t on t.serial = m.serial;
+
+-- name: stored_parts_of
+-- row: StoredPart
+-- The inputs (by park), edits (by change) and results (by token) of some tasks: a JSON array of ids.
+select 'input' as type, cast(i.park as text) as name, t.task_id, '' as detail
+from json_array_elements_text(cast(:task_ids as json)) j (value)
+  join tasks t on t.task_id = j.value join task_inputs i on i.serial = t.serial
+union all
+select 'edit', e.change_id, t.task_id, ''
+from json_array_elements_text(cast(:task_ids as json)) j (value)
+  join tasks t on t.task_id = j.value join task_edits e on e.serial = t.serial
+union all
+select 'token', cast(r.fencing_token as text), t.task_id, r.sha256
+from json_array_elements_text(cast(:task_ids as json)) j (value)
+  join tasks t on t.task_id = j.value join results r on r.serial = t.serial;
+
+-- name: stored_versions
+-- row: StoredVersion
+-- Some versions of records: a JSON array of triples of store, key and version.
+select r.store, r.key, r.version, r.created_at, octet_length(r.value) as size
+from json_array_elements(cast(:versions as json)) j (value)
+  join records r
+  on r.store = j.value ->> 0 and r.key = j.value ->> 1 and r.version = cast(j.value ->> 2 as bigint);
+
+-- name: stored_schedules
+-- row: ScheduleRow
+-- Some schedules: a JSON array of names.
+select s.* from json_array_elements_text(cast(:names as json)) j (value) join schedules s on s.name = j.value;
+
+-- name: deferred_links
+-- row: PendingLink
+-- A page of the deferred links of tasks in some queues: a JSON array of numbers.
+select i.serial, t.task_id, i.other_id, i.other_created_at, i.is_child, i.is_counted
+from import_links i join tasks t on t.serial = i.serial
+where t.queue in (select json_array_elements_text(cast(:queues as json))::bigint) order by i.serial, i.other_id limit :limit;
+
+-- name: waiting_for_nothing
+-- row: TaskRow
+-- Tasks of some queues (a JSON array of numbers) that wait for children or dependencies, none of which is unfinished.
+select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
+from json_array_elements_text(cast(:queues as json)) j (value)
+  join lanes l on l.queue = j.value::bigint join tasks t on t.lane = l.lane and t.state = 2
+  left join leases h on h.serial = t.serial
+where (t.wait_reason = 0 and t.pending_children = 0) or (t.wait_reason = 1 and t.pending_deps = 0)
+order by t.serial limit :limit;
+
+-- name: import_result
+-- A result with its receipt. The sequence numbers it, as it numbers the results of submits.
+insert into results (idempotency_key, serial, fencing_token, worker, ok, output, error, sha256, submitted_at, state)
+values (:idempotency_key, (select serial from tasks where task_id = :task_id), :fencing_token, :worker, :ok, :output,
+        :error, :sha256, :submitted_at, :state);

@@ -1,0 +1,230 @@
+"""Tasks as the entries of an export: live ones with all that belongs to them, and removed ones."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import groupby
+from typing import Any, Final
+
+from msgspec import UNSET, Raw
+from msgspec.structs import replace
+
+from tessera.core.canonical_json import json_text
+from tessera.core.limits import SECOND_US
+from tessera.core.models import NULL
+from tessera.core.names import EFFECT_CLASSES, TOMBSTONES
+from tessera.core.states import DEAD, INPUT, STATES, WAIT_REASONS, WAITING
+from tessera.core.timestamps import rfc3339, rfc3339_or_none
+from tessera.handover import handover, titles
+from tessera.limits import resources
+from tessera.queue import briefs, removed_tasks, stored_results, tasks
+from tessera.queue.rows import TaskRow
+from tessera.storage.port import Transaction
+from tessera.upkeep.entries import (
+    EditEntry,
+    Entry,
+    InputEntry,
+    JobEntry,
+    NoteEntry,
+    QuestionEntry,
+    RemovedEntry,
+    RemovedReceipt,
+    ResultEntry,
+    TaskEntry,
+    TaskProgress,
+    Tombstone,
+)
+from tessera.upkeep.rows import ExportedLeaf, ExportedLink, ExportedResult, TaskDetails
+
+_DEPENDENCY, _INHERITED, _OUTSIDE = range(3)  # the roles of an ExportedLink
+_DAMAGED: Final = "is damaged in the exported store: run `tessera verify` there"
+
+
+class TaskPage:
+    """Some tasks and everything that belongs to them, read with one statement per table."""
+
+    def __init__(
+        self, tx: Transaction, rows: Sequence[TaskRow], queues: Mapping[int, str], format: int,
+        left_out: dict[str, str],
+    ) -> None:  # fmt: skip
+        """`queues` has the names of the exported queues by number. Damaged data is added to `left_out`."""
+        serials = json_text([row.serial for row in rows])
+        self._tx, self._queues, self._format, self._left_out = tx, queues, format, left_out
+        self._briefs = briefs.each_intact(tx, rows)
+        self._titles = handover.titles_of(tx, [row.serial for row in rows])
+        self._details = {one.serial: one for one in tx.all("exported_details", serials=serials)}
+        self._links = _by_task(tx.all("exported_links", serials=serials, queues=json_text(list(queues))))
+        self._results = _by_task(tx.all("exported_results", serials=serials))
+        self._inputs = _by_task(tx.all("exported_inputs", serials=serials))
+        self._questions = _by_task(tx.all("exported_questions", serials=serials))
+        self._notes = _by_task(tx.all("exported_notes", serials=serials))
+        self._jobs = _by_task(tx.all("exported_jobs", serials=serials))
+        self._edits = _by_task(tx.all("exported_edits", serials=serials) if format > 1 else ())
+        emptied = [
+            row.task_id for row in rows if any(not one.output for one in self._results.get(row.serial, ()))
+        ]
+        self._leaves = removed_tasks.of_tasks(tx, emptied)
+
+    def entries(self, row: TaskRow) -> list[Entry]:
+        """Return a task's entry, followed by those that belong to it."""
+        task = self._task(row)
+        return [task if self._format == 1 else self._completed(task, row), *self._parts(row)]
+
+    def _task(self, row: TaskRow) -> TaskEntry:
+        """The task as format 1 has it. A damaged brief is null, so that the import reports it."""
+        brief = self._briefs.get(row.serial)
+        if brief is None:
+            self._left_out[row.task_id] = f"its brief {_DAMAGED}"
+        title = self._titles.get(row.serial)
+        details: TaskDetails = self._details[row.serial]
+        parked = row.state == WAITING and row.wait_reason == INPUT
+        has_key = details.holds_key or self._format > 1
+        return TaskEntry(
+            task_id=row.task_id,
+            queue=self._queues[row.queue],
+            kind=row.kind,
+            effect_class=EFFECT_CLASSES[row.effect],
+            priority=row.priority,
+            state=STATES[row.state],
+            brief=NULL if brief is None else raw(brief.text),
+            created_at=rfc3339(row.created_at),
+            updated_at=rfc3339(row.updated_at),
+            title=None if brief is None or title == titles.of_brief(brief.text) else title,
+            traceparent=None if brief is None else brief.traceparent,
+            parent_id=details.parent_id,
+            depends_on=self._linked(row, _DEPENDENCY),
+            requeued_from=details.requeued_from,
+            waits_for=None if row.wait_reason is None else WAIT_REASONS[row.wait_reason],
+            not_before=rfc3339_or_none(row.not_before),
+            cancel_at=rfc3339_or_none(row.cancel_at),
+            fencing_token=row.fencing_token,
+            attempts=row.attempts,
+            failures=row.failures,
+            parks=row.parks,
+            park_reason=row.park_reason,
+            parked_by=row.parked_by,
+            resume_at=rfc3339_or_none(row.due) if parked else None,
+            input_schema=raw(details.input_schema) if parked else NULL,
+            last_error=row.last_error,
+            cancel_reason=row.cancel_reason,
+            checkpoint=raw(details.checkpoint),
+            uses=resources.named(row.uses, resources.TOGETHER),
+            alone=resources.named(row.uses, resources.ALONE),
+            unique_key=details.unique_key if has_key else None,
+            unique_seconds=details.after_end / SECOND_US
+            if has_key and details.after_end is not None
+            else None,
+        )
+
+    def _completed(self, task: TaskEntry, row: TaskRow) -> TaskEntry:
+        """Add the fields of format 2."""
+        details: TaskDetails = self._details[row.serial]
+        links: Sequence[ExportedLink] = self._links.get(row.serial, ())
+        later = [one for one in links if one.other > row.serial and one.queue in self._queues]
+        if details.progress_token is not None:
+            times = rfc3339_or_none(details.told_at), rfc3339_or_none(details.saved_at)
+            progress = TaskProgress(details.progress_token, details.line, details.fraction, *times)
+            task = replace(task, progress=progress)
+        return replace(
+            task,
+            unique_key_released=(details.unique_key is not None and not details.holds_key) or UNSET,
+            inherited_children=self._linked(row, _INHERITED) or UNSET,
+            later={one.task_id: rfc3339(one.created_at) for one in later} or UNSET,
+            not_exported=self._linked(row, _OUTSIDE) or UNSET,
+            missing_inputs=bool(details.missing_inputs) or UNSET,
+        )
+
+    def _linked(self, row: TaskRow, role: int) -> list[str]:
+        return [one.task_id for one in self._links.get(row.serial, ()) if one.role == role]
+
+    def _parts(self, row: TaskRow) -> Iterator[Entry]:
+        task_id, queue = row.task_id, self._queues[row.queue]
+        for one in self._results.get(row.serial, ()):
+            if (result := self._result(task_id, one)) is not None:
+                yield result
+        for one in self._inputs.get(row.serial, ()):
+            yield InputEntry(task_id, one.park, raw(one.input), one.key_id, rfc3339(one.resumed_at))
+        for one in self._questions.get(row.serial, ()):
+            yield QuestionEntry(
+                task_id, one.question_id, one.park, one.fencing_token, one.worker, one.key_id, one.text,
+                raw(one.answer_schema), rfc3339(one.asked_at), raw(one.answer), one.answered_by,
+                one.answer_key, rfc3339_or_none(one.answered_at),
+            )  # fmt: skip
+        for one in self._notes.get(row.serial, ()):
+            yield NoteEntry(
+                one.note_id, queue, task_id, one.worker, one.key_id, one.text, rfc3339(one.created_at)
+            )  # fmt: skip
+        for one in self._jobs.get(row.serial, ()):
+            yield JobEntry(
+                task_id, one.job_id, one.fencing_token, one.key_id, one.model, one.status, raw(one.usage),
+                one.cost_usd, rfc3339(one.created_at), rfc3339(one.updated_at),
+                one.worker if one.worker and self._format > 1 else UNSET,
+            )  # fmt: skip
+        for number, one in enumerate(self._edits.get(row.serial, ()), 1):
+            yield EditEntry(
+                task_id, number, one.change_id, one.key_id, rfc3339(one.edited_at),
+                self._tx.one("queue_numbered", queue=one.queue).name, one.priority,
+                rfc3339_or_none(one.not_before), rfc3339_or_none(one.cancel_at), one.sha256, raw(one.brief),
+                one.title,
+            )  # fmt: skip
+
+    def _result(self, task_id: str, one: ExportedResult) -> ResultEntry | None:
+        entry = ResultEntry(
+            task_id, one.idempotency_key, one.fencing_token, one.worker, bool(one.ok), NULL, None, one.sha256,
+            rfc3339(one.submitted_at), STATES[one.state],
+        )  # fmt: skip
+        if stored_results.is_intact(task_id, one.fencing_token, entry.ok, one.output, one.error, one.sha256):
+            return replace(
+                entry, output=Raw(one.output), error=None if one.error is None else one.error.decode()
+            )
+        for leaf in self._leaves.get(task_id, ()):
+            if not one.output and leaf.sha256 is not None and leaf.sha256.hex() == one.sha256:
+                day = removed_tasks.day_text(leaf.removed_on)
+                return replace(entry, removed_on=day) if self._format > 1 else None
+        self._left_out[one.idempotency_key] = f"this result of task {task_id} {_DAMAGED}"
+        return None
+
+
+def removed(
+    tx: Transaction, leaves: Sequence[ExportedLeaf], queues: Mapping[int, str]
+) -> dict[int, RemovedEntry]:
+    """Return the removed tasks whose last receipt is among `leaves`, by that leaf.
+
+    A task that lost only its outputs also has leaves. It is skipped here, because its results carry them.
+    """
+    last = {removed_tasks.unpacked(one.task): one for one in leaves if one.is_last and one.queue in queues}
+    kept = removed_tasks.of_tasks(tx, last.keys() - tasks.named(tx, last).keys())
+    keyed = [row.leaf for rows in kept.values() for row in rows if row.has_own_key]
+    keys = {one.leaf: one.key.hex() for one in tx.all("exported_leaf_keys", leaves=json_text(keyed))}
+    dead = json_text([task_id for task_id, rows in kept.items() if rows[-1].state == DEAD])
+    tombstones = {
+        one.task_id: Tombstone(raw(one.value), rfc3339(one.created_at), (one.text or "").rpartition("\n")[2])
+        for one in tx.all("exported_tombstones", task_ids=dead, tombstones=TOMBSTONES)
+    }
+    return {
+        rows[-1].leaf: RemovedEntry(
+            task_id=task_id,
+            queue=rows[-1].queue_name,
+            kind=rows[-1].kind,
+            effect_class=EFFECT_CLASSES[last[task_id].effect],
+            removed_on=removed_tasks.day_text(rows[-1].removed_on),
+            receipts=[
+                RemovedReceipt(
+                    row.fencing_token, STATES[row.state], rfc3339(row.at),
+                    None if row.sha256 is None else row.sha256.hex(), keys.get(row.leaf),
+                )
+                for row in rows
+            ],
+            tombstone=tombstones.get(task_id),
+        )
+        for task_id, rows in kept.items()
+    }  # fmt: skip
+
+
+def raw(text: str | None) -> Raw:
+    """Return stored JSON as a document, null if there is none."""
+    return NULL if text is None else Raw(text.encode())
+
+
+def _by_task(rows: Iterable[Any]) -> dict[int, list[Any]]:
+    return {serial: list(some) for serial, some in groupby(rows, lambda row: row.serial)}

@@ -1,0 +1,72 @@
+"""The end of an import: resolve deferred links, start the tasks that wait for nothing, open the queues.
+
+Each call does one page of the first step that has work left.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from functools import partial
+
+from tessera.core.canonical_json import json_text
+from tessera.core.limits import TASKS_PER_CHANGE_MAX
+from tessera.core.states import CANCELLED, CHILDREN, DEAD, ENDED, WAITING
+from tessera.queue import dependencies, tasks
+from tessera.queue.dependencies import Waiter
+from tessera.queue.rows import QueueRow, TaskRow
+from tessera.upkeep.import_plan import HELD, Plan
+from tessera.upkeep.rows import PendingLink
+
+
+def plan_finish(plan: Plan, names: list[str] | None, to_hold: Collection[QueueRow], *, is_busy: bool) -> bool:
+    """Plan the next step of finishing the import into some queues. Return whether another call is needed.
+
+    `is_busy` means that this transaction also imports entries, and holds the queues `to_hold`. The rows that
+    were read here may change with those entries, so any step but the last is left to the next call.
+    """
+    tx = plan.tx
+    queues = plan.covered(names)
+    page = dict(queues=json_text([queue.queue for queue in queues]), limit=TASKS_PER_CHANGE_MAX)
+    links: list[PendingLink] = tx.all("deferred_links", **page)
+    waiting: list[TaskRow] = [] if links else tx.all("waiting_for_nothing", **page)
+    if plan.defers_links or (is_busy and (links or waiting)):
+        return True
+    if links:
+        _resolve(plan, links)
+        return True
+    for task in waiting:
+        if task.wait_reason == CHILDREN and not task.children:
+            plan.passed_over[f"children of {task.task_id}"] = (
+                "they were not imported, so it no longer waits for them: export their queues together"
+            )
+    plan.then(partial(dependencies.release, tx, [Waiter(task, 0, 0) for task in waiting]))
+    if len(waiting) == TASKS_PER_CHANGE_MAX:
+        return True
+    plan.then(partial(_open, plan, [queue for queue in queues if queue.paused >= HELD or queue in to_hold]))
+    return False
+
+
+def _resolve(plan: Plan, links: Sequence[PendingLink]) -> None:
+    rows = tasks.each_known(plan.tx, sorted({one for link in links for one in (link.task_id, link.other_id)}))
+    for link in links:
+        task, other = rows[link.task_id], rows.get(link.other_id)
+        plan.add("drop_deferred_link", serial=link.serial, other_id=link.other_id)
+        is_open = False
+        if other is None or other.created_at != link.other_created_at:
+            plan.lose_link(link.task_id, link.other_id, f"task {link.other_id} was not imported")
+            if task.state in (DEAD, CANCELLED):
+                plan.mark_incomplete(task.task_id, task.queue)
+        elif other.state not in ENDED and task.state not in (WAITING, *ENDED):
+            plan.lose_link(link.task_id, link.other_id, "it is not waiting, though that task is unfinished")
+        else:
+            plan.link(link.task_id, link.other_id, link.is_child)
+            is_open = other.state not in ENDED
+        plan.wait(link.task_id, link.is_child, is_open - link.is_counted)
+
+
+def _open(plan: Plan, queues: Sequence[QueueRow]) -> None:
+    for queue in queues:
+        plan.tx.write("open_held_queues", queue=queue.queue)
+        if queue.paused in (0, HELD):  # it was not paused before the import
+            plan.tx.event("queue_resumed", queue.queue, key_id=plan.caller.key_id)
+            plan.tx.ready(queue.queue)

@@ -1,0 +1,205 @@
+"""Import the lines of an export, one batch at a time.
+
+Every step first checks what the store already has, so an interrupted import resumes when it is run again.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any, Final
+
+from msgspec.structs import asdict
+
+from tessera.core.canonical_json import strict_json
+from tessera.core.errors import InvalidRequest
+from tessera.core.limits import BATCH_BYTES_MAX, IMPORTED_TOGETHER_MAX, INTEGER_MAX
+from tessera.core.models import decode
+from tessera.queue.models import DefineLimit, DefineQueue, QueueConfig
+from tessera.upkeep.entries import FORMAT, read_entry, references
+from tessera.upkeep.export_lines import HEADER
+from tessera.upkeep.models import Imported
+
+Line = Mapping[str, Any]
+_NOT_SETTINGS: Final = ("type", "instructions", "limits")
+
+
+def imported(store: Any, lines: Iterable[Line], tell: Callable[[int], None]) -> Imported:
+    """Import the lines of an export. Empty objects stand for blank lines and are skipped."""
+    numbered = ((number, line) for number, line in enumerate(lines, 1) if line != {})
+    number, header = next(numbered, (1, {}))
+    with _at_line(number):
+        _check_header(header)
+    work = _Import(store)
+    count, ended = 1, False
+    for count, (number, line) in enumerate(numbered, 2):
+        with _at_line(number):
+            if not isinstance(line, Mapping):
+                raise InvalidRequest("not a JSON object")
+            ended = line.get("type") == "end"
+            if ended and line.get("lines") != count:
+                raise InvalidRequest(f"the export had {line.get('lines')} lines: some are missing")
+            entries = work.take(_with_integers(line))
+        for entry in entries:
+            work.add(entry, number)
+        tell(count)
+    work.send()
+    if not ended:
+        raise InvalidRequest(
+            f"the file ends after line {number}, before the export's end: what it holds is imported, and its "
+            "queues give no leases; get the whole file and import it again"
+        )
+    return work.finish()
+
+
+def _check_header(header: Line) -> None:
+    if not isinstance(header, Mapping) or header.get("type") != HEADER:
+        raise InvalidRequest(f'not an export: the first line must have "type": "{HEADER}"')
+    found = header.get("format")
+    if isinstance(found, bool) or found not in range(1, FORMAT + 1):
+        shown = strict_json(found).decode()[:40]
+        advice = ": upgrade Tessera" if isinstance(found, int) and found > FORMAT else ""
+        raise InvalidRequest(f"this export has format {shown}, this version reads 1 to {FORMAT}{advice}")
+
+
+def _with_integers(line: Line) -> Line:
+    """Turn fields such as 5.0 into 5. Some programs write every number of a file with a decimal point."""
+    whole = {
+        name: int(value)
+        for name, value in line.items()
+        if isinstance(value, float) and value.is_integer() and abs(value) <= INTEGER_MAX
+    }
+    return {**line, **whole} if whole else line
+
+
+@contextmanager
+def _at_line(number: int) -> Iterator[None]:
+    """Add the line number to an `InvalidRequest`."""
+    try:
+        yield
+    except InvalidRequest as error:
+        raise InvalidRequest(f"line {number}: {error.detail}") from error
+
+
+class _Import:
+    """An import in progress: the batch that is being collected, and the totals so far."""
+
+    def __init__(self, store: Any) -> None:
+        self._store = store
+        self._existing: dict[str, QueueConfig] = {queue.name: queue for queue in store.queues()}
+        self._queues: set[str] = set()  # those that the export names
+        self._batch: list[tuple[int, Line, bytes]] = []
+        self._size = 0
+        self._conflicts: set[str] = set()
+        self._imported = self._known = 0
+        self._passed_over: dict[str, str] = {}
+
+    def take(self, line: Line) -> list[Line]:
+        """Process a line, and return the entries that it contributes to the batch."""
+        kind = line.get("type")
+        if kind == "queue":
+            return self._queue(line)
+        if kind == "blob":
+            self._blob(line)
+        elif kind == "end":
+            left_out = line.get("left_out", {})
+            if not isinstance(left_out, Mapping):
+                raise InvalidRequest("left_out: must be an object")
+            self._passed_over |= {name: f"missing from the export: {why}" for name, why in left_out.items()}
+        else:
+            return [line]
+        return []
+
+    def add(self, entry: Line, number: int) -> None:
+        """Add an entry to the batch. A full batch is sent first."""
+        with _at_line(number):
+            document = strict_json(entry)
+        if self._size + len(document) > BATCH_BYTES_MAX or len(self._batch) >= IMPORTED_TOGETHER_MAX:
+            self.send()
+        self._batch.append((number, entry, document))
+        self._size += len(document)
+        if entry.get("type") == "task" and isinstance(queue := entry.get("queue"), str):
+            self._queues.add(queue)
+
+    def send(self) -> None:
+        """Import the batch in one transaction."""
+        if not self._batch:
+            return
+        conflicts = sorted(self._conflicts & self._references()) if self._conflicts else []
+        try:
+            part = self._store.import_entries([entry for _, entry, _ in self._batch], conflicts=conflicts)
+        except InvalidRequest:
+            self._references()  # raises the same error with its line number
+            raise
+        self._count(part)
+        self._batch, self._size = [], 0
+
+    def finish(self) -> Imported:
+        """Complete the links between tasks, and let the queues give leases again."""
+        while True:
+            part = self._store.import_entries([], finish=True, queues=sorted(self._queues))
+            self._count(part)
+            if not part.left:
+                return Imported(
+                    self._imported, self._known, self._passed_over, False, sorted(self._conflicts)
+                )
+
+    def _count(self, part: Imported) -> None:
+        self._imported += part.imported
+        self._known += part.known
+        self._passed_over |= part.passed_over
+        self._conflicts.update(part.conflicts)
+
+    def _references(self) -> set[str]:
+        named: set[str] = set()
+        for number, _, document in self._batch:
+            with _at_line(number):
+                named |= references(read_entry(document))
+        return named
+
+    def _queue(self, line: Line) -> list[Line]:
+        """Create a queue and its limits, unless they exist. Return its instructions as entries."""
+        settings = {name: value for name, value in line.items() if name not in _NOT_SETTINGS}
+        name = decode(strict_json(settings), DefineQueue).name
+        instructions, limits = _objects(line, "instructions"), _objects(line, "limits")
+        self._queues.add(name)
+        if name not in self._existing:
+            self._existing[name] = self._store.define_queue(**settings)
+        here = asdict(self._existing[name])
+        if other := [
+            f"{key} {value}" for key, value in settings.items() if key != "paused" and here[key] != value
+        ]:
+            self._passed_over[f"queue {name}"] = (
+                f"it keeps its settings, but the export has {', '.join(other)}: "
+                "apply them with `tessera queues define`"
+            )
+        if limits:
+            self._limits(name, [decode(strict_json({**one, "queue": name}), DefineLimit) for one in limits])
+        return [{**one, "type": "instructions", "queue": name} for one in instructions]
+
+    def _limits(self, queue: str, limits: list[DefineLimit]) -> None:
+        existing = {(one.kind, one.resource): one for one in self._store.limits(queue, limit=1).limits}
+        for limit in limits:
+            here = existing.get((limit.kind, limit.resource))
+            if here is None:
+                self._store.define_limit(**asdict(limit))
+            elif (here.at_once, here.per_minute) != (limit.at_once, limit.per_minute):
+                name = "/".join(filter(None, (queue, limit.kind, limit.resource)))
+                self._passed_over[f"limit {name}"] = "the store has a different limit, which stays"
+
+    def _blob(self, line: Line) -> None:
+        try:
+            data = base64.b64decode(str(line.get("data")), validate=True)
+        except (binascii.Error, ValueError) as error:
+            raise InvalidRequest("the blob's data is not base64") from error
+        if self._store.put_blob(data) != line.get("sha256"):
+            raise InvalidRequest("the blob's data does not match its hash")
+
+
+def _objects(line: Line, field: str) -> list[Line]:
+    found = line.get(field, [])
+    if not isinstance(found, list) or not all(isinstance(one, Mapping) for one in found):
+        raise InvalidRequest(f"{field}: must be an array of objects")
+    return found

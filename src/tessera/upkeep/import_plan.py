@@ -1,0 +1,162 @@
+"""What one transaction of an import will write, and what it reports.
+
+Importers read the store and add to a `Plan`. Nothing is written until every entry has been decided.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from types import SimpleNamespace
+from typing import Any, Final
+
+from msgspec import Raw
+
+from tessera.access import grants
+from tessera.access.grants import Caller
+from tessera.core.canonical_json import canonical
+from tessera.core.errors import NotFound
+from tessera.core.models import NULL
+from tessera.core.timestamps import instant_us
+from tessera.queue import removed_tasks, tasks
+from tessera.queue.rows import QueueRow
+from tessera.storage.port import Transaction
+
+HELD: Final = 2  # added to a queue's `paused` until the import into it has finished
+
+# Each statement comes after those whose rows it refers to.
+_STATEMENTS: Final = (
+    "import_task", "insert_brief", "import_relatives", "import_link", "defer_link", "drop_deferred_link",
+    "import_task_key", "hold_unique_key", "import_progress", "import_park_schema", "import_result",
+    "import_input", "import_question", "import_note", "import_job", "import_edit", "insert_record",
+    "insert_record_head", "move_record_head", "put_retention_progress", "keep_removed_cost",
+    "insert_instructions", "save_schedule",
+)  # fmt: skip
+
+
+class LeftOut(Exception):
+    """An entry cannot be imported. The message is the reason."""
+
+
+class Conflict(LeftOut):
+    """An entry's id belongs to something else in this store, so nothing may be attached to that id."""
+
+
+@dataclass(slots=True)
+class Relatives:
+    """The relatives that a task gains."""
+
+    task_id: str
+    parent_id: str | None = None
+    predecessor_id: str | None = None
+    children: int = 0
+    pending_children: int = 0
+    dependencies: int = 0
+    pending_deps: int = 0
+    dependents: int = 0
+
+
+class Plan:
+    """The writes and the report of one transaction."""
+
+    def __init__(self, tx: Transaction, caller: Caller, conflicts: list[str]) -> None:
+        self.tx, self.caller = tx, caller
+        self.conflicts = set(conflicts)
+        self.passed_over: dict[str, str] = {}
+        self._queues = {queue.name: queue for queue in tasks.queues_in_sight(tx, caller)}
+        self._rows: dict[str, list[Any]] = {name: [] for name in _STATEMENTS}
+        self._relatives: dict[str, Relatives] = {}
+        self._incomplete: dict[str, int] = {}
+        self._steps: list[Callable[[], object]] = []
+
+    @property
+    def defers_links(self) -> bool:
+        """Whether this transaction adds links that the end of the import has to resolve."""
+        return bool(self._rows["defer_link"])
+
+    def queue(self, name: str) -> QueueRow:
+        """Return a queue that the caller may import into, or raise the reason why not."""
+        queue = self._queues.get(name)
+        if queue is None:
+            raise NotFound(f"no queue {name}: define it first")
+        grants.covers_queue(self.caller, name)
+        if queue.workspace_id is not None:
+            raise LeftOut("a workspace's queue takes the tasks that are defined for its agents")
+        return queue
+
+    def covered(self, names: list[str] | None) -> list[QueueRow]:
+        """Return those of some queues, by default of all, that exist and that the caller's key covers."""
+        found = sorted(self._queues if names is None else self._queues.keys() & names)
+        return [self._queues[name] for name in found if grants.sees_queue(self.caller, name)]
+
+    def add(self, statement: str, /, **row: object) -> None:
+        """Add a row for a statement."""
+        self._rows[statement].append(SimpleNamespace(**row))
+
+    def then(self, step: Callable[[], object]) -> None:
+        """Add a step that runs after all rows have been written."""
+        self._steps.append(step)
+
+    def relatives(self, task_id: str) -> Relatives:
+        """Return the changes to a task's relatives, for the caller to add to."""
+        return self._relatives.setdefault(task_id, Relatives(task_id))
+
+    def link(self, task_id: str, other_id: str, is_child: int) -> None:
+        """Give a task a dependency or an inherited child."""
+        self.add("import_link", task_id=task_id, other_id=other_id, is_child=is_child)
+        relatives = self.relatives(task_id)
+        relatives.children += is_child
+        relatives.dependencies += 1 - is_child
+        self.relatives(other_id).dependents += 1
+
+    def wait(self, task_id: str, is_child: int, number: int = 1) -> None:
+        """Add to the number of unfinished children or dependencies of a task."""
+        relatives = self.relatives(task_id)
+        relatives.pending_children += number * is_child
+        relatives.pending_deps += number * (1 - is_child)
+
+    def lose_link(self, task_id: str, other_id: str, reason: str) -> None:
+        """Report that a task was imported without its link to another."""
+        self.passed_over[f"{task_id} -> {other_id}"] = reason
+
+    def mark_incomplete(self, task_id: str, queue: int) -> None:
+        """Record that a task lacks an input, so that a requeue is refused."""
+        self._incomplete[task_id] = queue
+
+    def write(self) -> None:
+        """Write the rows of each statement together, then run the steps."""
+        self._rows["import_relatives"] = list(self._relatives.values())
+        for statement, rows in self._rows.items():
+            if rows:
+                self.tx.save_all(statement, rows)
+        if self._incomplete:
+            rows = [SimpleNamespace(task_id=one, queue=queue) for one, queue in self._incomplete.items()]
+            self.tx.save_any("import_missing_inputs", rows)
+        for step in self._steps:
+            step()
+
+
+def text_or_none(document: Raw, field: str, bytes_max: int) -> str | None:
+    """Return a document as canonical JSON, or None if it is null."""
+    return None if bytes(document) == bytes(NULL) else canonical(document, field, bytes_max)
+
+
+def instant(text: str, field: str) -> int:
+    """Return a time in microseconds since 1970."""
+    try:
+        return instant_us(text)
+    except (ValueError, TypeError, OverflowError) as error:
+        raise LeftOut(f"{field}: not a time in RFC 3339") from error
+
+
+def instant_or_none(text: str | None, field: str) -> int | None:
+    """Return an optional time in microseconds since 1970."""
+    return None if text is None else instant(text, field)
+
+
+def day(text: str, field: str) -> int:
+    """Return a date in days since 1970."""
+    try:
+        return removed_tasks.day_number(text)
+    except ValueError as error:
+        raise LeftOut(f"{field}: not a date") from error

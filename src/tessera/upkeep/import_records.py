@@ -1,0 +1,87 @@
+"""Import versions of records, and the tombstones of dead tasks."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from msgspec.structs import asdict
+
+from tessera.access import grants
+from tessera.core.canonical_json import canonical, json_text
+from tessera.core.limits import RECORD_BYTES_MAX
+from tessera.core.names import TOMBSTONES
+from tessera.recall import index
+from tessera.records import versions
+from tessera.records.rows import RecordRow
+from tessera.retention.sweeps import START
+from tessera.upkeep.entries import Entry, RecordEntry
+from tessera.upkeep.import_plan import Conflict, LeftOut, Plan, instant
+from tessera.upkeep.rows import StoredVersion
+
+
+class Records:
+    """The records of a batch, and the versions of them that the store already has."""
+
+    def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
+        self._plan = plan
+        given = [(one.store, one.key, one.version) for one in entries if isinstance(one, RecordEntry)]
+        names = sorted({(store, key) for store, key, _ in given})
+        self._read = versions.Heads(plan.tx, names).read if names else {}
+        stored: list[StoredVersion] = (
+            plan.tx.all("stored_versions", versions=json_text(given)) if self._read else []
+        )
+        self._stored = {(one.store, one.key, one.version): (one.created_at, one.size) for one in stored}
+        self._latest: dict[tuple[str, str], RecordRow] = {}
+        self._removed: dict[str, int] = {}  # versions that retention removed before the export, by store
+
+    def take(self, entry: RecordEntry) -> bool:
+        """Plan the import of a version. Return False if the store has it already, or has removed it."""
+        grants.holds_store(self._plan.caller)
+        versions.refuse_reserved(entry.store)
+        name = entry.store, entry.key
+        value = canonical(entry.value, "value", RECORD_BYTES_MAX)
+        row = RecordRow(*name, entry.version, value, instant(entry.created_at, "created_at"))
+        head = self._latest[name].version if name in self._latest else self._read.get(name, 0)
+        identity = row.created_at, len(value.encode())
+        if (
+            "/".join(name) in self._plan.conflicts
+            or self._stored.get((*name, row.version), identity) != identity
+        ):
+            raise Conflict("another record has this key")
+        if row.version <= head:
+            return False
+        if head and (row.version != head + 1 or entry.oldest):
+            raise LeftOut("the store has an earlier version, and the export has none that continues it")
+        if not head and row.version > 1:
+            self._removed[row.store] = self._removed.get(row.store, 0) + row.version - 1
+        self._plan.add("insert_record", **asdict(row))
+        self._latest[name] = row
+        self._stored[*name, row.version] = identity
+        return True
+
+    def close(self) -> None:
+        """Plan the new heads and their entries in the search index."""
+        plan = self._plan
+        for (store, key), row in self._latest.items():
+            if (read := self._read.get((store, key))) is None:
+                plan.add("insert_record_head", store=store, key=key, version=row.version)
+            else:
+                plan.add("move_record_head", store=store, key=key, version=row.version, read_version=read)
+            plan.then(partial(index.keep_record, plan.tx, row))
+        for (
+            store,
+            number,
+        ) in self._removed.items():  # by this, `verify` knows why the first versions are absent
+            plan.add(
+                "put_retention_progress", what="records", name=store, place=START, look_at=0, begun_at=0,
+                removed=number,
+            )  # fmt: skip
+
+
+def add_tombstone(plan: Plan, task_id: str, value: str, created_at: int, words: str) -> None:
+    """Plan the record that a dead task leaves. Recall finds it by `words` from the task's brief."""
+    row = RecordRow(TOMBSTONES, task_id, 1, value, created_at)
+    plan.add("insert_record", **asdict(row))
+    plan.add("insert_record_head", store=row.store, key=row.key, version=row.version)
+    plan.then(partial(index.keep_record, plan.tx, row, words))

@@ -1,0 +1,151 @@
+"""Import what belongs to queues: instructions, timed pauses, schedules and the costs of removed tasks.
+
+What the store already has stays as it is. If the export's differs, that is reported.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from msgspec.structs import asdict
+
+from tessera.core import text_sizes
+from tessera.core.canonical_json import canonical, json_text
+from tessera.core.limits import BRIEF_BYTES_MAX, INSTRUCTIONS_BYTES_MAX
+from tessera.limits import queue_limits
+from tessera.limits.queue_limits import Pause
+from tessera.queue import briefs, unique_tasks
+from tessera.queue.enqueue import queue_for
+from tessera.retention.rows import CostRow
+from tessera.schedules import making, slots
+from tessera.schedules.rows import ScheduleRow
+from tessera.upkeep.entries import CostEntry, Entry, InstructionsEntry, PauseEntry, ScheduleEntry, Setting
+from tessera.upkeep.import_plan import LeftOut, Plan, day, instant, instant_or_none
+
+
+class Settings:
+    """The queue-level entries of a batch, and those that the store already has."""
+
+    def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
+        self._plan, tx = plan, plan.tx
+
+        def queues(kind: type[CostEntry | InstructionsEntry | PauseEntry]) -> list[int]:
+            return [
+                row.queue for row in plan.covered([one.queue for one in entries if isinstance(one, kind)])
+            ]
+
+        self._instructions = {
+            (queue, row.kind): row.text
+            for queue in queues(InstructionsEntry)
+            for row in tx.all("instructions_of", queue=queue, kind=None)
+        }
+        self._paused: dict[tuple[int, str, str], int] = {}
+        if numbers := queues(PauseEntry):
+            rows = tx.all("exported_pauses", queues=json_text(numbers), now=0)
+            self._paused = {(row.queue, row.resource, row.kind): row.paused_until for row in rows}
+        self._costs: dict[tuple[int, int, str, str], CostRow] = {}
+        if numbers := queues(CostEntry):
+            days = [_day_or_zero(one.day) for one in entries if isinstance(one, CostEntry)]
+            rows = tx.all("exported_costs", first=min(days), last=max(days), queues=json_text(numbers))
+            self._costs = {(row.day, row.queue, row.worker, row.model): row for row in rows}
+        self._schedules: dict[str, ScheduleRow] = {}
+        if names := [one.name for one in entries if isinstance(one, ScheduleEntry)]:
+            self._schedules = {row.name: row for row in tx.all("stored_schedules", names=json_text(names))}
+        self._new_pauses: dict[str, dict[tuple[str, str], Pause]] = {}
+
+    def take(self, entry: Setting) -> bool:
+        """Plan the import of an entry. Return False if the store has it already."""
+        match entry:
+            case InstructionsEntry():
+                return self._take_instructions(entry)
+            case PauseEntry():
+                return self._take_pause(entry)
+            case ScheduleEntry():
+                return self._take_schedule(entry)
+            case CostEntry():
+                return self._take_cost(entry)
+
+    def close(self) -> None:
+        """Plan the pauses of each queue together."""
+        plan = self._plan
+        for name, pauses in self._new_pauses.items():
+            plan.then(
+                partial(queue_limits.write, plan.tx, plan.caller, plan.queue(name), list(pauses.values()))
+            )
+
+    def _take_instructions(self, entry: InstructionsEntry) -> bool:
+        plan, kind = self._plan, entry.kind or ""
+        queue = plan.queue(entry.queue).queue
+        if (text := self._instructions.get((queue, kind))) is not None:
+            if text != entry.text:
+                raise LeftOut("the store has different instructions, which stay")
+            return False
+        text_sizes.refuse_longer(entry.text, "text", INSTRUCTIONS_BYTES_MAX)
+        plan.add(
+            "insert_instructions", queue=queue, kind=kind, version=entry.version, text=entry.text,
+            key_id=entry.key_id, now=instant_or_none(entry.created_at, "created_at") or plan.tx.now,
+        )  # fmt: skip
+        self._instructions[queue, kind] = entry.text
+        self._log("instructions_set", queue, kind=entry.kind, version=entry.version)
+        return True
+
+    def _take_pause(self, entry: PauseEntry) -> bool:
+        if entry.kind is not None and entry.resource is not None:
+            raise LeftOut("resource: give either kind or resource")
+        queue, until = self._plan.queue(entry.queue), instant(entry.until, "until")
+        key = queue.queue, entry.resource or "", entry.kind or ""
+        if until <= max(self._paused.get(key, 0), self._plan.tx.now):
+            return False
+        self._paused[key] = until
+        self._new_pauses.setdefault(queue.name, {})[key[1:]] = Pause(*key, until, entry.reason)
+        return True
+
+    def _take_schedule(self, entry: ScheduleEntry) -> bool:
+        plan = self._plan
+        task = canonical(entry.task, "task", BRIEF_BYTES_MAX)
+        spec = making.spec_of(task)
+        briefs.accepted(spec.brief, "task.brief")
+        unique_tasks.refuse_unclear(spec)
+        row = ScheduleRow(
+            name=entry.name, revision=0, queue=queue_for(plan.tx, plan.caller, spec).queue, task=task,
+            cron=entry.cron, timezone=entry.timezone, every_seconds=entry.every_seconds, missed=entry.missed,
+            overlap=entry.overlap, paused=int(entry.paused),
+            settled_at=instant(entry.settled_at, "settled_at"),
+            next_at=instant_or_none(entry.next_at, "next_at"), last_task_id=entry.last_task_id,
+        )  # fmt: skip
+        slots.checked(making.times_of(row))
+        if (stored := self._schedules.get(row.name)) is not None:
+            if _definition(stored) != _definition(row):
+                raise LeftOut("the store has a different schedule of this name, which stays")
+            return False
+        plan.add("save_schedule", **asdict(row))
+        self._schedules[row.name] = row
+        self._log("schedule_defined", row.queue, schedule=row.name)
+        return True
+
+    def _take_cost(self, entry: CostEntry) -> bool:
+        key = day(entry.day, "day"), self._plan.queue(entry.queue).queue, entry.worker, entry.model
+        row = CostRow(*key, entry.jobs, entry.unpriced, entry.cost_usd)
+        if (stored := self._costs.get(key)) is not None:
+            if stored != row:
+                raise LeftOut("the store has different costs for this day, which stay")
+            return False
+        self._plan.add("keep_removed_cost", **asdict(row))
+        self._costs[key] = row
+        return True
+
+    def _log(self, event: str, queue: int, **data: object) -> None:
+        plan = self._plan
+        plan.then(partial(plan.tx.event, event, queue, key_id=plan.caller.key_id, data=json_text(data)))
+
+
+def _definition(row: ScheduleRow) -> tuple[object, ...]:
+    return row.task, making.times_of(row), row.missed, row.overlap
+
+
+def _day_or_zero(text: str) -> int:
+    try:
+        return day(text, "day")
+    except LeftOut:  # reported when the entry is taken
+        return 0

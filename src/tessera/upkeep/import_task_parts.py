@@ -1,0 +1,270 @@
+"""Import what belongs to tasks: results, inputs, questions, notes, jobs and edits. Also removed tasks."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import Any, Final
+
+from tessera.access import grants
+from tessera.core.canonical_json import canonical, json_text, receipt_hash
+from tessera.core.limits import (
+    BRIEF_BYTES_MAX,
+    INPUT_BYTES_MAX,
+    INPUT_SCHEMA_BYTES_MAX,
+    OUTPUT_BYTES_MAX,
+    RECORD_BYTES_MAX,
+    USAGE_BYTES_MAX,
+)
+from tessera.core.names import EFFECT_RANK
+from tessera.core.states import DEAD, DONE, ENDED, INPUT, STATE_NUMBER
+from tessera.queue import briefs, removed_tasks, stored_results
+from tessera.queue.rows import TaskRow
+from tessera.retention.receipt_log import Additions
+from tessera.upkeep.entries import (
+    EditEntry,
+    Entry,
+    InputEntry,
+    JobEntry,
+    NoteEntry,
+    QuestionEntry,
+    RemovedEntry,
+    ResultEntry,
+    TaskPart,
+)
+from tessera.upkeep.import_plan import Conflict, LeftOut, Plan, day, instant, instant_or_none, text_or_none
+from tessera.upkeep.import_records import add_tombstone
+from tessera.upkeep.import_tasks import OTHER_TASK, OUTDATED, ImportedTask, Tasks
+from tessera.upkeep.rows import StoredPart
+
+_DIVERGED: Final = "its task has a different history in this store"
+_KEY_IN_USE: Final = "its idempotency key is in use"
+
+
+class TaskParts:
+    """The entries of a batch that belong to tasks, and those that the store already has."""
+
+    def __init__(self, plan: Plan, tasks: Tasks, entries: Sequence[Entry]) -> None:
+        self._plan, self._tasks, tx = plan, tasks, plan.tx
+        self.receipts = Additions(tx)
+        keys = [one.idempotency_key for one in entries if isinstance(one, ResultEntry)]
+        named: list[StoredPart] = tx.all(
+            "stored_parts_named",
+            results=json_text(keys),
+            questions=json_text([one.question_id for one in entries if isinstance(one, QuestionEntry)]),
+            notes=json_text([one.note_id for one in entries if isinstance(one, NoteEntry)]),
+            jobs=json_text([one.job_id for one in entries if isinstance(one, JobEntry)]),
+        )
+        owners = {one.task_id for one in entries if isinstance(one, TaskPart | RemovedEntry)}
+        stored: list[StoredPart] = tx.all(
+            "stored_parts_of", task_ids=json_text(sorted(tasks.stored.keys() & owners))
+        )
+        self._named = {(one.type, one.name): (one.task_id, one.detail) for one in named}
+        self._parks = {(one.task_id, int(one.name)) for one in stored if one.type == "input"}
+        self._tokens = {(one.task_id, int(one.name)): one.detail for one in stored if one.type == "token"}
+        self._edits = Counter(one.task_id for one in stored if one.type == "edit")
+        self._changes = {(one.task_id, one.name) for one in stored if one.type == "edit"}
+        self._removed_keys = set(removed_tasks.under_keys(tx, keys))
+        self._removed_now: set[str] = set()
+        removed = [one for one in entries if isinstance(one, RemovedEntry)]
+        hashes = [receipt.key_hash for one in removed for receipt in one.receipts if receipt.key_hash]
+        self._key_hashes = removed_tasks.taken_hashes(tx, hashes)
+
+    def take(self, entry: TaskPart) -> bool:
+        """Plan the import of an entry. Return False if the store has it already, or has removed it."""
+        if isinstance(entry, NoteEntry) and entry.task_id is None:
+            return self._note(entry, self._plan.queue(entry.queue).queue)
+        leaves = self._tasks.removed.get(str(entry.task_id))
+        if leaves and entry.task_id not in self._plan.conflicts:
+            if isinstance(entry, ResultEntry) and all(
+                (one.sha256 or b"").hex() != entry.sha256 for one in leaves
+            ):
+                raise LeftOut(_DIVERGED)
+            return False
+        task = self._tasks.get(entry.task_id)
+        if task is None:
+            raise LeftOut("its task is not here")
+        queue = self._plan.queue(self._plan.tx.one("queue_numbered", queue=task.queue).name)
+        grants.covers_task(self._plan.caller, queue.name, task.kind)
+        match entry:
+            case ResultEntry():
+                return self._result(entry, task)
+            case InputEntry():
+                return self._input(entry, task)
+            case QuestionEntry():
+                return self._question(entry, task.queue)
+            case NoteEntry():
+                return self._note(entry, task.queue)
+            case JobEntry():
+                return self._job(entry)
+            case EditEntry():
+                return self._edit(entry)
+
+    def take_removed(self, entry: RemovedEntry) -> bool:
+        """Plan the import of a removed task's id and receipts. Return False if the store has them already."""
+        plan, task_id = self._plan, entry.task_id
+        queue = plan.queue(entry.queue)
+        grants.covers_task(plan.caller, queue.name, entry.kind)
+        if self._has_receipts(entry):
+            return False
+        removed_on = day(entry.removed_on, "removed_on")
+        times = [instant(one.at, "receipts.at") for one in entry.receipts]
+        if STATE_NUMBER[entry.receipts[-1].state] not in ENDED:
+            raise LeftOut("its last receipt is not that of a task that has ended")
+        if entry.tombstone is not None and STATE_NUMBER[entry.receipts[-1].state] == DEAD:
+            value = canonical(entry.tombstone.value, "tombstone.value", RECORD_BYTES_MAX)
+            created_at = instant(entry.tombstone.created_at, "tombstone.created_at")
+            add_tombstone(plan, task_id, value, created_at, entry.tombstone.words)
+        lane = plan.tx.one(
+            "lane_of", queue=queue.queue, kind=entry.kind, effect=EFFECT_RANK[entry.effect_class]
+        )
+        for one, at in zip(entry.receipts, times, strict=True):
+            key_hash = one.key_hash if one.sha256 else None
+            if key_hash in self._key_hashes:  # the id is still worth keeping
+                plan.passed_over[f"{task_id} receipt {one.fencing_token}"] = _KEY_IN_USE
+                key_hash = None
+            elif key_hash is not None:
+                self._key_hashes.add(key_hash)
+            state = STATE_NUMBER[one.state]
+            self.receipts.add_kept(
+                task_id, lane.value, one.fencing_token, state, at, one.sha256, key_hash, removed_on
+            )
+        self._removed_now.add(task_id)
+        return True
+
+    def _has_receipts(self, entry: RemovedEntry) -> bool:
+        """Return whether the store has a removed task's receipts. Raise if its id is in use otherwise."""
+        task_id = entry.task_id
+        if task_id in self._removed_now:
+            return True
+        wanted = {one.sha256 for one in entry.receipts if one.sha256}
+        last = entry.receipts[-1]
+        if leaves := self._tasks.removed.get(task_id):
+            found = {one.sha256.hex() for one in leaves if one.sha256}
+            state, at = leaves[-1].state, leaves[-1].at
+        elif (task := self._tasks.stored.get(task_id) or self._tasks.new.get(task_id)) is not None:
+            if task.state not in ENDED:
+                raise LeftOut("it has ended in the export, but a task with this id is unfinished here")
+            found = {self._tokens.get((task_id, one.fencing_token), "") for one in entry.receipts} - {""}
+            state, at = task.state, task.updated_at
+        else:
+            return False
+        if (found, state, at) != (wanted, STATE_NUMBER[last.state], instant(last.at, "receipts.at")):
+            raise Conflict(OTHER_TASK)
+        return True
+
+    def _result(self, entry: ResultEntry, task: TaskRow | ImportedTask) -> bool:
+        key, token, task_id = entry.idempotency_key, entry.fencing_token, entry.task_id
+        if self._named.get(("result", key)) == (task_id, entry.sha256):
+            return False
+        key_hash = removed_tasks.packed_key(key).hex()
+        if ("result", key) in self._named or key in self._removed_keys or key_hash in self._key_hashes:
+            raise LeftOut(_KEY_IN_USE)
+        at, state = instant(entry.submitted_at, "submitted_at"), STATE_NUMBER[entry.state]
+        if isinstance(entry.removed_on, str):
+            output, error, removed_on = (
+                stored_results.REMOVED_OUTPUT.decode(),
+                None,
+                day(entry.removed_on, "removed_on"),
+            )
+        else:
+            output, error, removed_on = canonical(entry.output, "output", OUTPUT_BYTES_MAX), entry.error, None
+            if receipt_hash(task_id, token, entry.ok, output, error) != entry.sha256:
+                raise LeftOut("its receipt does not fit what it holds")
+        if (
+            (task_id, token) in self._tokens
+            or token > task.fencing_token
+            or (entry.ok and task.state != DONE)
+        ):
+            raise LeftOut(_DIVERGED)
+        if removed_on is not None:
+            stored_key = removed_tasks.key_hash(task_id, token, key)
+            self.receipts.add_kept(task_id, task.lane, token, state, at, entry.sha256, stored_key, removed_on)
+        self._named["result", key] = task_id, entry.sha256
+        self._key_hashes.add(key_hash)
+        self._tokens[task_id, token] = entry.sha256
+        self._plan.add(
+            "import_result", task_id=task_id, idempotency_key=key, fencing_token=token, worker=entry.worker,
+            ok=int(entry.ok), output=output, error=error, sha256=entry.sha256, submitted_at=at, state=state,
+        )  # fmt: skip
+        return True
+
+    def _input(self, entry: InputEntry, task: TaskRow | ImportedTask) -> bool:
+        if (entry.task_id, entry.park) in self._parks:
+            return False
+        if entry.park > task.parks - (task.wait_reason == INPUT):
+            raise LeftOut(OUTDATED)
+        self._plan.add(
+            "import_input", task_id=entry.task_id, park=entry.park, key_id=entry.key_id,
+            input=canonical(entry.input, "input", INPUT_BYTES_MAX),
+            resumed_at=instant(entry.resumed_at, "resumed_at"),
+        )  # fmt: skip
+        self._parks.add((entry.task_id, entry.park))
+        return True
+
+    def _question(self, entry: QuestionEntry, queue: int) -> bool:
+        return self._add_named(
+            "question", "import_question", entry.question_id, entry.task_id, question_id=entry.question_id,
+            queue=queue, park=entry.park, fencing_token=entry.fencing_token, worker=entry.worker,
+            key_id=entry.key_id, text=entry.text, asked_at=instant(entry.asked_at, "asked_at"),
+            answer_schema=text_or_none(entry.answer_schema, "answer_schema", INPUT_SCHEMA_BYTES_MAX),
+            answer=_answer(entry), answered_by=entry.answered_by, answer_key=entry.answer_key,
+            answered_at=instant_or_none(entry.answered_at, "answered_at"),
+        )  # fmt: skip
+
+    def _note(self, entry: NoteEntry, queue: int) -> bool:
+        return self._add_named(
+            "note", "import_note", entry.note_id, entry.task_id, note_id=entry.note_id, queue=queue,
+            worker=entry.worker, key_id=entry.key_id, text=entry.text,
+            created_at=instant(entry.created_at, "created_at"),
+        )  # fmt: skip
+
+    def _job(self, entry: JobEntry) -> bool:
+        return self._add_named(
+            "job", "import_job", entry.job_id, entry.task_id, job_id=entry.job_id,
+            worker=entry.worker or None,
+            fencing_token=entry.fencing_token, key_id=entry.key_id, model=entry.model, status=entry.status,
+            usage=canonical(entry.usage, "usage", USAGE_BYTES_MAX), cost_usd=entry.cost_usd,
+            created_at=instant(entry.created_at, "created_at"),
+            updated_at=instant(entry.updated_at, "updated_at"),
+        )  # fmt: skip
+
+    def _add_named(self, kind: str, statement: str, name: str, task_id: str | None, **row: Any) -> bool:
+        """Add a row that has an id of its own. Return False if the same task already has it."""
+        changed_at = row.get("answered_at") or row.get("updated_at") or 0
+        if (found := self._named.get((kind, name))) is not None:
+            if found[0] != task_id:
+                raise LeftOut(f"another {kind} has this id")
+            if int(found[1]) < changed_at:
+                raise LeftOut(f"the store has an earlier state of this {kind}, which stays")
+            return False
+        self._named[kind, name] = task_id, str(changed_at)
+        self._plan.add(statement, task_id=task_id, **row)
+        return True
+
+    def _edit(self, entry: EditEntry) -> bool:
+        task_id = entry.task_id
+        if entry.number <= self._edits[task_id] and (task_id, entry.change_id) in self._changes:
+            return False
+        if entry.number != self._edits[task_id] + 1:
+            raise LeftOut(_DIVERGED)
+        brief = text_or_none(entry.brief, "brief", BRIEF_BYTES_MAX)
+        if brief is not None and briefs.digest(brief) != entry.sha256:
+            raise LeftOut("its brief does not match its hash")
+        self._plan.add(
+            "import_edit", task_id=task_id, change_id=entry.change_id, key_id=entry.key_id,
+            edited_at=instant(entry.edited_at, "edited_at"), queue=self._plan.queue(entry.queue).queue,
+            priority=entry.priority, not_before=instant_or_none(entry.not_before, "not_before"),
+            cancel_at=instant_or_none(entry.cancel_at, "cancel_at"), sha256=entry.sha256, brief=brief,
+            title=entry.title,
+        )  # fmt: skip
+        self._edits[task_id] += 1
+        self._changes.add((task_id, entry.change_id))
+        return True
+
+
+def _answer(entry: QuestionEntry) -> str | None:
+    """Return a question's stored answer. That of a park is its input, and any other may be JSON's null."""
+    if entry.answered_at is None or entry.park is not None:
+        return text_or_none(entry.answer, "answer", INPUT_BYTES_MAX)
+    return canonical(entry.answer, "answer", INPUT_BYTES_MAX)

@@ -1,0 +1,332 @@
+"""Import tasks with their relatives and unique keys.
+
+A requeue can make a task depend on a younger one, which comes later in the export. Such a link is stored in
+`import_links` together with the task, and `import_finish.py` resolves it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import asdict
+
+from tessera.access import grants
+from tessera.core.canonical_json import json_text
+from tessera.core.limits import CHECKPOINT_BYTES_MAX, INPUT_SCHEMA_BYTES_MAX, SECOND_US, TRIGGER_CHARS_MAX
+from tessera.core.models import NULL
+from tessera.core.names import EFFECT_RANK
+from tessera.core.states import (
+    CANCELLED,
+    CHILDREN,
+    DEAD,
+    DEPENDENCIES,
+    ENDED,
+    INPUT,
+    NEW,
+    READY,
+    STATE_NUMBER,
+    WAITING,
+)
+from tessera.handover import titles
+from tessera.limits import resources, task_groups
+from tessera.queue import briefs, failures, removed_tasks, tasks, unique_tasks
+from tessera.queue.rows import KeyHolder, QueueRow, TaskRow
+from tessera.recall import plain_text
+from tessera.upkeep.entries import Entry, RecordEntry, TaskEntry, references
+from tessera.upkeep.import_plan import HELD, Conflict, LeftOut, Plan, instant, instant_or_none, text_or_none
+from tessera.upkeep.import_records import add_tombstone
+
+OTHER_TASK: Final = "another task has this id"
+OUTDATED: Final = "the store has an earlier state of this task, which stays: import into a new store"
+
+
+class ImportedTask(Struct, frozen=True):
+    """The row of a task that is about to be imported."""
+
+    task_id: str
+    queue: int
+    lane: int
+    kind: str
+    effect: int
+    state: int
+    priority: int
+    created_at: int
+    updated_at: int
+    due: int | None
+    not_before: int | None
+    cancel_at: int | None
+    fencing_token: int
+    attempts: int
+    failures: int
+    parks: int
+    depth: int
+    wait_reason: int | None
+    park_reason: str | None
+    parked_by: str | None
+    last_error: str | None
+    cancel_reason: str | None
+    uses: str | None
+
+
+class Tasks:
+    """The tasks that a batch names: those that are stored, those that were removed, and the new ones."""
+
+    def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
+        self._plan, self._tx = plan, plan.tx
+        named = {one for entry in entries if not isinstance(entry, RecordEntry) for one in references(entry)}
+        self.stored = tasks.each_known(plan.tx, sorted(named)) if named else {}
+        self.removed = removed_tasks.of_tasks(plan.tx, named - self.stored.keys())
+        self.new: dict[str, ImportedTask] = {}
+        self.to_hold: set[QueueRow] = set()  # queues that get tasks and that no import holds yet
+        self._epoch: int = plan.tx.one("epoch").value
+        self._holders = self._key_holders([entry for entry in entries if isinstance(entry, TaskEntry)])
+        self._keys: dict[tuple[int, str], dict[str, object]] = {}
+
+    def get(self, task_id: str | None) -> TaskRow | ImportedTask | None:
+        """Return the task that the export means by an id, or None if it is not here."""
+        if task_id is None or task_id in self._plan.conflicts:
+            return None
+        return self.stored.get(task_id) or self.new.get(task_id)
+
+    def take(self, entry: TaskEntry) -> bool:
+        """Plan the import of a task. Return False if the store has it already."""
+        plan, task_id = self._plan, entry.task_id
+        queue = plan.queue(entry.queue)
+        if self._is_known(entry):
+            self._report_missing_links(entry, is_new=False)
+            if (stored := self.stored.get(task_id)) is not None:
+                self._may_hold_key(entry, stored)
+            return False
+        if bytes(entry.brief) == bytes(NULL):
+            raise LeftOut("its brief was damaged where it comes from")
+        grants.covers_task(plan.caller, queue.name, entry.kind)
+        grants.may_start(plan.caller, EFFECT_RANK[entry.effect_class])
+        brief = briefs.accepted(entry.brief, "brief")
+        schema = text_or_none(entry.input_schema, "input_schema", INPUT_SCHEMA_BYTES_MAX)
+        later = {other: instant(at, "later") for other, at in (entry.later or {}).items()}
+        row = self._row(entry, queue)
+        progress = _progress(entry, row)
+
+        plan.add("import_task", **asdict(row))
+        sha256, title = briefs.digest(brief), titles.of_task(entry.title, brief)
+        plan.add(
+            "insert_brief", task_id=task_id, sha256=sha256, brief=brief, traceparent=entry.traceparent,
+            title=title,
+        )  # fmt: skip
+        if progress is not None:
+            plan.add("import_progress", task_id=task_id, **progress)
+        if schema is not None:
+            plan.add("import_park_schema", task_id=task_id, park=entry.parks, input_schema=schema)
+        if row.state == DEAD:
+            value = failures.tombstone(
+                queue, task_id, row.kind, sha256, row.failures, row.last_error, row.updated_at
+            )
+            add_tombstone(plan, task_id, value, row.updated_at, _first_words(brief))
+        lost = self._report_missing_links(entry, is_new=True)
+        if entry.missing_inputs or (lost and row.state in (DEAD, CANCELLED)):
+            plan.mark_incomplete(task_id, row.queue)
+        self._link(entry, row, later)
+        self._take_key(entry, row)
+        self.new[task_id] = row
+        if queue.paused < HELD:
+            self.to_hold.add(queue)
+        return True
+
+    def close(self) -> None:
+        """Plan what all new tasks need together: unique keys, resource groups, counts and events."""
+        for _, row in sorted(self._keys.items()):
+            self._plan.add("hold_unique_key", **row)
+        self._plan.then(partial(self._announce, task_groups.unlimited(self._tx, self.new.values())))
+
+    def _announce(self, unlimited: list[int]) -> None:
+        tx, new = self._tx, self.new.values()
+        task_groups.limit(tx, unlimited)
+        task_groups.added(tx, new)
+        task_groups.ready(tx, [task for task in new if task.state == READY and task.due is None])
+        for task in new:
+            tx.count(task.queue, NEW, task.state)
+            for due in (task.due, task.cancel_at):
+                if due is not None and task.state not in ENDED:
+                    tx.alarm(task.queue, due)
+            tx.event("imported", task.queue, task.task_id, key_id=self._plan.caller.key_id)
+
+    def _is_known(self, entry: TaskEntry) -> bool:
+        """Return whether this task is, or was, in the store. Raise if its id is another task's."""
+        created_at = instant(entry.created_at, "created_at")
+        if leaves := self.removed.get(entry.task_id):
+            if leaves[-1].kind != entry.kind or leaves[0].at < created_at:
+                raise Conflict(f"{OTHER_TASK}, and retention has removed it")
+            return True
+        here = self.stored.get(entry.task_id) or self.new.get(entry.task_id)
+        if here is None:
+            return False
+        if (here.created_at, here.kind) != (created_at, entry.kind):
+            raise Conflict(OTHER_TASK)
+        has_ended = STATE_NUMBER[entry.state] in ENDED and here.state not in ENDED
+        if has_ended or here.updated_at < instant(entry.updated_at, "updated_at"):
+            raise LeftOut(OUTDATED)
+        return True
+
+    def _row(self, entry: TaskEntry, queue: QueueRow) -> ImportedTask:
+        state, reason = self._state(entry)
+        not_before = instant_or_none(entry.not_before, "not_before")
+        due = not_before if state == READY and not_before and not_before > self._tx.now else None
+        parked = reason == INPUT
+        parent = self._parent(entry)
+        effect = EFFECT_RANK[entry.effect_class]
+        return ImportedTask(
+            task_id=entry.task_id, queue=queue.queue, kind=entry.kind, effect=effect, state=state,
+            lane=self._tx.one("lane_of", queue=queue.queue, kind=entry.kind, effect=effect).value,
+            priority=entry.priority, created_at=instant(entry.created_at, "created_at"),
+            updated_at=instant(entry.updated_at, "updated_at"), not_before=not_before,
+            due=instant_or_none(entry.resume_at, "resume_at") if parked else due,
+            cancel_at=instant_or_none(entry.cancel_at, "cancel_at"),
+            fencing_token=entry.fencing_token if state in ENDED else max(entry.fencing_token, self._epoch),
+            attempts=entry.attempts, failures=entry.failures, parks=entry.parks,
+            depth=0 if parent is None else parent.depth + 1, wait_reason=reason,
+            park_reason=entry.park_reason if parked else None, parked_by=entry.parked_by if parked else None,
+            last_error=entry.last_error, cancel_reason=entry.cancel_reason,
+            uses=resources.kept(entry.uses, entry.alone),
+        )  # fmt: skip
+
+    def _state(self, entry: TaskEntry) -> tuple[int, int | None]:
+        """Return a task's state and wait reason in this store, where it has no lease."""
+        state = STATE_NUMBER[entry.state]
+        if state in ENDED:
+            return state, None
+        if state == WAITING and entry.waits_for != "dependencies":
+            return WAITING, INPUT if entry.waits_for == "input" else CHILDREN
+        awaited = {
+            is_child
+            for other_id, is_child in _inputs(entry).items()
+            if (state == WAITING and other_id in (entry.later or ()))
+            or ((other := self.get(other_id)) is not None and other.state not in ENDED)
+        }
+        if not awaited:
+            return READY, None
+        return WAITING, DEPENDENCIES if 0 in awaited else CHILDREN
+
+    def _parent(self, entry: TaskEntry) -> TaskRow | ImportedTask | None:
+        """Return a task's parent, unless that is not here or has continued without this child."""
+        parent = self.get(entry.parent_id)
+        if parent is None or (STATE_NUMBER[entry.state] not in ENDED and parent.state != WAITING):
+            return None
+        return parent
+
+    def _link(self, entry: TaskEntry, row: ImportedTask, later: dict[str, int]) -> None:
+        plan, task_id = self._plan, entry.task_id
+        if (parent := self._parent(entry)) is not None:
+            plan.relatives(task_id).parent_id = parent.task_id
+            plan.relatives(parent.task_id).children += 1
+            plan.wait(parent.task_id, 1, row.state not in ENDED)
+        if self.get(entry.requeued_from) is not None:
+            plan.relatives(task_id).predecessor_id = entry.requeued_from
+        for other_id, is_child in _inputs(entry).items():
+            if other_id in later:
+                is_counted = int(row.state == WAITING)
+                plan.add(
+                    "defer_link", task_id=task_id, other_id=other_id, other_created_at=later[other_id],
+                    is_child=is_child, is_counted=is_counted,
+                )  # fmt: skip
+                plan.wait(task_id, is_child, is_counted)
+            elif (other := self.get(other_id)) is not None:
+                plan.link(task_id, other_id, is_child)
+                plan.wait(task_id, is_child, other.state not in ENDED)
+
+    def _report_missing_links(self, entry: TaskEntry, *, is_new: bool) -> bool:
+        """Report the relatives that a task has to do without. Return whether a requeue would need one.
+
+        A repeated import reports them again, unless retention has removed them from this store since.
+        """
+        inputs = [one for one in _inputs(entry) if one not in (entry.later or ())]
+        outside = entry.not_exported or []
+        lost = [
+            one
+            for one in (entry.parent_id, entry.requeued_from, *inputs, *outside)
+            if one is not None
+            and (self.get(one) is None or (is_new and one in outside))
+            and (is_new or one not in self.removed or one in self._plan.conflicts)
+        ]
+        for other_id in lost:
+            reason = f"task {other_id} is absent, so they are not linked: export their queues together"
+            if other_id in self._plan.conflicts:
+                reason = f"the id {other_id} belongs to another task here, so they are not linked"
+            self._plan.lose_link(entry.task_id, other_id, reason)
+        if is_new and entry.parent_id not in (None, *lost) and self._parent(entry) is None:
+            reason = "its parent is not waiting for it: pause the queues and export them again"
+            self._plan.lose_link(entry.task_id, str(entry.parent_id), reason)
+        return not {*inputs, *outside}.isdisjoint(lost)
+
+    def _key_holders(self, entries: Sequence[TaskEntry]) -> dict[tuple[int, str], KeyHolder]:
+        keys: dict[str, set[str]] = {}
+        for entry in entries:
+            if entry.unique_key is not None:
+                keys.setdefault(entry.queue, set()).add(entry.unique_key)
+        return {
+            (queue.queue, row.unique_key): row
+            for queue in self._plan.covered(list(keys))
+            for row in self._tx.all(
+                "key_holders", queue=queue.queue, keys=json_text(sorted(keys[queue.name]))
+            )
+        }
+
+    def _take_key(self, entry: TaskEntry, row: ImportedTask) -> None:
+        if entry.unique_key is None:
+            return
+        key = dict(task_id=row.task_id, unique_key=entry.unique_key, unique_after=_after_end(entry))
+        self._plan.add("import_task_key", **key)
+        if self._may_hold_key(entry, row):
+            holder = self._holders.get((row.queue, entry.unique_key))
+            before = 0 if holder is None else holder.serial
+            self._keys[row.queue, entry.unique_key] = dict(key, queue=row.queue, unique_before=before)
+
+    def _may_hold_key(self, entry: TaskEntry, row: TaskRow | ImportedTask) -> bool:
+        """Return whether a task gets its unique key. Report it if another task blocks a key that it needs."""
+        if entry.unique_key is None or entry.unique_key_released:
+            return False
+        holder = self._holders.get((row.queue, entry.unique_key))
+        if holder is None or holder.task_id == row.task_id or not unique_tasks.stands(holder, self._tx.now):
+            return True
+        own = KeyHolder(
+            entry.unique_key, 0, row.task_id, row.state, row.attempts, row.updated_at, _after_end(entry)
+        )
+        if unique_tasks.stands(own, self._tx.now):
+            self._plan.passed_over[f"unique key of {row.task_id}"] = (
+                f"task {holder.task_id} holds it, so both tasks exist: cancel one if it is a duplicate"
+            )
+        return False
+
+
+def _inputs(entry: TaskEntry) -> dict[str, int]:
+    """Map a task's dependencies to 0 and its inherited children to 1."""
+    return dict.fromkeys(entry.depends_on, 0) | dict.fromkeys(entry.inherited_children or (), 1)
+
+
+def _after_end(entry: TaskEntry) -> int | None:
+    return None if entry.unique_seconds is None else round(entry.unique_seconds * SECOND_US)
+
+
+def _progress(entry: TaskEntry, row: ImportedTask) -> dict[str, object] | None:
+    checkpoint = text_or_none(entry.checkpoint, "checkpoint", CHECKPOINT_BYTES_MAX)
+    if progress := entry.progress:
+        return dict(
+            fencing_token=progress.fencing_token, line=progress.line, fraction=progress.fraction,
+            told_at=instant_or_none(progress.reported_at, "progress.reported_at"), checkpoint=checkpoint,
+            saved_at=instant_or_none(progress.saved_at, "progress.saved_at"),
+        )  # fmt: skip
+    if checkpoint is None:
+        return None
+    return dict(
+        fencing_token=entry.fencing_token, line=None, fraction=None, told_at=None, checkpoint=checkpoint,
+        saved_at=row.updated_at,
+    )  # fmt: skip
+
+
+def _first_words(brief: str) -> str:
+    """Return the words of a brief by which recall finds the task's tombstone."""
+    beginning = brief.encode()[:TRIGGER_CHARS_MAX]
+    found = plain_text.of_bytes(beginning, len(beginning) < TRIGGER_CHARS_MAX, "application/json", "")
+    return f"{found.title} {found.text}"

@@ -1,0 +1,218 @@
+"""A store that uses every column that an export carries, and a comparison of stores by their tables."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import raw_sql
+
+from tessera import Tessera
+from tessera.models import Lease, Receipt
+from tessera.testing import World
+
+DAY = 86_400
+TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+
+# Every table is in one of these groups. The guide lists the last one under "What an export omits".
+CARRIED = (
+    "queues", "counts", "tasks", "briefs", "task_deps", "task_inputs", "park_schemas", "task_keys",
+    "unique_keys", "missing_inputs", "task_edits", "results", "jobs", "notes", "questions", "progress",
+    "instructions", "limits", "limit_states", "schedules", "records", "record_heads", "nouns", "reflexes",
+    "removed_tasks", "removed_keys", "removed_costs",
+)  # fmt: skip
+REBUILT = (
+    "migrations", "meta", "lanes", "task_groups", "receipt_nodes", "retention_progress", "instructions_shown",
+    "import_links", "uploads", "node_roles",
+)  # fmt: skip
+OMITTED = {
+    "events": ["events"],
+    "keys": ["keys", "approvals"],
+    "leases": ["leases"],
+    "retention_periods": ["retention_terms"],
+    "signing_keys": ["receipt_log"],
+    "open_alerts": ["alerts", "alert_tasks", "alert_messages"],
+    "workspaces": [
+        "workspaces", "roles", "agents", "requirements", "claims", "claim_requests", "usage_events", "topics",
+        "topic_messages",
+    ],
+    "feeds": ["feeds", "feed_items"],
+    "buckets": ["buckets"],
+    "objects": ["objects", "object_heads"],
+    "blobs": ["blobs", "chunks"],
+}  # fmt: skip
+
+_LOCAL = {"revision", "result", "job", "note", "question", "edit"}  # numbers that mean nothing elsewhere
+_NAMES = {
+    "serial": "select serial, task_id from tasks",
+    "queue": "select queue, name from queues",
+    "lane": "select lane, name || '/' || kind || '/' || effect from lanes join queues using (queue)",
+    "noun": "select noun, place || '/' || key from nouns",
+    "leaf": "select leaf, hex(task) || '/' || fencing_token || '/' || state from removed_tasks",
+}
+_NAMED_LIKE = dict.fromkeys(("parent", "requeued_from", "dependency", "dependent"), "serial")
+_QUERIES = {
+    "limit_states": "select queue, resource, kind, paused_until, reason from limit_states where reason > ''",
+    "queues": "select * from queues where workspace_id is null",
+}
+
+
+def tables_of(path: Path) -> dict[str, list[dict[str, Any]]]:
+    """Read the carried tables of a SQLite store, with names in place of row numbers."""
+    with closing(raw_sql.connect(str(path))) as connection:
+        names = {column: dict(connection.execute(query)) for column, query in _NAMES.items()}
+        found = {}
+        for table in CARRIED:
+            rows = [
+                {
+                    column: names.get(_NAMED_LIKE.get(column, column), {}).get(value, value)
+                    for column, value in row.items()
+                    if column not in _LOCAL
+                }
+                for row in raw_sql.dicts(connection, _QUERIES.get(table, f"select * from {table}"))
+            ]
+            found[table] = rows if table == "tasks" else sorted(rows, key=repr)  # the order of tasks matters
+        return found
+
+
+@dataclass
+class Scenario:
+    """Fills a store. No task is left leased, so that a copy can be equal in every row."""
+
+    store: Tessera
+    world: World
+    receipts: list[Receipt] = field(default_factory=list)
+    ids: dict[str, str] = field(default_factory=dict)
+
+    def fill(self) -> Scenario:
+        """Run every part, as a caller with a key."""
+        key = self.store.issue_key(scopes=["admin", "store"], effect_classes=["read"])
+        self.store = self.store.as_key(key.key)
+        for name in ("removed", "emptied", "work", "flow", "idle"):
+            self.store.define_queue(name, max_attempts=1, backoff_base_seconds=0)
+        for part in (self._retention, self._tasks, self._lineage, self._settings):
+            part()
+        return self
+
+    def lease(self, task_id: str, queue: str, **spec: Any) -> Lease:
+        """Enqueue a task of its own kind, and claim it."""
+        self.store.enqueue({"queue": queue, "kind": task_id, "brief": {}, "task_id": task_id, **spec})
+        return self.claim(queue, task_id)
+
+    def claim(self, queue: str, kind: str) -> Lease:
+        """Claim the next task of a kind, a second later."""
+        self.world.pass_seconds(1)
+        lease = self.store.claim(queue, "worker", kinds=[kind])
+        assert lease is not None
+        return lease
+
+    def submit(self, lease: Lease, key: str | None = None, *, error: str | None = None) -> None:
+        """End a lease, and keep the receipt."""
+        key = key or f"{lease.task_id}:{lease.fencing_token}"
+        output = {"of": lease.kind}
+        self.receipts.append(
+            self.store.submit(lease.task_id, lease.fencing_token, output, key, not error, error)
+        )
+
+    def _retention(self) -> None:
+        store = self.store
+        store.define_queue("removed", max_attempts=2)
+        lease = self.lease("gone", "removed")
+        for number, cost in enumerate((0.25, None)):
+            store.register_job(lease.task_id, lease.fencing_token, f"gone-{number}", "model")
+            store.update_job(f"gone-{number}", "completed", cost_usd=cost)
+        self.submit(lease, "first-try", error="flaky")
+        self.submit(self.claim("removed", "gone"))
+        self.submit(self.lease("buried", "removed", brief={"goal": "rotate the signing keys"}), error="no")
+        self.submit(self.claim("removed", "buried"), error="permission denied")
+        self.ids["generated"] = store.enqueue(queue="removed", kind="k", brief={})
+        store.cancel(self.ids["generated"], "not needed")
+        self.submit(self.lease("hollow", "emptied"), "hollow-key")
+        self.submit(self.lease("orphan", "work", depends_on=["gone"]), error="lost")  # the newest task stays
+        for version in range(4):
+            store.put_record("facts", "trimmed", {"n": version}, version or None)
+        self.world.pass_seconds(2 * DAY)
+        for what, name in (
+            ("tasks", "removed"),
+            ("tasks", "work"),
+            ("outputs", "emptied"),
+            ("records", "facts"),
+        ):
+            store.set_retention(what, name, 1)
+        store.remove_expired()
+        self.submit(self.lease("newest", "emptied"))
+        store.put_record("facts", "trimmed", {"n": 4}, 4)
+        store.put_record("facts", "whole", {"text": "naïve 🙂\u2028", "small": 1e-7, "large": 1e21})
+        store.put_record(
+            "tessera.reflexes", "rotate", {"trigger": "rotate the keys", "step": {"run": "make"}}
+        )
+
+    def _tasks(self) -> None:
+        store = self.store
+        spec = dict(title="A title", traceparent=TRACE, priority=5, uses=["api"], alone=["path:src/a"])
+        lease = self.lease("rich", "work", **spec, unique_key="once", unique_seconds=0.000_249)
+        store.heartbeat("rich", lease.fencing_token, progress="half", fraction=0.5, checkpoint={"page": 3})
+        store.register_job("rich", lease.fencing_token, "job", "model")
+        store.update_job("job", "completed", {"tokens": 7}, 0.1)
+        store.note("Mind the gap.", "rich", worker="worker")
+        for answer in ("yes", None):
+            question = store.ask("rich", lease.fencing_token, "Go on?", answer_schema={})
+            store.answer(question.question_id, answer, worker="operator")
+        store.park("rich", lease.fencing_token, "Which?")
+        store.resume("rich", 7)
+        self.submit(self.claim("work", "rich"), "rich-key")
+        self.world.pass_seconds(1)
+        store.enqueue(queue="work", kind="k", brief={}, task_id="heir", unique_key="once", unique_seconds=9)
+        lease = self.lease("parked", "work")
+        store.park("parked", lease.fencing_token, "How many?", DAY, input_schema={"type": "integer"})
+        self.submit(self.lease("dismissed", "work"), error="a bug")
+        store.dismiss_tasks(["dismissed"])
+        times = dict(priority=1, delay_seconds=DAY, cancel_after_seconds=2 * DAY)
+        store.enqueue({"queue": "idle", "kind": "k", "brief": {"n": 1}, "task_id": "edited", **times})
+        self.ids["edit"] = store.edit_tasks(["edited"], brief={"n": 2}, priority=3, queue="work").change_id
+        store.note("Read first.", queue="work")
+
+    def _lineage(self) -> None:
+        store = self.store
+        lease = self.lease("parent", "flow")
+        store.split(
+            "parent", lease.fencing_token, [{"task_id": kind, "kind": kind, "brief": {}} for kind in "ab"]
+        )
+        self.submit(self.claim("flow", "a"))
+        self.submit(self.claim("flow", "b"), error="a bug")
+        self.submit(self.claim("flow", "parent"), error="a child failed")
+        self.ids["parent"] = store.requeue("parent")
+
+        for kind in ("left", "right", "third"):
+            store.enqueue(queue="flow", kind=kind, brief={}, task_id=kind)
+        store.enqueue(
+            queue="flow", kind="sum", brief={}, task_id="sum", depends_on=["left", "right", "third"]
+        )
+        for kind in ("left", "right"):
+            self.submit(self.claim("flow", kind), error="a bug")
+            self.ids[kind] = store.requeue(kind)
+        self.submit(self.claim("flow", "left"))
+        self.submit(self.claim("flow", "third"))
+
+        lease = self.lease("asker", "flow")
+        store.split("asker", lease.fencing_token, [{"task_id": "c", "kind": "c", "brief": {}}])
+        self.submit(self.claim("flow", "c"), error="a bug")
+        store.park("asker", self.claim("flow", "asker").fencing_token, "Retry c?")
+        self.ids["c"] = store.requeue("c")
+
+    def _settings(self) -> None:
+        store = self.store
+        store.define_queue("idle", weight=3, lease_seconds=99, paused=True)
+        store.set_instructions("work", "Be brief.")
+        store.set_instructions("work", "Test first.", kind="k")
+        store.define_limit("work", at_once=9, per_minute=99)
+        store.define_limit("work", kind="k", at_once=2)
+        store.define_limit("work", resource="api*", at_once=1)
+        store.pause_starts("work", DAY, resource="api", reason="rate limited")
+        store.pause_starts("work", DAY, kind="k", reason="maintenance")
+        task = {"queue": "idle", "kind": "news", "brief": {}}
+        store.define_schedule("news", task=task, cron="0 3 * * *", timezone="Europe/Berlin", overlap="skip")
+        store.define_schedule("tick", task=task, every_seconds=60, paused=True)
+        store.run_schedule("news")
