@@ -164,6 +164,7 @@ if TYPE_CHECKING:
         Submit,
         SubmitBatch,
         Submitted,
+        Successor,
         TaskBatch,
         TaskRef,
         Tasks,
@@ -292,11 +293,11 @@ __all__ = [
     "Release", "Removed", "RemovedRef", "RemovedTaskView", "Requeue", "RequeueTasks", "Requeued", "Restored",
     "Result", "Results", "Resume", "Retention", "Role", "Schedule", "ScheduleRef", "Schedules",
     "SearchNouns", "SetInstructions", "SetRetention", "Split", "Stores", "Submit", "SubmitBatch",
-    "Submitted", "TaskBatch", "TaskCount", "TaskFilter", "TaskLine", "TaskRef", "TaskSpec", "TaskView",
-    "Tasks", "Term", "TimeFigures", "TopicMessage", "TopicMessages", "TopicRows", "TopicVerified",
-    "TopicsVerified", "Undone", "UpdateJob", "Verified", "Versions", "WorkerView", "Workers", "Workspace",
-    "WorkspaceQueue", "WorkspaceRef", "WorkspaceSecret", "WorkspaceView", "Workspaces", "Written", "convert",
-    "decode",
+    "Submitted", "Successor", "TaskBatch", "TaskCount", "TaskFilter", "TaskLine", "TaskRef", "TaskSpec",
+    "TaskView", "Tasks", "Term", "TimeFigures", "TopicMessage", "TopicMessages", "TopicRows",
+    "TopicVerified", "TopicsVerified", "Undone", "UpdateJob", "Verified", "Versions", "WorkerView",
+    "Workers", "Workspace", "WorkspaceQueue", "WorkspaceRef", "WorkspaceSecret", "WorkspaceView",
+    "Workspaces", "Written", "convert", "decode",
 ]  # fmt: skip
 _NAMES = {
     "access": [
@@ -334,8 +335,8 @@ _NAMES = {
         "ListEvents", "ListJobs", "ListTasks", "Outcome", "Park", "PauseStarts", "PausedStarts",
         "QueueConfig", "QueueCounts", "QueueHealth", "QueueLimit", "QueueRef", "Queues", "ReadLease",
         "Reaped", "Receipt", "RegisterJob", "Release", "Requeue", "Result", "Results", "Resume", "Split",
-        "Submit", "SubmitBatch", "Submitted", "TaskBatch", "TaskRef", "TaskSpec", "TaskView", "Tasks",
-        "UpdateJob",
+        "Submit", "SubmitBatch", "Submitted", "Successor", "TaskBatch", "TaskRef", "TaskSpec", "TaskView",
+        "Tasks", "UpdateJob",
     ],
     "recall": [
         "DeadEnd", "MatchReflex", "Noun", "NounRef", "NounScent", "NounText", "NounVersion", "Nouns",

@@ -183,7 +183,7 @@ _ROWS: tuple[Row, ...] = (
         "queue.cancel.cancel", "Cancel", "TaskView", "/v1/tasks/cancel",
         "key for the queue and the effect class", "cancel", tool="wide",
     ),
-    Row("lineage.requeue.requeue", "Requeue", "Enqueued", "/v1/tasks/requeue", "admin", "requeue"),
+    Row("lineage.requeue.requeue", "Requeue", "Successor", "/v1/tasks/requeue", "admin", "requeue"),
     Row("triage.finding.find_tasks", "FindTasks", "FoundTasks", "/v1/task-search", _ANY, "tasks find", "GET"),
     Row(
         "triage.finding.count_tasks", "CountTasks", "TaskCount", "/v1/task-search/count", _ANY,

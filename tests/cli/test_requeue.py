@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 
@@ -35,3 +37,17 @@ def test_an_old_id_leads_to_the_successor(cli, store):
     assert cli.json("tasks", "wait", "part", "--follow")["tasks"][0]["task_id"] == successor
     assert cli.json("tasks", "show", "part", "--follow")["task_id"] == successor
     assert cli.json("tasks", "results", "part", "--follow")["results"][0]["output"] == 42
+
+
+def test_a_dependent_that_no_longer_waits_is_named(cli, store):
+    warning = "Task total is already dead and will not get the new result of part. Requeue it too"
+    change = cli("tasks", "requeue", "part", "--json")
+    assert warning in change.stderr
+    store.undo_change(json.loads(change.stdout)["change_id"])
+
+    with cli.process("requeue", "part") as process:
+        assert warning in process.communicate()[1]
+
+
+def test_a_dependent_that_is_requeued_too_is_not_named(cli):
+    assert cli("tasks", "requeue", "part", "total").stderr == ""

@@ -139,6 +139,11 @@ def requeue_found(
     done = store.requeue_tasks(meant, downstream=downstream, from_scratch=from_scratch, progress=progress)
     if not dry_run:
         say(done)
+    warnings = [*(done.warnings or {}).values()]
+    for warning in warnings[:SAMPLE]:
+        click.echo(warning, err=True)
+    if len(warnings) > SAMPLE:
+        click.echo(f"The same applies to {len(warnings) - SAMPLE} more tasks; --json lists them.", err=True)
 
 
 @click.command("cancel")

@@ -12,6 +12,7 @@ from tessera import models
 from tessera.core import limits
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidRequest, TesseraError, from_problem
+from tessera.core.loggers import logger
 from tessera.core.names import OCTETS
 from tessera.library.blobs import _joined, _range
 from tessera.library.json_to_python import with_values
@@ -131,6 +132,8 @@ class AsyncVerbs:
     async def requeue(self, task_id: str, *, downstream: bool = False, from_scratch: bool = False) -> str:
         """Run a dead task again, as a successor that takes its place in the workflow.
 
+        A warning is logged for each parent or dependent that no longer waits, and so misses the new result.
+
         Args:
             task_id: The dead task's id.
             downstream: Also requeue the parents and dependents that died without its result.
@@ -144,7 +147,10 @@ class AsyncVerbs:
                 an input that it needs.
         """
         options = _if_asked(downstream=downstream, from_scratch=from_scratch)
-        return (await self._call("requeue", task_id=task_id, **options)).task_id
+        successor = await self._call("requeue", task_id=task_id, **options)
+        for warning in (successor.warnings or {}).values():
+            logger("tessera").warning(warning)
+        return successor.task_id
 
     async def claim(
         self,
@@ -1047,8 +1053,8 @@ class AsyncVerbs:
             progress: Called after each transaction with the number of tasks handled so far.
 
         Returns:
-            The successors' ids by the old ids, the reason for each task that was passed over, and the
-            `change_id`.
+            The successors' ids by the old ids, the reason for each task that was passed over, the
+            `change_id`, and `warnings` about parents and dependents that no longer wait.
         """
         from tessera.triage.bulk_requeue import BulkRequeue
 
@@ -1057,7 +1063,7 @@ class AsyncVerbs:
             bulk.record(await self._call("requeue_tasks", **request))
             if progress is not None and (handled := (len(bulk.requeued) + len(bulk.passed_over))):
                 progress(handled)
-        return models.Requeued(bulk.change_id or "", bulk.requeued, bulk.passed_over)
+        return bulk.result()
 
     async def cancel_tasks(
         self, task_ids: Iterable[str], reason: str, *, change_id: str | None = None, unstarted: bool = False

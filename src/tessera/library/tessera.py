@@ -16,6 +16,7 @@ from tessera import models
 from tessera.core import limits
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import TesseraError, from_problem
+from tessera.core.loggers import logger
 from tessera.library.blobs import BlobVerbs
 from tessera.library.export import ExportVerbs
 from tessera.library.handover import HandoverVerbs
@@ -179,6 +180,8 @@ class Tessera(
     def requeue(self, task_id: str, *, downstream: bool = False, from_scratch: bool = False) -> str:
         """Run a dead task again, as a successor that takes its place in the workflow.
 
+        A warning is logged for each parent or dependent that no longer waits, and so misses the new result.
+
         Args:
             task_id: The dead task's id.
             downstream: Also requeue the parents and dependents that died without its result.
@@ -192,7 +195,10 @@ class Tessera(
                 an input that it needs.
         """
         options = _if_asked(downstream=downstream, from_scratch=from_scratch)
-        return self._call("requeue", task_id=task_id, **options).task_id
+        successor = self._call("requeue", task_id=task_id, **options)
+        for warning in (successor.warnings or {}).values():
+            logger("tessera").warning(warning)
+        return successor.task_id
 
     # Leases
 

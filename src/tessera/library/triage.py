@@ -64,8 +64,8 @@ class TriageVerbs:
             progress: Called after each transaction with the number of tasks handled so far.
 
         Returns:
-            The successors' ids by the old ids, the reason for each task that was passed over, and the
-            `change_id`.
+            The successors' ids by the old ids, the reason for each task that was passed over, the
+            `change_id`, and `warnings` about parents and dependents that no longer wait.
         """
         from tessera.triage.bulk_requeue import BulkRequeue  # here, since few programs need it
 
@@ -74,7 +74,7 @@ class TriageVerbs:
             bulk.record(self._call("requeue_tasks", **request))
             if progress is not None and (handled := len(bulk.requeued) + len(bulk.passed_over)):
                 progress(handled)
-        return models.Requeued(bulk.change_id or "", bulk.requeued, bulk.passed_over)
+        return bulk.result()
 
     def cancel_tasks(
         self, task_ids: Iterable[str], reason: str, *, change_id: str | None = None, unstarted: bool = False

@@ -91,9 +91,9 @@ class Links:
 
 
 def waiters_of(
-    tx: Transaction, lineages: Lineages, serials: Iterable[int], state: int
+    tx: Transaction, lineages: Lineages, serials: Iterable[int], *waiter_states: int
 ) -> dict[int, list[Link]]:
-    """Return the links from tasks in one state to the failed tasks of some lineages, by origin.
+    """Return the links from tasks in some states to the failed tasks of some lineages, by origin.
 
     A task outside any lineage is taken to have failed. A child that was already replaced is left out.
     """
@@ -102,7 +102,8 @@ def waiters_of(
     for serial in serials:
         states |= {one.serial: one.state for one in lineages.members(serial)}
         wanted.update(lineages.serials(serial))
-    links: list[Link] = tx.all("waiters_of", serials=json_text(sorted(wanted)), state=state)
+    mask = sum(1 << state for state in waiter_states)
+    links: list[Link] = tx.all("waiters_of", serials=json_text(sorted(wanted)), states=mask)
     effective = {
         (link.waiter, lineages.origin(link.prerequisite) if link.is_child else link.prerequisite): link
         for link in links

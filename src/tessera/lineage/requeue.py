@@ -5,6 +5,8 @@ Why: docs/decisions/leases-and-claims.md#repeated-commands-do-no-harm
 
 from __future__ import annotations
 
+from msgspec import UNSET
+
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.clock_and_chance import Runtime
@@ -13,11 +15,11 @@ from tessera.core.states import DEAD, DONE, ENDED
 from tessera.lineage.selection import Selection
 from tessera.lineage.succession import Succession
 from tessera.queue import tasks
-from tessera.queue.models import Enqueued, Requeue
+from tessera.queue.models import Requeue, Successor
 from tessera.storage.port import Transaction
 
 
-def requeue(tx: Transaction, runtime: Runtime, caller: Caller, ask: Requeue) -> Enqueued:
+def requeue(tx: Transaction, runtime: Runtime, caller: Caller, ask: Requeue) -> Successor:
     """Create a successor that takes a dead task's place in its workflow; the dead task stays dead. While the
     successor is unfinished, requeuing again returns its id and creates no other.
     """
@@ -38,9 +40,9 @@ def requeue(tx: Transaction, runtime: Runtime, caller: Caller, ask: Requeue) -> 
     if selection.refused:  # this response cannot report a partial requeue
         task_id, refusal = next(iter(selection.refused.items()))
         raise InvalidState(f"task {task_id} would have to be requeued too, but: {refusal}")
-    succession = Succession(tx, selection)
+    succession, warnings = Succession(tx, selection), selection.warnings()
     runtime.reach("requeue.read")
 
     succession.write(tx, caller.key_id)
     runtime.reach("requeue.written")
-    return Enqueued(task_id=current.task_id if is_requeued else selection.new_ids[dead.task_id])
+    return Successor(current.task_id if is_requeued else selection.new_ids[dead.task_id], warnings or UNSET)

@@ -17,7 +17,7 @@ from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidState, TesseraError
-from tessera.core.states import CANCELLED, DEAD, ENDED, FAILED
+from tessera.core.states import CANCELLED, DEAD, DONE, ENDED, FAILED, LEASED, READY, STATES
 from tessera.handover import handover, titles
 from tessera.lineage.links import Links, Prerequisite, waiters_of
 from tessera.queue import briefs, tasks, unique_tasks
@@ -139,6 +139,25 @@ class Selection:
                 if origin(child.serial) not in self.selected and self._add_unnamed(child, is_listed=False)
             ]
 
+    def warnings(self) -> dict[str, str]:
+        """Return a warning, by id, for each parent or dependent that will not get a successor's result."""
+        if not self.selected:
+            return {}
+        lineages = self.links.lineages
+        waiters = waiters_of(self._tx, lineages, self.selected, READY, LEASED, DONE, DEAD)
+        missed = {link.waiter: self.selected[origin] for origin, links in waiters.items() for link in links}
+        lineages.load(missed)
+        unresolved = [
+            serial
+            for serial in sorted(missed)
+            if lineages.origin(serial) not in self.selected and lineages.successor(serial) is None
+        ]
+        return {
+            row.task_id: _warning(row, missed[row.serial].task_id)
+            for row in tasks.numbered(self._tx, unresolved).values()
+            if grants.sees_queue(self._caller, tasks.queue_of(self._tx, row).name) and not row.cancel_reason
+        }
+
     def _add_unnamed(self, task: TaskRow, *, is_listed: bool = True) -> bool:
         try:
             self.add(task, is_listed=is_listed)
@@ -178,6 +197,14 @@ class Selection:
             at if at is not None and at > now else None for at in (source.not_before, source.cancel_at)
         )
         return replace(new, not_before=not_before, cancel_at=cancel_at)
+
+
+def _warning(waiter: TaskRow, requeued_id: str) -> str:
+    advice = " Requeue it too, or use the downstream option." if waiter.state == DEAD else ""
+    return (
+        f"Task {waiter.task_id} is already {STATES[waiter.state]} and will not get the new result of "
+        f"{requeued_id}.{advice}"
+    )
 
 
 def _cancelled_together(parent: TaskRow, child: TaskRow) -> bool:

@@ -24,13 +24,13 @@ order by 2, 1;
 
 -- name: waiters_of
 -- row: Link
--- The parents and dependents in one state of some tasks (a JSON array of serials), oldest prerequisite first.
+-- The parents and dependents of some tasks (a JSON array of serials) in some states (a bit mask), oldest prerequisite first.
 select w.waiter, w.prerequisite, w.is_child from (
   select t.parent as waiter, t.serial as prerequisite, 1 as is_child
   from json_each(:serials) j cross join tasks t on t.serial = j.value
   union all
   select d.dependent, d.dependency, d.is_child from json_each(:serials) j cross join task_deps d on d.dependency = j.value
-) w cross join tasks t on t.serial = w.waiter and t.state = :state
+) w cross join tasks t on t.serial = w.waiter and ((:states >> t.state) & 1) = 1
 order by w.prerequisite, w.waiter;
 
 -- name: failed_downstream

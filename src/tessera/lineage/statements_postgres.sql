@@ -69,8 +69,8 @@ where task_id = any (array(select json_array_elements_text(cast(:task_ids as jso
 
 -- name: waiters_of
 -- row: Link
--- The parents and dependents in one state of some tasks (a JSON array of serials), oldest prerequisite first.
--- (The offset keeps the planner from scanning the tasks in that state instead.)
+-- The parents and dependents of some tasks (a JSON array of serials) in some states (a bit mask), oldest prerequisite first.
+-- (The offset keeps the planner from scanning the tasks in those states instead.)
 select w.waiter, w.prerequisite, w.is_child from (
   select t.parent as waiter, t.serial as prerequisite, 1 as is_child
   from json_array_elements_text(cast(:serials as json)) j (value)
@@ -78,7 +78,8 @@ select w.waiter, w.prerequisite, w.is_child from (
   union all
   select d.dependent, d.dependency, d.is_child from json_array_elements_text(cast(:serials as json)) j (value)
   join task_deps d on d.dependency = j.value::bigint
-) w join lateral (select from tasks t where t.serial = w.waiter and t.state = :state offset 0) t on true
+) w join lateral (
+  select from tasks t where t.serial = w.waiter and ((:states::bigint >> t.state) & 1) = 1 offset 0) t on true
 order by w.prerequisite, w.waiter;
 
 -- name: failed_downstream

@@ -241,6 +241,12 @@ class Enqueued(Answer, frozen=True):
     task_id: str
 
 
+class Successor(Enqueued, frozen=True):
+    """The task that continues a requeued one."""
+
+    warnings: dict[str, str] | UnsetType = UNSET
+
+
 class EnqueuedBefore(Enqueued, frozen=True):
     """The task was there already, or another one stands for its `unique_key`; nothing has changed."""
 

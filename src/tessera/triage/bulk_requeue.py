@@ -11,6 +11,8 @@ from collections.abc import Iterator, Sequence
 from graphlib import TopologicalSorter
 from typing import Any
 
+from msgspec import UNSET
+
 from tessera.core.limits import TASKS_PER_CHANGE_MAX
 from tessera.triage.models import Requeued
 
@@ -29,6 +31,7 @@ class BulkRequeue:
         self.change_id = change_id
         self.requeued: dict[str, str] = {}
         self.passed_over: dict[str, str] = {}
+        self._warnings: dict[str, str] = {}
         self._failed: dict[str, list[str]] = {}
         self._requests = self._plan(list(dict.fromkeys(task_ids)), downstream, from_scratch)
 
@@ -44,10 +47,16 @@ class BulkRequeue:
         """Add the response to the last request."""
         self.change_id = response.change_id
         self._failed |= response.failed_prerequisites or {}
+        self._warnings |= response.warnings or {}
         self.requeued |= response.requeued
         self.passed_over |= {
             old: why for old, why in response.passed_over.items() if old not in self.requeued
         }
+
+    def result(self) -> Requeued:
+        """Return all responses as one."""
+        warnings = {task_id: text for task_id, text in self._warnings.items() if task_id not in self.requeued}
+        return Requeued(self.change_id or "", self.requeued, self.passed_over, warnings or UNSET)
 
     def _plan(self, task_ids: list[str], downstream: bool, from_scratch: bool) -> Iterator[dict[str, Any]]:
         is_split = len(task_ids) > TASKS_PER_CHANGE_MAX

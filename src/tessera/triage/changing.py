@@ -66,14 +66,14 @@ def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: Requeu
     if ask.downstream:
         selection.add_downstream(rows)
     selection.add_cancelled_children()
-    succession = Succession(tx, selection)
+    succession, warnings = Succession(tx, selection), selection.warnings()
     runtime.reach("requeue_tasks.read")
 
     succession.write(tx, caller.key_id, change=change_id)
     runtime.reach("requeue_tasks.written")
     new_ids = selection.new_ids
     named = {row.task_id: new_ids[row.task_id] for row in rows if row.task_id in new_ids}
-    return Requeued(change_id, named | new_ids, passed_over | selection.refused)
+    return Requeued(change_id, named | new_ids, passed_over | selection.refused, warnings or msgspec.UNSET)
 
 
 def cancel_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: CancelTasks) -> CancelledTasks:

@@ -201,6 +201,7 @@ class Requeued(Answer, frozen=True):
     change_id: str
     requeued: dict[str, str]
     passed_over: dict[str, str]
+    warnings: dict[str, str] | UnsetType = UNSET
     failed_prerequisites: dict[str, list[str]] | UnsetType = UNSET
 
 

@@ -244,6 +244,8 @@ FIELDS: Final[dict[str, Word]] = {
 _IN_ONE: Final[dict[str, str]] = {
     "AddNote.text": "What others are to know; up to 8 KiB.",
     "AskTask.follow": "If the task was requeued, return the task that continues its work.",
+    "Requeued.warnings": "By id, the parents and dependents that will miss a new result.",
+    "Successor.warnings": "By id, the parents and dependents that will miss the new result.",
     "ChunkInfo.number": "The chunk's place, from 1.",
     "ChunkInfo.total": "How many chunks there are.",
     "ClaimView.claim_id": "The claim's id, as the log shows it.",
