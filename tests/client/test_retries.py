@@ -146,6 +146,18 @@ def test_somebody_else_may_answer(client, stand_in, answer, reply, code) -> None
     assert body.decode() not in refusal.value.detail or not body
 
 
+@pytest.mark.parametrize("status", [520, 522, 524, 530])
+def test_cloudflare_s_origin_errors_are_retried_where_that_is_safe(client, stand_in, answer, status) -> None:
+    """The service may have received the request, so only an idempotent one is sent again."""
+    stand_in.acts[:] = [answer(status, b"error code: 1033", kind="text/plain"), answer(201, ENQUEUED)]
+    assert client.enqueue(SPEC, task_id="t_1") == "t_1"
+
+    stand_in.acts[:] = [answer(status, b"error code: 1033", kind="text/plain"), answer(201, ENQUEUED)]
+    with pytest.raises(Unavailable) as error:
+        client.enqueue(SPEC)
+    assert not error.value.definite
+
+
 def test_a_newer_service_may_say_more(client, stand_in, answer) -> None:
     """Fields that this client does not know are passed over, at every depth: workers outlive an upgrade."""
     counts = dict.fromkeys(("ready", "leased", "waiting", "done", "dead", "cancelled"), 0)

@@ -27,12 +27,12 @@ OTHERS = ["/board", "/work", "/admin", "/docs", "/openapi.json", "/metrics", "/g
 
 
 class Echo(BaseHTTPRequestHandler):
-    """An origin that answers with the headers it was sent."""
+    """An origin that answers with the headers it was sent, and the status in `x-respond-with`."""
 
     def do_GET(self) -> None:
         """Tell them as JSON, by their names in small letters."""
         body = json.dumps({name.lower(): value for name, value in self.headers.items()}).encode()
-        self.send_response(200)
+        self.send_response(int(self.headers.get("x-respond-with", "200")))
         self.send_header("content-length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
@@ -93,6 +93,23 @@ def test_clients_cannot_say_what_the_edge_says(services: list[Running]) -> None:
     assert told["traceparent"] == "kept"
     assert told["authorization"] == f"Bearer {services[0].admin}"
     assert "false" not in told.values()
+
+
+@pytest.mark.parametrize("status", [502, 504, 520, 522, 524, 530])
+def test_cloudflare_s_own_errors_become_unavailable(services: list[Running], status: int) -> None:
+    """When the origin is down, `fetch` returns one of these statuses instead of throwing."""
+    reply = services[2].get("/", headers={"x-respond-with": str(status)})
+
+    assert (reply.status, reply.code, reply.json["definite"]) == (503, "unavailable", False)
+    assert f"status {status}" in reply.json["detail"]
+
+
+@pytest.mark.parametrize("status", [409, 500, 503])
+def test_the_service_s_errors_pass_unchanged(services: list[Running], status: int) -> None:
+    """Their problem documents say whether a request can be retried."""
+    reply = services[2].get("/", headers={"x-respond-with": str(status)})
+
+    assert (reply.status, reply.json["x-respond-with"]) == (status, str(status))
 
 
 def test_strangers_are_limited_by_their_network(services: list[Running]) -> None:

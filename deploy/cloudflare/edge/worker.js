@@ -29,15 +29,38 @@ export default {
     // The service believes the last address in x-forwarded-for. Before an origin in the same zone, Cloudflare appends x-real-ip.
     forwarded.headers.set("x-forwarded-for", address);
     forwarded.headers.set("x-real-ip", address);
+    let response;
     try {
-      return await fetch(forwarded, { cache: "no-store", redirect: "manual" });
+      response = await fetch(forwarded, { cache: "no-store", redirect: "manual" });
     } catch (error) {
       console.error(error);
-      const detail = "the service did not answer its edge";
-      return refusal({ status: 503, title: "Service Unavailable", code: "unavailable", definite: false, detail });
+      return unavailable("no response");
     }
+    if (!isGatewayError(response)) return response;
+    await response.body?.cancel();
+    return unavailable(`status ${response.status}`);
   },
 };
+
+/**
+ * Whether Cloudflare responded in place of the service, as it does with 530 while the tunnel is down.
+ * The service never uses these statuses.
+ *
+ * @param {Response} response
+ */
+function isGatewayError({ status }) {
+  return status === 502 || status === 504 || (status >= 520 && status <= 530);
+}
+
+/**
+ * The 503 for a service that cannot be reached. The service may have received the request.
+ *
+ * @param {string} cause
+ */
+function unavailable(cause) {
+  const detail = `the edge could not reach the service (${cause}): check that the service and its tunnel are running`;
+  return refusal({ status: 503, title: "Service Unavailable", code: "unavailable", definite: false, detail });
+}
 
 /**
  * Whether a request carries a key, or the cookie of somebody who signed in with one. The service checks both.

@@ -44,6 +44,8 @@ NO_KEY: Final = f"no key: set {KEY_VARIABLE} or --key-file (in Python: key=)"
 SET_KEY: Final = f"Stop, and ask the user to set {KEY_VARIABLE} and to start you again."
 _NEVER_REACHED: Final = "the service cannot be reached"
 _NO_ANSWER: Final = "no answer came: the service may or may not have done it"
+# A proxy could not reach the service. 520 to 530 are Cloudflare's: 530 means that a tunnel is down.
+_GATEWAY_STATUSES: Final = frozenset({502, 503, 504, *range(520, 531)})
 
 _KEY: Final = re.compile(r"[\x21-\x7e]{1,512}")
 _VISIBLE: Final = re.compile(r"[\x21-\x7e]+")
@@ -334,6 +336,6 @@ def _made_up(status: int) -> TesseraError:
     detail = f"status {status} came without a problem document, so it was not Tessera that answered"
     if status == RateLimited.status:
         return RateLimited(detail)
-    if status in (502, 503, 504):
+    if status in _GATEWAY_STATUSES:
         return Unavailable(detail)
     return TesseraError(detail)
