@@ -20,12 +20,12 @@ from tessera.app import DirectDoor
 from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.library import Tessera
-from tessera.storage.d1 import copying
+from tessera.storage.d1 import copying, guards
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.engine import D1Engine, opened
 from tessera.storage.d1.holding import held
 from tessera.storage.d1.migrate import OWN, statements_of
-from tessera.storage.d1.statements import Asked, prepared, spelled
+from tessera.storage.d1.statements import Asked, Part, Read, prepared, spelled
 from tessera.storage.d1.worker import Answer
 from tessera.storage.sqlite.migrate import migrations
 
@@ -59,7 +59,11 @@ def test_every_statement_is_prepared(databases: Iterator[str]) -> None:
         nothing = [None] * (1 if statement.as_rows else len(statement.params))
         asked.append(spelled(f"explain {statement.text}", nothing))
         if statement.telling:
-            asked.append(spelled(f"explain select {statement.is_now()} as told", nothing))
+            read = Read(name, tuple(nothing))
+            checks = [*guards.unchanged({read: []}), *guards.small([spelled(statement.size(), nothing)] * 30)]
+            if guards.compares_many(statement):
+                checks.append(guards.require(Part(statement.each_is_now(), ["[]"]), name))
+            asked += [Asked(f"{one.text} limit 0", one.values) for one in checks]
     assert max(len(one.text) for one in asked) < TEXT_BYTES_MAX
     assert max(len(one.values) for one in asked) < PLACES_MAX
     for first in range(0, len(asked), STATEMENTS_AT_ONCE):

@@ -5,19 +5,18 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any
 
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Unavailable
-from tessera.core.limits import PATIENCE_SECONDS_MAX, REMEMBERED_ROWS_MAX, SECOND_US
+from tessera.core.limits import REMEMBERED_ROWS_MAX
 from tessera.queue.rows import QueueRow
+from tessera.storage.d1.backoff import Backoff
 from tessera.storage.d1.statements import Asked, Prepared, prepared
 from tessera.storage.d1.worker import Address, Answer, Away, NoAnswer, Worker
 from tessera.storage.engine_metrics import EngineMetrics
 from tessera.storage.port import News
 from tessera.storage.postgres.clock import Clock
-
-_PAUSE_SECONDS: Final = 0.2  # before a Worker that did not answer is asked again
 
 
 @dataclass
@@ -53,18 +52,26 @@ class Database:
         """Run statements that only read, again until they are answered. Refuses with `unavailable` if the
         database does not answer in time.
         """
-        until = self.runtime.elapsed_us() + PATIENCE_SECONDS_MAX * SECOND_US
+        backoff = self.backoff()
         while True:
             try:
                 return self.run(batch)
-            except (Away, NoAnswer) as gone:
-                late = self.runtime.elapsed_us() >= until
-                if late or self.closing.wait(_PAUSE_SECONDS):
-                    if isinstance(gone, Away):
-                        raise
-                    raise Unavailable(
-                        f"the store's D1 database does not answer: {gone}", definite=True, inside=self.shown
-                    ) from gone
+            except (Away, NoAnswer) as error:
+                self.wait_or_raise(backoff, error)
+
+    def backoff(self) -> Backoff:
+        """Start the retry deadline of one step."""
+        return Backoff(self.runtime, self.closing)
+
+    def wait_or_raise(self, backoff: Backoff, error: Away | NoAnswer) -> None:
+        """Pause before retrying a batch that had no effect. Raises `unavailable` after the deadline."""
+        if backoff.wait():
+            return
+        if isinstance(error, Away):
+            raise error
+        raise Unavailable(
+            f"the store's D1 database does not answer ({error})", definite=True, inside=self.shown
+        ) from error
 
     def run(self, batch: Sequence[Asked]) -> Answer:
         """Run statements as one transaction, once. Raises what `Worker.run` raises."""

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from tessera.core.errors import Unavailable
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.statements import Asked, spelled
-from tessera.storage.d1.worker import NoAnswer, Refused
+from tessera.storage.d1.worker import Away, NoAnswer, Refused
 from tessera.storage.sqlite.migrate import Migration, migrations, schema
 
 # What a store has beside the tables of a file: the marks of its writers, and who keeps them from writing.
@@ -48,8 +48,9 @@ def migrate(database: Database, *, whole: bool = True) -> None:
     """Bring a database to the schema of this version, or refuse it with `unavailable`. Unless `whole` is
     false, a database to which a store is being moved is refused: what is there is part of one.
     """
-    known = migrations()
-    while (found := look_at_schema(database)).version != len(known):
+    known, backoff = migrations(), database.backoff()
+    found = look_at_schema(database)
+    while found.version != len(known):
         version = found.version
         if version is not None and version > len(known):
             raise Unavailable(
@@ -68,12 +69,15 @@ def migrate(database: Database, *, whole: bool = True) -> None:
             ]
         try:
             database.run(batch)
-        except NoAnswer:
-            continue  # the schema tells whether it was run
+        except (Away, NoAnswer) as error:
+            if (found := look_at_schema(database)).version == version:  # else only the response was lost
+                database.wait_or_raise(backoff, error)
+                continue
         except Refused as refused:
             if look_at_schema(database).version == version:
                 raise Unavailable(f"the store could not be upgraded: {refused}", definite=True) from refused
         database.runtime.reach("migrate.written")
+        found, backoff = look_at_schema(database), database.backoff()
     if whole and found.is_part:
         raise Unavailable(f"{PART}: {MOVE_ON}", definite=True)
 

@@ -19,7 +19,8 @@ from tessera.queue import removed_tasks, similar_claims
 from tessera.queue.models import Claim, Submit, SubmitBatch, TaskBatch, TaskSpec
 from tessera.queue.rows import QueueRow
 from tessera.storage.d1.database import Database
-from tessera.storage.d1.reads import Of, Read
+from tessera.storage.d1.reads import Of
+from tessera.storage.d1.statements import Read
 from tessera.storage.port import Verb
 from tessera.storage.verb_jobs import Job, grouped
 

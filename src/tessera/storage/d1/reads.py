@@ -2,39 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from itertools import islice
 from typing import Any, Final, NamedTuple
 
-import msgspec
-
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import PAGE_MAX
+from tessera.core.errors import TesseraError
 from tessera.core.rows import Scalar
-from tessera.queue.rows import BriefRow, ReadyRow, TaskRow
+from tessera.queue.rows import BriefRow, ReadyRow
+from tessera.storage.d1 import guards
 from tessera.storage.d1.database import Database
+from tessera.storage.d1.read_ahead import ReadAhead
 from tessera.storage.d1.rows import Opening
-from tessera.storage.d1.statements import Asked, Part, Prepared, spelled
-from tessera.storage.d1.worker import Refused
+from tessera.storage.d1.statements import Asked, Part, Prepared, Read, first_page, spelled
+from tessera.storage.d1.worker import Refused, TooLarge
 
-# Questions about one task, and the columns of tasks by which they name it.
-_ABOUT_TASKS: Final[Mapping[str, tuple[str, ...]]] = {
-    "brief_of": ("serial",), "children_of": ("serial",), "dependencies_of": ("serial",),
-    "inputs_of": ("serial",), "child_ids": ("serial",), "dependency_ids": ("serial",),
-    "id_of": ("parent", "requeued_from"),
-}  # fmt: skip
 # What is asked with the same values right after something else.
 _ASKED_NEXT: Final = {"overdue_queues": ("upload_left_behind",)}
 # What never changes once it can be read. It may be read at any time, and is too much to be asked for at once.
 _LASTING: Final = frozenset({"chunk"})
-_LIGHT_BYTES: Final = 256 << 10  # of answers: then more tasks are asked about the next time
+# Frequent statements that return one row, of at most 2 MB. A few of them need no size check.
+_ONE_ROW: Final = frozenset({"task_named", "task_numbered", "brief_of", "result_keyed", "chunk"})
+_UNCHECKED_READS_MAX: Final = 4
+_PREFETCHED_READS_MAX: Final = 2_000
 _NONE_HELD: Final = "select 0 as value"  # a statement that asks nothing
-
-
-class Read(NamedTuple):
-    """A question: a statement, and a value for each of its parameters in order."""
-
-    name: str
-    values: tuple[object, ...]
 
 
 class Of(NamedTuple):
@@ -50,34 +42,37 @@ class Of(NamedTuple):
 class Reads:
     """Answers, each asked for once. They are of one state of the store if `is_one_state` says so."""
 
-    def __init__(self, database: Database, *, keep: bool = True) -> None:
-        """Whoever reads much may not want the answers to be kept."""
+    def __init__(self, database: Database, requests: Sequence[object] = (), *, keep: bool = True) -> None:
+        """`requests` are the operations' arguments, to predict reads. Without `keep`, nothing is cached."""
         self._database = database
         self._keeps = keep
         self._opening = database.prepared["opening"]
         self._answers: dict[Read, list[Any]] = {}
-        self._tasks: dict[int, TaskRow] = {}  # that were read
-        self._at_once = 16  # so many of them are asked about together
-        self._commits: set[int] = set()  # the states that the round trips have seen
+        self._ahead = ReadAhead(requests)
         self._now = 0
-        self.held = False  # whether a process copies the store
+        self._earlier: Reads | None = None
+        self.used: dict[Read, list[Any]] = {}  # the reads that were not just prefetched, with their rows
+        self.paged: set[Read] = set()  # the reads whose rows took several round trips
+        self.commits: set[int] = set()  # the states that the round trips have seen
+        self.may_page = True  # otherwise a large read raises `TooLarge`
+        self._failure: TesseraError | None = None
 
     @property
     def now(self) -> int:
         """The instant of the first round trip, which is made for it if there was none."""
         if not self._now:
-            self.ask([])
+            self._ask([])
         return self._now
 
     @property
     def is_one_state(self) -> bool:
         """Whether nobody has written between two round trips."""
-        return len(self._commits) <= 1
+        return len(self.commits) <= 1
 
     @property
     def asked(self) -> list[Read]:
-        """All that was asked, to be asked in one round trip the next time."""
-        return [read for read in self._answers if read.name not in _LASTING]
+        """All that was used, to be asked in one round trip the next time."""
+        return [read for read in self.used if read.name not in _LASTING]
 
     def read(self, name: str, params: dict[str, object]) -> Read:
         """A question, by the names of its parameters."""
@@ -89,78 +84,152 @@ class Reads:
 
     def rows(self, read: Read) -> list[Any]:
         """What a question is answered with."""
+        if self._database.prepared[read.name].text == _NONE_HELD:
+            return [Scalar(0)]
         if read not in self._answers:
-            if self._database.prepared[read.name].text == _NONE_HELD:
-                return [Scalar(0)]
-            alike = self._alike(read)
-            if len(alike) < 2 or not self._ask_for_each(read.name, alike):
-                self.ask([read, *(Read(name, read.values) for name in _ASKED_NEXT.get(read.name, ()))])
-        return self._answers[read] if self._keeps else self._answers.pop(read)
+            read = self._as_asked_earlier(read)
+        if read not in self._answers:
+            self._fetch(read)
+        if not self._keeps:
+            return self._answers.pop(read)
+        self._ahead.note_read(read)
+        rows = self.used[read] = self._answers[read]
+        return list(rows)  # the caller may change its list
 
-    def ask(self, reads: Iterable[Read]) -> None:
-        """Make a round trip for some questions."""
-        wanted = list(dict.fromkeys(read for read in reads if read not in self._answers))
-        prepared, opening = self._database.prepared, self._opening
-        batch = [spelled(opening.text, (self._database.clock.scripted(),))]
-        batch += [spelled(prepared[read.name].text, self._values(read)) for read in wanted]
-        first, *answers = self._database.ask(batch).rows
-        self._open(opening.made(first)[0], lasting=all(read.name in _LASTING for read in wanted))
-        found = {read: prepared[read.name].made(answer) for read, answer in zip(wanted, answers, strict=True)}
+    def prefetch(self, reads: Iterable[Read]) -> None:
+        """Fetch likely reads in one round trip. If they are too large, each is fetched when needed."""
+        if wanted := list(islice(dict.fromkeys(reads), _PREFETCHED_READS_MAX)):
+            with suppress(TooLarge):
+                self._ask(wanted)
+
+    def repeat(self, earlier: Reads, guessed: Iterable[Read]) -> None:
+        """Prefetch for a retry of a read-only operation, so that it needs only this round trip.
+
+        A read whose values depend on the time is served with the cutoff of the `earlier` attempt. Otherwise
+        every attempt would need a second round trip for it, and any write in between would fail that attempt.
+        """
+        self._earlier = earlier
+        self.prefetch([*guessed, *earlier.asked])
+
+    def are_current(self, reads: Iterable[Read]) -> bool:
+        """Whether some reads describe one state of the store. Compares them in the database if necessary."""
+        if self.is_one_state:
+            return True
+        try:
+            self._send(list(self.comparisons(reads)))
+        except Refused as error:
+            if isinstance(error, TooLarge) or guards.conflict_in(error):
+                return False
+            raise
+        return True
+
+    def comparisons(self, reads: Iterable[Read]) -> Iterable[Asked]:
+        """Return statements that abort a batch if one of these reads would now return other rows."""
+        return guards.unchanged({read: self.used[read] for read in reads if read in self.used})
+
+    def raise_failure(self) -> None:
+        """Raise the error of a failed round trip, which an operation may have caught as one of its own."""
+        if self._failure is not None:
+            raise self._failure
+
+    def _as_asked_earlier(self, read: Read) -> Read:
+        """Return the earlier attempt's read that differs from this one only by the time since, if any."""
+        if self._earlier is None:
+            return read
+        passed = self._now - self._earlier._now
+        for old in self._earlier.used:
+            if old.name == read.name and all(
+                new == was or (isinstance(was, int) and new == was + passed)
+                for new, was in zip(read.values, old.values, strict=True)
+            ):
+                return old
+        return read
+
+    def _fetch(self, read: Read) -> None:
+        """Fetch a read together with those that are likely to follow it."""
+        statement = self._database.prepared[read.name]
+        if self._keeps and read.name not in _LASTING:
+            while likely := self._ahead.likely_after(read, statement.params, self._answers):
+                try:
+                    return self._ask([read, *likely])
+                except Refused:
+                    self._ahead.reduce(read.name)
+        try:
+            self._ask([read, *(Read(name, read.values) for name in _ASKED_NEXT.get(read.name, ()))])
+        except TooLarge:
+            if not self.may_page:
+                raise
+            self._ask_in_pages(statement, read)
+
+    def _ask(self, reads: Sequence[Read]) -> None:
+        """Make a round trip for some questions. Raises `TooLarge` if their rows do not fit in one result."""
+        wanted = [read for read in reads if read not in self._answers]
+        prepared = self._database.prepared
+        checked = [read for read in wanted if prepared[read.name].may_be_large]
+        if len(checked) <= _UNCHECKED_READS_MAX:
+            checked = [read for read in checked if read.name not in _ONE_ROW]
+        checks = guards.small([spelled(prepared[read.name].size(), self._values(read)) for read in checked])
+        batch = [spelled(prepared[read.name].text, self._values(read)) for read in wanted]
+        try:
+            answers = self._round_trip(
+                [*checks, *batch], lasting=all(read.name in _LASTING for read in wanted)
+            )
+        except Refused as error:
+            if guards.is_too_large(error):
+                raise TooLarge("the rows do not fit in one result") from error
+            raise
+        found = {
+            read: prepared[read.name].made(answer)
+            for read, answer in zip(wanted, answers[len(checks) :], strict=True)
+        }
         for read, rows in found.items():
             if (known := self._known(read, found)) is not None:
                 self._keep(prepared[read.name], known, rows)
 
-    def _alike(self, read: Read) -> list[int]:
-        """For which tasks a question is likely to be asked, if it is asked for one: the others that were read
-        with it. Not for many at first, for they may have long documents.
-        """
-        columns = _ABOUT_TASKS.get(read.name, ())
-        found = dict.fromkeys(
-            value
-            for task in self._tasks.values()
-            for column in columns
-            if (value := getattr(task, column)) is not None and Read(read.name, (value,)) not in self._answers
-        )
-        if not columns or read.values[0] not in found:
-            return []
-        return [*read.values, *(one for one in found if one != read.values[0])][: self._at_once]
+    def _ask_in_pages(self, statement: Prepared, read: Read) -> None:
+        """Fetch the rows of one read in as many round trips as their size requires."""
+        rows: list[Any] = []
+        while True:
+            rest = f"select * from ({statement.text}) limit -1 offset {len(rows)}"
+            [[left]], page = self._round_trip(first_page(rest, read.values, statement.row_size))
+            rows += statement.made(page)
+            if len(page) >= left:
+                break
+        self.paged.add(read)
+        self._keep(statement, read, rows)
 
-    def _ask_for_each(self, name: str, serials: list[int]) -> bool:
-        """Ask a question about several tasks with one statement; False if their answers are too long for
-        that.
-        """
-        statement = self._database.prepared[name]
-        asked = [Asked(statement.text_for_each(), (json_text(serials),))]
+    def _round_trip(self, batch: list[Asked], *, lasting: bool = False) -> list[list[list[Any]]]:
+        """Run statements and note the state of the store that they saw."""
+        first, *answers = self._send(
+            [spelled(self._opening.text, (self._database.clock.scripted(),)), *batch]
+        )
+        self._open(self._opening.made(first)[0], lasting=lasting)
+        return answers
+
+    def _send(self, batch: list[Asked]) -> list[list[list[Any]]]:
+        self.raise_failure()
         try:
-            answer = self._database.ask(
-                [spelled(self._opening.text, (self._database.clock.scripted(),)), *asked]
-            )
-        except Refused:
-            return False
-        self._open(self._opening.made(answer.rows[0])[0])
-        for serial, rows in answer.rows[1]:
-            self._keep(statement, Read(name, (serial,)), statement.made(msgspec.json.decode(rows)))
-        if sum(len(rows) for _, rows in answer.rows[1]) < _LIGHT_BYTES:
-            self._at_once = min(8 * self._at_once, PAGE_MAX)
-        return True
+            return self._database.ask(batch).rows if batch else []
+        except TesseraError as error:
+            self._failure = error
+            raise
 
     def _open(self, opening: Opening, *, lasting: bool = False) -> None:
         instant = self._database.clock.instant(opening.now, opening.last)
         self._now = self._now or instant
-        self.held = bool(opening.held)
-        if not lasting or not self._commits:
-            self._commits.add(opening.commits)
+        if not lasting or not self.commits:
+            self.commits.add(opening.commits)
 
     def _keep(self, statement: Prepared, read: Read, rows: list[Any]) -> None:
-        self._answers[read] = rows
+        self._answers.setdefault(read, rows)  # an operation may have decided on the rows it has seen
         self._database.remember(statement, read.values, rows)
         if self._keeps:
-            self._tasks |= {row.serial: row for row in rows if isinstance(row, TaskRow)}
+            self._ahead.note_rows(read.name, rows)
         if statement.row is ReadyRow and rows and all(row.brief is not None for row in rows):
             briefs = [BriefRow(row.serial, row.sha256, row.brief, row.traceparent) for row in rows]
-            self._answers[Read("briefs_of", (json_text([row.serial for row in rows]),))] = briefs
+            self._answers.setdefault(Read("briefs_of", (json_text([row.serial for row in rows]),)), briefs)
             for brief in briefs:
-                self._answers[Read("brief_of", (brief.serial,))] = [brief]
+                self._answers.setdefault(Read("brief_of", (brief.serial,)), [brief])
 
     def _values(self, read: Read) -> list[object]:
         return [self._part(value) if isinstance(value, Of) else value for value in read.values]

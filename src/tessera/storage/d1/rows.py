@@ -13,4 +13,3 @@ class Opening(Row, frozen=True):
     now: int  # the database's clock
     last: int  # the last instant that the store has written
     commits: int  # it is another one after every batch that wrote
-    held: int  # 1: a process copies the store, and nobody may write

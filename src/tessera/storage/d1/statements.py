@@ -8,13 +8,15 @@ from __future__ import annotations
 
 import re
 from base64 import b64decode
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cache
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
+
+import msgspec
 
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import D1_JSON_BYTES_MAX
-from tessera.core.rows import Row
+from tessera.core.rows import OptionalText, Row, Text
 from tessera.queue.rows import Descendant, NamedTask, ResultRow, TaskRow
 from tessera.storage import catalogue
 from tessera.storage.catalogue import Statement
@@ -25,6 +27,28 @@ _BYTES_AT_ONCE: Final = 900_000  # in hex they are twice as many, and no value o
 _SURE = re.compile(r"insert into \w+ \([^)]*\) values ")
 _PLACE = re.compile(r"\?(\d+)")
 _AS_BLOB = re.compile(r"cast\(([\w.]+) as blob\) as ")  # a text is sent as it is, and is taken as bytes here
+# D1 passes at most 32 MiB to a Worker, and JSON needs six bytes for a control character.
+RESULT_BYTES_MAX: Final = 5_000_000
+_COLUMN_BYTES: Final = 10  # overhead of one value in a result
+# A statement may have 100 parameters, 100 kB of text and an expression depth of 100.
+_TERMS_PERCENT_MAX: Final = 90
+_TERM_PERCENT_MIN: Final = 3
+# Text columns that hold identifiers. A statement that returns any other text may have a large result.
+_SHORT_TEXT: Final = re.compile(
+    r"(.*_)?(id|key|name|sha256|hash|by)|kind|queue|worker|store|place|upload|what|thing|says"
+)
+# Columns that are written once, or only together with a version or hash. They are compared by length.
+_DOCUMENTS: Final = frozenset(
+    {"answer", "answer_schema", "brief", "data", "error", "input", "output", "park_input",
+     "payload", "task", "text"}
+)  # fmt: skip
+# `quote` would cut a text at its first NUL. The concatenation keeps `json_quote` from passing JSON through.
+_FINGERPRINT: Final = {
+    "integer": "quote(cast({} as integer))",
+    "text": "json_quote({} || '')",
+    "length": "quote(octet_length({}))",
+}
+Item = TypeVar("Item")
 
 # What tells whether a row is still the one that was read, where that is not all of it. Documents never change
 # under their name, and a task's `revision` rises with every change but that of its lease's deadline.
@@ -67,6 +91,13 @@ class Asked(NamedTuple):
     def moved(self, by: int) -> str:
         """The text with the numbers of its places so much higher."""
         return _PLACE.sub(lambda found: f"?{int(found[1]) + by}", self.text) if by else self.text
+
+
+class Read(NamedTuple):
+    """A question: a statement, and a value for each of its parameters in order."""
+
+    name: str
+    values: tuple[object, ...]
 
 
 class Part(NamedTuple):
@@ -125,8 +156,8 @@ class Prepared:
     still answers the same.
     """
 
-    __slots__ = ("_fields", "_row", "as_rows", "bind", "is_steady", "may_change", "name", "params", "row",
-                 "telling", "text")  # fmt: skip
+    __slots__ = ("_compared_as", "_fields", "_row", "as_rows", "bind", "is_steady", "may_be_large",
+                 "may_change", "name", "params", "row", "row_size", "telling", "text")  # fmt: skip
 
     def __init__(self, statement: Statement) -> None:
         self.name = statement.name
@@ -143,6 +174,9 @@ class Prepared:
         self._row: Callable[..., Any] = tuple
         self._fields: list[tuple[int, Callable[[Any], Any]]] = []  # those that do not come as they are
         self.telling: tuple[str, ...] = ()
+        self._compared_as: dict[str, str] = {}
+        self.may_be_large = False
+        self.row_size = "0"
         if statement.row is not None:
             self._row = statement.row
             fields = statement.row.__struct_fields__
@@ -156,6 +190,12 @@ class Prepared:
             if not self.text.startswith(("select", "with")):
                 return  # nobody decides by what it answers
             self.telling = told or tuple(field for field in fields if kinds[field] in (int, str))
+            self._compared_as = {one: _compared_as(statement.row, one, kinds[one]) for one in self.telling}
+            texts = [field for field in fields if kinds[field] in (str, bytes)]
+            self.row_size = row_size(texts, len(fields))
+            self.may_be_large = statement.row not in (Text, OptionalText) and not all(
+                map(_SHORT_TEXT.fullmatch, texts)
+            )
 
     def made(self, answer: Sequence[Sequence[Any]]) -> list[Any]:
         """The rows of an answer."""
@@ -171,36 +211,72 @@ class Prepared:
             found.append(row(*given))
         return found
 
-    def is_now(self) -> str:
-        """An expression for what its rows are told by, all in one text; null without any."""
-        told = " || ',' || ".join(f"quote({field})" for field in self.telling) or "''"
-        return (
-            f"(select group_concat(told, ';' order by told) from (select {told} as told from ({self.text})))"
-        )
+    def size(self) -> str:
+        """Return an expression for the bytes of all the rows that the statement returns."""
+        return f"(select total({self.row_size}) from ({self.text}))"
 
-    def text_for_each(self) -> str:
-        """The statement for each of several values of its only parameter, a JSON array: the value, and the
-        rows as JSON.
+    def is_now(self, limit: int = -1, offset: int = 0) -> str:
+        """Return an expression for the sorted fingerprints of some rows as one text, or null without rows."""
+        told = " || ',' || ".join(
+            _FINGERPRINT[self._compared_as[field]].format(field) for field in self.telling
+        )
+        rows = f"select {told} as told from ({self.text})"
+        if (limit, offset) != (-1, 0):
+            rows += f" order by told limit {limit} offset {offset}"
+        return f"(select group_concat(told, ';' order by told) from ({rows}))"
+
+    def each_is_now(self) -> str:
+        """Return a condition that compares many reads. Its parameter is a JSON array with one array per read:
+        the read's values, then the expected result of `is_now`.
         """
-        assert self.row is not None
-        text = _PLACE.sub("each.value", self.text)
-        columns = ", ".join(self.row.__struct_fields__)
+        is_now = _PLACE.sub(lambda found: f"(expected.value ->> {int(found[1]) - 1})", self.is_now())
         return (
-            "select each.value as value, "
-            f"(select json_group_array(json_array({columns})) from ({text})) as rows from json_each(?1) each"
+            "not exists (select 1 from json_each(?1) expected "
+            f"where {is_now} is not (expected.value ->> {len(self.params)}))"
         )
 
-    def was(self, rows_read: Sequence[Any]) -> str | None:
-        """The same of rows that were read."""
-        told = (",".join(_quoted(getattr(row, field)) for field in self.telling) for row in rows_read)
-        return ";".join(sorted(told)) if rows_read else None
+    def fingerprints(self, rows_read: Sequence[Any]) -> list[str]:
+        """Return the sorted fingerprints of rows that were read, as `is_now` computes them."""
+        fields = [(field, self._compared_as[field]) for field in self.telling]
+        return sorted(
+            ",".join(_fingerprint(getattr(row, field), how) for field, how in fields) for row in rows_read
+        )
 
 
-def _quoted(value: int | str | None) -> str:
-    """A value as SQLite's `quote` has it."""
+def _compared_as(row: type[Row], field: str, kind: type) -> str:
+    if kind is int:
+        return "integer"
+    is_record = field == "value" and "version" in row.__struct_fields__
+    return "length" if is_record or field in _DOCUMENTS else "text"
+
+
+def _fingerprint(value: int | str | None, how: str) -> str:
+    """Format a value as its expression in `_FINGERPRINT` does."""
+    if how == "text":
+        return json_text(None if value is None else str(value))
     if value is None:
         return "NULL"
-    return str(int(value)) if isinstance(value, int) else "'" + value.replace("'", "''") + "'"
+    return str(len(str(value).encode()) if how == "length" else value)
+
+
+def row_size(columns: Sequence[str], column_count: int) -> str:
+    """Return an expression that estimates a row's bytes in a result, given its variable-length columns."""
+    # D1 passes each byte of a stored file to the Worker as a number.
+    lengths = (f"ifnull(octet_length({one}), 0){' * 3' if one == 'bytes' else ''}" for one in columns)
+    return " + ".join([str(_COLUMN_BYTES * column_count), *lengths])
+
+
+def first_page(query: str, values: Sequence[object], size: str) -> list[Asked]:
+    """Return two statements: one counts a query's rows, the other returns as many of them as fit in a result,
+    and at least one. `size` comes from `row_size`.
+    """
+    sizes = f"select {size} as size from ({query})"
+    running = f"select sum(size) over (rows unbounded preceding) as size from ({sizes})"
+    fitting = f"select max(1, count(*)) from ({running}) where size <= {RESULT_BYTES_MAX}"
+    return [
+        spelled(f"select count(*) as rows from ({query})", values),
+        spelled(f"select * from ({query}) limit ({fitting})", values),
+    ]
 
 
 def _kinds(row: type[Row]) -> dict[str, type]:
@@ -239,20 +315,45 @@ def as_rows(given: Sequence[Sequence[object]]) -> str:
     return json_text([[int(one) if isinstance(one, bool) else one for one in row] for row in given])
 
 
-def pieces(rows_given: list[tuple[object, ...]]) -> Iterator[list[tuple[object, ...]]]:
+def pieces(rows_given: Sequence[tuple[object, ...]]) -> Iterator[list[tuple[object, ...]]]:
     """Rows in lists that fit a value of D1's as JSON; one with bytes, or too large, is alone."""
-    piece: list[tuple[object, ...]] = []
-    weight = 0
-    for row in rows_given:
-        heavy = 100 + sum(2 * len(one.encode()) for one in row if isinstance(one, str) and len(one) > 100)
-        heavy += D1_JSON_BYTES_MAX * any(isinstance(one, _BYTES) for one in row)
-        if piece and weight + heavy > D1_JSON_BYTES_MAX:
-            yield piece
-            piece, weight = [], 0
-        piece.append(row)
-        weight += heavy
-    if piece:
-        yield piece
+    return chunks(rows_given, _json_bytes, D1_JSON_BYTES_MAX)
+
+
+def _json_bytes(row: tuple[object, ...]) -> int:
+    if any(isinstance(one, _BYTES) for one in row):
+        return D1_JSON_BYTES_MAX + 1
+    return len(msgspec.json.encode(row)) + 1
+
+
+def chunks(items: Iterable[Item], size: Callable[[Item], int], size_max: int) -> Iterator[list[Item]]:
+    """Split items, in order, into lists of at most `size_max`. An item that exceeds it gets its own list."""
+    chunk: list[Item] = []
+    total = 0
+    for item in items:
+        added = size(item)
+        if chunk and total + added > size_max:
+            yield chunk
+            chunk, total = [], 0
+        chunk.append(item)
+        total += added
+    if chunk:
+        yield chunk
+
+
+def combined(terms: Iterable[Asked]) -> Iterator[tuple[list[str], list[object]]]:
+    """Group expressions so that each group fits in one statement. Yields their texts and their values."""
+
+    def percent_of_statement(term: Asked) -> int:
+        return max(_TERM_PERCENT_MIN, len(term.values), len(term.text) // 1_000 + 1)
+
+    for group in chunks(terms, percent_of_statement, _TERMS_PERCENT_MAX):
+        texts: list[str] = []
+        values: list[object] = []
+        for term in group:
+            texts.append(term.moved(len(values)))
+            values += term.values
+        yield texts, values
 
 
 @cache

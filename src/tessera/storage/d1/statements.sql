@@ -7,8 +7,7 @@
 select coalesce(:scripted, cast(unixepoch('subsec') * 1000000 as integer)) as now,
   coalesce((select max(value) from (select value from meta where name = 'last_instant'
     union all select at from (select at from events order by seq desc limit 1))), 0) as last,
-  (select coalesce(sum(number), 0) from marks) as commits,
-  exists (select 1 from holds where hold = 1 and until > unixepoch()) as held;
+  (select coalesce(sum(number), 0) from marks) as commits;
 
 -- name: leave_mark
 -- The number of a writer's next batch. It changes nothing if that number was given up, or while the store is copied.

@@ -6,15 +6,19 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from operator import attrgetter
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
-from tessera.storage.d1.reads import Read, Reads
+from tessera.storage.d1.reads import Reads
+from tessera.storage.d1.statements import Read
 from tessera.storage.pending import Pending, PendingTransaction
 from tessera.storage.read_only import ReadOnly
 
-# Statements of which one verb runs many, between others: they are written together, for their order does not
-# matter.
-_TOGETHER = frozenset({"mark_dependencies", "insert_dependencies"})
+# Statements that operations run once per task. A sequence of statements from one group is merged into one
+# multi-row write for each, because their order does not matter.
+_DEPENDENCIES: Final = frozenset({"mark_dependencies", "insert_dependencies"})
+_MERGED: Final = (_DEPENDENCIES, frozenset({"save_task", "open_groups"}))
+# Reads of overdue tasks. If one returns fewer rows than requested, the next transaction handles the rest.
+_OVERDUE: Final = frozenset({"expired_in_queue", "lapsed_in_queue", "due_in_queue"})
 
 
 class Write(NamedTuple):
@@ -27,7 +31,7 @@ class Write(NamedTuple):
     @property
     def changes_all(self) -> bool:
         """Whether it must change as many rows as it is given."""
-        return self.name not in _TOGETHER and not self.may_be_idle
+        return self.name not in _DEPENDENCIES and not self.may_be_idle
 
 
 class Decided:
@@ -36,24 +40,38 @@ class Decided:
     def __init__(self) -> None:
         self.reads: dict[Read, None] = {}  # in order
         self.writes: list[Write] = []
+        self._merging: dict[str, Write] = {}  # the last writes, while they are from one group of `_MERGED`
+        self._saved: set[int] = set()  # the tasks in these
 
-    def write(self, name: str, rows: list[tuple[object, ...]]) -> None:
-        """Note a statement for some rows."""
-        if name in _TOGETHER:
-            for write in self.writes:
-                if write.name == name:
-                    write.rows.extend(rows)
-                    return
+    def write(self, name: str, rows: list[tuple[object, ...]], serials: Sequence[int] = ()) -> None:
+        """Note a statement for some rows. `serials` are the tasks that it saves: one statement can update a
+        row only once.
+        """
+        group = next((one for one in _MERGED if name in one), frozenset())
+        if not (self._merging.keys() <= group and self._saved.isdisjoint(serials)):
+            self._merging, self._saved = {}, set()
+        self._saved.update(serials)
+        if name in self._merging:
+            self._merging[name].rows.extend(rows)
+            return
         self.writes.append(Write(name, rows))
+        if group:
+            self._merging[name] = self.writes[-1]
+
+    def write_any(self, name: str, rows: list[tuple[object, ...]]) -> None:
+        """Note a statement for some rows, each of which may change nothing."""
+        self._merging, self._saved = {}, set()
+        self.writes.append(Write(name, rows, may_be_idle=True))
 
 
 class D1Transaction(PendingTransaction):
     """One verb's view of the store."""
 
-    __slots__ = ("_reads", "decided")
+    __slots__ = ("_overdue_max", "_reads", "decided")
 
-    def __init__(self, reads: Reads, gathered: Pending, settled: int) -> None:
+    def __init__(self, reads: Reads, gathered: Pending, settled: int, overdue_max: int | None) -> None:
         super().__init__(gathered)
+        self._overdue_max = overdue_max
         self._reads = reads
         self.decided = Decided()
         self.settled = settled
@@ -81,7 +99,8 @@ class D1Transaction(PendingTransaction):
     def save_all(self, name: str, rows: Sequence[Any]) -> None:
         self.wrote = True
         values = attrgetter(*self._reads.params(name))
-        self.decided.write(name, [values(row) for row in rows])
+        serials = [row.serial for row in rows] if name == "save_task" else []
+        self.decided.write(name, [values(row) for row in rows], serials)
 
     def alarm(self, queue: int, at: int) -> None:
         """Another process may make something fall due, so nobody here keeps a timer."""
@@ -96,10 +115,12 @@ class D1Transaction(PendingTransaction):
     def save_any(self, name: str, rows: Sequence[Any]) -> None:
         self.wrote = True
         values = attrgetter(*self._reads.params(name))
-        self.decided.writes.append(Write(name, [values(row) for row in rows], may_be_idle=True))
+        self.decided.write_any(name, [values(row) for row in rows])
 
     def _rows(self, name: str, params: dict[str, object]) -> list[Any]:
         assert not self.wrote, f"read {name} after the first write"
+        if self._overdue_max is not None and name in _OVERDUE and isinstance(limit := params["limit"], int):
+            params["limit"] = min(limit, self._overdue_max)
         read = self._reads.read(name, params)
         self.decided.reads[read] = None
         return self._reads.rows(read)

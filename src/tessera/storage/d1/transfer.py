@@ -10,6 +10,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from typing import Any, Final
 
+import msgspec
+
 from tessera.core.canonical_json import json_text
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, Unavailable
@@ -17,13 +19,23 @@ from tessera.storage.d1.database import Database
 from tessera.storage.d1.holding import held
 from tessera.storage.d1.migrate import MOVE_ON, PART, migrate
 from tessera.storage.d1.readers import look_long
-from tessera.storage.d1.statements import Asked, as_rows, for_one_row, pieces, shown, spelled, taken
+from tessera.storage.d1.statements import (
+    Asked,
+    as_rows,
+    chunks,
+    first_page,
+    for_one_row,
+    pieces,
+    row_size,
+    shown,
+    spelled,
+    taken,
+)
+from tessera.storage.d1.worker import REQUEST_BYTES_MAX
 from tessera.storage.port import Verb
 from tessera.storage.transfer_tables import DERIVED, MARK, WHOLE, Row, Table, after, tables
 
-_ROWS_AT_ONCE, _HEAVY_AT_ONCE = 5_000, 8  # a document has up to a MiB
-_FILES_AT_ONCE: Final = 2  # D1 hands a Worker, which has 128 MB, each byte as a number
-_STATEMENTS_AT_ONCE: Final = 200
+_ROWS_AT_ONCE: Final = 5_000
 _BUT_MARK: Final = f"where name <> '{MARK}'"
 
 
@@ -32,19 +44,19 @@ def pages(
 ) -> Iterator[list[Row]]:
     """A table's rows behind a key, in the key's order; `among` is a query for the rows to choose from."""
     columns = ", ".join(map(shown, table.columns))
-    most = _HEAVY_AT_ONCE if table.is_heavy else _ROWS_AT_ONCE
-    if "bytes" in table.columns:
-        most = _FILES_AT_ONCE
+    size, most = row_size(table.columns, len(table.columns)), _ROWS_AT_ONCE
     while True:
-        asked = (
+        query = (
             f"select {columns} from {f'({among})' if among else table.name} "
             f"{after(table, start, lambda n: f'?{n}')} limit {most}"
         )
-        page = [taken(table.columns, row) for row in database.ask([spelled(asked, start or ())]).rows[0]]
+        [[found]], rows = database.ask(first_page(query, start or (), size)).rows
+        page = [taken(table.columns, row) for row in rows]
         yield page
-        if len(page) < most:
+        if len(page) == found < most:
             return
         start = table.key_of(page[-1])
+        most = min(_ROWS_AT_ONCE, 4 * len(page))  # do not measure thousands of large rows to return a few
 
 
 class _End:
@@ -148,9 +160,7 @@ class D1Target(_End):
 
     def write(self, statement: str, given: Iterable[dict[str, object]]) -> None:
         bind = self._database.prepared[statement].bind
-        asked = [for_one_row(statement, bind(one)) for one in given]
-        for first in range(0, len(asked), _STATEMENTS_AT_ONCE):
-            self._write(asked[first : first + _STATEMENTS_AT_ONCE])
+        self._write([for_one_row(statement, bind(one)) for one in given])
 
     def look(self, look: Verb, *args: Any) -> Any:
         return look_long(self._database, look, *args)
@@ -176,4 +186,6 @@ class D1Target(_End):
         return [Asked("pragma defer_foreign_keys = on"), *(Asked(f"delete from {name}") for name in named)]
 
     def _write(self, batch: Sequence[Asked]) -> None:
-        self._database.ask(batch)
+        """Run statements in order, in several transactions if they are large: a move can resume anywhere."""
+        for part in chunks(batch, lambda one: len(msgspec.json.encode(one)), REQUEST_BYTES_MAX // 2):
+            self._database.ask(part)

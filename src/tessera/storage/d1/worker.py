@@ -6,6 +6,7 @@ Why: docs/decisions/d1.md#tessera-talks-to-a-worker-not-to-cloudflares-api
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
@@ -14,6 +15,7 @@ import msgspec
 
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.limits import CONNECT_SECONDS_MAX, STATEMENT_SECONDS_MAX
+from tessera.core.names import VERSION
 from tessera.core.proxies import is_loopback, proxy_for
 from tessera.core.text_decoding import setting
 from tessera.storage.d1.statements import Asked
@@ -22,10 +24,22 @@ SECRET: Final = "TESSERA_D1_SECRET"  # noqa: S105 - the variable's name
 _BEFORE_SENDING: Final = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
 _TIMEOUT: Final = httpx.Timeout(STATEMENT_SECONDS_MAX, connect=CONNECT_SECONDS_MAX)
 _IDLE_SECONDS: Final = 30  # a connection that was idle for longer is made anew
+# D1 accepts 32 MiB per call, and V8 serializes a string with one non-Latin-1 character at two bytes each.
+REQUEST_BYTES_MAX: Final = 16_000_000
+# D1 reports errors only as text. After these, the batch was not committed and a retry would fail too.
+_OVER_QUOTA: Final = re.compile(
+    r"exceeded maximum DB size|exceeded D1's (free tier|maximum account storage)|SQLITE_FULL", re.IGNORECASE
+)
+_OVER_SIZE: Final = re.compile(r"RPC arguments or return values are limited|SQLITE_TOOBIG")
+_NO_SECRET: Final = "the Worker has no secret"  # noqa: S105 - an error message
 
 
 class Refused(Exception):
     """The database has refused a statement: nothing of its batch was done."""
+
+
+class TooLarge(Refused):
+    """A batch or its result exceeds a size limit. Nothing was changed."""
 
 
 class NoAnswer(Exception):
@@ -85,13 +99,19 @@ class Worker:
         self._http = httpx.HTTPTransport(
             verify=address.url.startswith("https:"), limits=limits, proxy=proxy_for(address.url)
         )
-        self._headers = {"authorization": f"Bearer {secret}", "content-type": "application/json"}
+        self._headers = {
+            "authorization": f"Bearer {secret}",
+            "content-type": "application/json",
+            "user-agent": f"tessera/{VERSION}",  # Cloudflare's Browser Integrity Check requires one
+        }
 
     def run(self, batch: Sequence[Asked]) -> Answer:
         """Run statements as one transaction. Raises `Refused`, `NoAnswer`, or `unavailable` if the batch has
         certainly not been run.
         """
         body = msgspec.json.encode({"statements": batch})
+        if len(body) > REQUEST_BYTES_MAX:
+            raise TooLarge(f"it needs a request of {len(body):,} bytes; the limit is {REQUEST_BYTES_MAX:,}")
         try:
             request = httpx.Request(
                 "POST", self._address.url, headers=self._headers, content=body,
@@ -108,15 +128,23 @@ class Worker:
                 return msgspec.json.decode(got.content, type=Answer)
             except msgspec.MsgspecError as error:
                 raise self._gone("what answers there is no database Worker of Tessera's") from error
-        if got.status_code == httpx.codes.TOO_MANY_REQUESTS:
-            raise self._gone("Cloudflare takes no more requests for now", Away)
-        if got.status_code == httpx.codes.CONFLICT:
-            raise Refused(_said(got))
-        if got.status_code == httpx.codes.UNAUTHORIZED:
-            raise self._gone(f"its Worker refuses the secret: look at {SECRET}")
-        if got.status_code < httpx.codes.INTERNAL_SERVER_ERROR:
-            raise self._gone(f"its Worker refuses the request ({got.status_code} {_said(got)})")
-        raise NoAnswer(f"{got.status_code} {_said(got)}")
+        raise self._failure(got.status_code, _said(got))
+
+    def _failure(self, status: int, reason: str) -> Exception:
+        """Classify an error response. `reason` is empty unless the Worker itself sent it."""
+        if _OVER_QUOTA.search(reason):
+            return self._gone(f"a Cloudflare quota is used up ({reason}); check the limits of your plan")
+        if _OVER_SIZE.search(reason) or status == httpx.codes.REQUEST_ENTITY_TOO_LARGE:
+            return TooLarge(reason or f"status {status}")
+        if status == httpx.codes.TOO_MANY_REQUESTS:
+            return self._gone("Cloudflare returned 429; check rate limits and the daily request quota", Away)
+        if status == httpx.codes.CONFLICT:
+            return Refused(reason)
+        if status == httpx.codes.UNAUTHORIZED:
+            return self._gone(f"its Worker refuses the secret: look at {SECRET}")
+        if status < httpx.codes.INTERNAL_SERVER_ERROR or reason.startswith(_NO_SECRET):
+            return self._gone(f"its Worker refuses the request ({status} {reason})")
+        return NoAnswer(f"{status} {reason}".strip())
 
     def close(self) -> None:
         """Close the connections."""

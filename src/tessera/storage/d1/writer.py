@@ -10,29 +10,29 @@ Why: docs/decisions/d1.md#a-verb-reads-decides-then-writes-one-batch
 from __future__ import annotations
 
 import logging
-import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.core.limits import PATIENCE_SECONDS_MAX, SECOND_US, SETTLES_PER_TURN_MAX
+from tessera.core.limits import DUE_PER_SETTLE_MAX, LOST_RACES_MAX, SETTLES_PER_TURN_MAX
 from tessera.core.states import STATES
-from tessera.storage.d1 import prefetch
+from tessera.queue.models import ClaimBatch
+from tessera.storage.d1 import guards, prefetch
+from tessera.storage.d1.backoff import CONFLICT_PAUSE_SECONDS_MAX
+from tessera.storage.d1.conflicts import Conflicts
 from tessera.storage.d1.database import Database
-from tessera.storage.d1.reads import Read, Reads
-from tessera.storage.d1.statements import Asked, Part, as_rows, for_one_row, pieces, spelled
+from tessera.storage.d1.reads import Reads
+from tessera.storage.d1.statements import Asked, Part, Read, as_rows, for_one_row, pieces, spelled
 from tessera.storage.d1.transaction import D1Transaction, Decided, Write
-from tessera.storage.d1.worker import Away, NoAnswer, Refused
+from tessera.storage.d1.worker import Away, NoAnswer, Refused, TooLarge
 from tessera.storage.pending import Pending
 from tessera.storage.port import LostRace, Overdue
 from tessera.storage.verb_jobs import AGAIN, Job, grouped, run_grouped
 
 log = logging.getLogger("tessera.storage")
 
-_LOST: Final = re.compile(r"lost (\w+)|UNIQUE constraint failed")  # in what the database says
-_PLACES_MAX: Final = 90  # of a statement; D1 takes 100
-_PAUSE_SECONDS: Final = 0.02  # the first after a lost race; then twice as long each time,
-_PAUSE_SECONDS_MAX: Final = 0.5  # up to this
 _TRIES_TOGETHER: Final = 3  # of verbs that may be in each other's way
 
 
@@ -48,32 +48,32 @@ class Writer:
         self._decided: list[Decided] = []
         self._settled = False  # whether this batch settles something
         self._reads = Reads(database)
-        self._asked: list[Read] = []  # by the attempt before
+        self._overdue_max: int | None = None  # set while a full page of overdue tasks is too large to write
 
     def run(self, jobs: list[Job]) -> None:
         """Run verbs; each has its outcome when this returns, and what was answered is stored."""
-        if len(jobs) > 1 and self._try(jobs, _TRIES_TOGETHER):
+        if len(jobs) > 1 and self._try(jobs):
             return
         for _, alike in grouped(jobs):
-            if len(alike) == 1 or not self._try(alike, _TRIES_TOGETHER):
+            if len(alike) == 1 or not self._try(alike):
                 for job in alike:
                     self._run_alone(job)
 
-    def _try(self, jobs: list[Job], tries: int) -> bool:
+    def _try(self, jobs: list[Job]) -> bool:
         """Run verbs together. Whether all have an outcome; if not, none of those without one has done
         anything.
         """
-        left, again = jobs, list[Read]()
-        for tried in range(tries):
+        left, again, backoff = jobs, list[Read](), self._database.backoff()
+        for _ in range(_TRIES_TOGETHER):
             try:
                 while left:
                     self._attempt(left, again)
                     left = [job for job in left if job.outcome is AGAIN]
                     again = []
-            except LostRace as race:
+            except (LostRace, NoAnswer) as race:
                 log.debug("verbs lost a race: %s", race)
-                again = self._asked
-                self._pause(tried)
+                again = self._reads.asked
+                backoff.wait(CONFLICT_PAUSE_SECONDS_MAX)
             except TesseraError as refusal:  # the database's, which has had its time
                 for job in left:
                     job.outcome = refusal
@@ -87,55 +87,65 @@ class Writer:
         return False
 
     def _run_alone(self, job: Job) -> None:
-        """Run a verb, again for as long as it loses races, up to a bound."""
-        until = self._runtime.elapsed_us() + PATIENCE_SECONDS_MAX * SECOND_US
-        tried, again = 0, list[Read]()
+        """Run a verb until it has an outcome. Each transaction that it needs has its own retry budget."""
+        try:
+            job.outcome = AGAIN
+            while job.outcome is AGAIN:
+                self._commit_next(job)
+        except TesseraError as refusal:
+            job.outcome = refusal
+        except Exception as error:
+            log.exception("verb %s failed", getattr(job.verb, "__name__", job.verb))
+            job.outcome = TesseraError(f"the verb failed: {type(error).__name__}")
+        finally:
+            self._overdue_max = None
+
+    def _commit_next(self, job: Job) -> None:
+        """Commit a verb, or overdue work that it found, retrying after conflicts and outages."""
+        backoff, conflicts, again = self._database.backoff(), Conflicts(), list[Read]()
         while True:
             try:
-                job.outcome = AGAIN
-                while job.outcome is AGAIN:
-                    self._attempt([job], again)
-                    again = []
-                return
-            except (LostRace, Away) as race:
-                job.outcome = race if isinstance(race, Away) else self._too_often()
+                return self._attempt([job], again)
+            except TooLarge as error:
+                self._shrink(job, error)
+                again = []
+            except (Away, NoAnswer) as error:
+                self._database.wait_or_raise(backoff, error)
+                again = self._reads.asked
+            except LostRace as race:
                 log.debug("a verb lost a race: %s", race)
-                again = self._asked
-                if self._runtime.elapsed_us() >= until or self._pause(tried):
-                    return
-                tried += 1
-            except TesseraError as refusal:
-                job.outcome = refusal
-                return
-            except Exception as error:
-                log.exception("verb %s failed", getattr(job.verb, "__name__", job.verb))
-                job.outcome = TesseraError(f"the verb failed: {type(error).__name__}")
-                return
+                conflicts.add(str(race), self._reads)
+                if conflicts.are_futile or not backoff.wait(
+                    CONFLICT_PAUSE_SECONDS_MAX, retries_min=LOST_RACES_MAX
+                ):
+                    raise conflicts.error() from race
+                again = self._reads.asked
 
-    def _too_often(self) -> Unavailable:
-        if self._reads.held:
-            return Unavailable(
-                "another process copies the store, and nobody writes until it is done", definite=True
-            )
-        return Unavailable("the rows kept changing under the verb; try again", definite=True)
+    def _shrink(self, job: Job, error: TooLarge) -> None:
+        """Halve the work of the next attempt. Raises `invalid_request` if it cannot be divided."""
+        if self._settled and self._overdue_max != 1:
+            self._overdue_max = (self._overdue_max or DUE_PER_SETTLE_MAX) // 2
+        elif (claim := _divisible_claim(job)) is not None:
+            job.args = (*job.args[:-1], replace(claim, limit=claim.limit // 2))
+        else:
+            raise guards.request_too_large(error) from error
 
     def _attempt(self, jobs: list[Job], again: Sequence[Read]) -> None:
         """Run verbs once, and store what they have decided."""
         self._decided, self._settled = [], False
         self._gathered.clear()
-        self._reads = Reads(self._database)
+        self._reads = Reads(self._database, [job.args for job in jobs])
+        self._reads.may_page = not any(map(_divisible_claim, jobs))
         settled = [job.settled for job in jobs]
         try:
-            if guessed := [*prefetch.of_jobs(self._database, jobs), *again]:
-                self._reads.ask(guessed)
-            run_grouped(jobs, self._settling)
+            self._reads.prefetch([*prefetch.of_jobs(self._database, jobs), *again])
+            self._decide(jobs)
             self._commit()
         except BaseException:
             for job, before in zip(jobs, settled, strict=True):
                 job.settled = before
             raise
         finally:
-            self._asked = self._reads.asked
             self._gathered.clear()
         self._database.meter.batches.add(len(jobs))
         for call in self._gathered.to_call():
@@ -144,11 +154,23 @@ class Writer:
             except Exception:  # the verbs are committed: nobody may run them again for this
                 log.exception("somebody could not be told of a commit")
 
+    def _decide(self, jobs: list[Job]) -> None:
+        """Run verbs without storing their writes."""
+        try:
+            run_grouped(jobs, self._settling)
+        except (Refused, TesseraError):
+            raise
+        except Exception as error:  # rows from different states of the store can break a verb's assumptions
+            if not self._reads.are_current(self._reads.asked):
+                raise LostRace("reads") from error
+            raise
+        self._reads.raise_failure()
+
     def _settling(self, job: Job, verb: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         """Run a verb. What it finds overdue is settled in this batch, and the verb runs in the next."""
         passed_over: set[int] = set()
         for _ in range(SETTLES_PER_TURN_MAX):
-            tx = D1Transaction(self._reads, self._gathered, job.settled)
+            tx = D1Transaction(self._reads, self._gathered, job.settled, self._overdue_max)
             tx.passed_over = passed_over
             try:
                 answer = verb(tx, self._runtime, *args)
@@ -156,7 +178,7 @@ class Writer:
                 assert not tx.wrote, "a verb may not find something overdue after its first write"
                 if self._settled:
                     return AGAIN
-                tx = D1Transaction(self._reads, self._gathered, job.settled)
+                tx = D1Transaction(self._reads, self._gathered, job.settled, self._overdue_max)
                 tx.passed_over = passed_over
                 job.settled += overdue.settle(tx, self._runtime)
                 self._decided.append(tx.decided)
@@ -164,6 +186,7 @@ class Writer:
                     self._settled = True
                     return AGAIN
             except TesseraError as refusal:
+                self._reads.raise_failure()
                 assert not tx.wrote, "a verb may not refuse after its first write"
                 self._decided.append(tx.decided)
                 return refusal
@@ -178,7 +201,7 @@ class Writer:
         if wrote:
             self._store()
             self._tell()
-        elif not self._reads.is_one_state:
+        elif not self._reads.are_current(self._decisive(self._decided)):
             raise LostRace("reads")
         self._gathered.committed()
         self._runtime.reach("commit.written")
@@ -190,27 +213,27 @@ class Writer:
                 self._gathered.after.append(lambda: watch(news))
 
     def _store(self) -> None:
-        """Send the batch; come back once it is committed."""
+        """Send the batch; return once it is committed. `NoAnswer` means that it never will be."""
         self._number += 1
         batch = list(self._batch())
         try:
             self._database.run(batch)
         except Refused as refused:
-            if found := _LOST.search(str(refused)):
-                raise LostRace(found[1] or str(refused)) from refused
+            if conflict := guards.conflict_in(refused):
+                raise LostRace(conflict) from refused
             raise
         except NoAnswer as lost:
             log.info("the answer to a batch was lost: %s", lost)
             if not self._was_committed():
-                raise LostRace("answer") from lost
+                raise
 
     def _batch(self) -> Iterator[Asked]:
         """The mark, then for each verb what it has read and what it writes, then counts and the log."""
         yield self._ask("leave_mark", writer=self._name, number=self._number)
-        yield self._refuse_unless(Part("changes() = 1", ()), "mark")
+        yield guards.require(Part("changes() = 1", ()), guards.MARK)
         for decided in self._decided:
             if decided.writes or not self._reads.is_one_state:
-                yield from self._compared(decided)
+                yield from self._reads.comparisons(self._decisive([decided]))
             for write in decided.writes:
                 yield from self._written(write)
         for queue, changes in sorted(self._gathered.counts.items()):
@@ -224,25 +247,12 @@ class Writer:
             yield self._ask("add_old_marks")
             yield self._ask("sweep_marks")
 
-    def _compared(self, decided: Decided) -> Iterator[Asked]:
-        """End the batch if an answer that the verb has had would be another one."""
-        same: list[str] = []
-        values: list[object] = []
-        names: list[str] = []
-        for read in decided.reads:
-            statement = self._database.prepared[read.name]
-            if statement.may_change or not statement.telling:
-                continue
-            was = statement.was(self._reads.rows(read))
-            part = spelled(f"{statement.is_now()} is ?{len(read.values) + 1}", (*read.values, was))
-            if len(values) + len(part.values) > _PLACES_MAX:
-                yield self._refuse_unless(Part(" and ".join(same), values), "_".join(names))
-                same, values, names = [], [], []
-            same.append(part.moved(len(values)))
-            values += part.values
-            names.append(read.name)
-        if same:
-            yield self._refuse_unless(Part(" and ".join(same), values), "_".join(names))
+    def _decisive(self, decided: Iterable[Decided]) -> Iterator[Read]:
+        """Yield the reads that must still return the same rows when verbs commit."""
+        for one in decided:
+            for read in one.reads:
+                if not self._database.prepared[read.name].may_change or read in self._reads.paged:
+                    yield read
 
     def _written(self, write: Write) -> Iterator[Asked]:
         statement = self._database.prepared[write.name]
@@ -253,7 +263,7 @@ class Writer:
             asked = for_one_row(write.name, row)
             yield asked
             if not asked.is_sure and not write.may_be_idle:
-                yield self._refuse_unless(Part("changes() > 0", ()), write.name)
+                yield guards.require(Part("changes() > 0", ()), write.name)
 
     def _many(self, write: Write) -> Iterator[Asked]:
         """One statement for many rows, or several if they are heavy."""
@@ -266,14 +276,11 @@ class Writer:
             if write.may_be_idle:
                 continue
             least = len(rows) if write.changes_all else 1
-            yield self._refuse_unless(Part(f"changes() >= {least}", ()), write.name)
+            yield guards.require(Part(f"changes() >= {least}", ()), write.name)
 
     def _ask(self, name: str, /, **params: object) -> Asked:
         statement = self._database.prepared[name]
         return spelled(statement.text, statement.bind(params))
-
-    def _refuse_unless(self, is_so: Part, what: str) -> Asked:
-        return self._ask("lost", is_so=is_so, what=f"lost {what} ")
 
     def _was_committed(self) -> bool:
         """Whether the last batch was committed; if not, it never will be. Raises `unavailable` if the
@@ -283,11 +290,12 @@ class Writer:
         try:
             answer = self._database.ask([self._ask("give_up", **mark), self._ask("was_given_up", **mark)])
         except Unavailable as gone:
-            says = "the database went away while it stored this, and nobody knows whether it did: ask again"
+            says = f"could not confirm whether this write was committed: {gone.detail}"
             raise Unavailable(says, definite=False, inside=gone.inside) from gone
         return answer.rows[1] == [[0]]
 
-    def _pause(self, tried: int) -> bool:
-        """Wait a little, by chance, so that two do not meet again; whether the store is closing."""
-        longest = min(_PAUSE_SECONDS * 2**tried, _PAUSE_SECONDS_MAX)
-        return self._database.closing.wait(self._runtime.uniform(0, longest))
+
+def _divisible_claim(job: Job) -> ClaimBatch | None:
+    """Return the job's request if it claims several tasks, and so may return fewer."""
+    ask = job.args[-1] if job.args else None
+    return ask if isinstance(ask, ClaimBatch) and ask.limit > 1 else None

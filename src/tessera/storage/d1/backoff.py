@@ -1,0 +1,35 @@
+"""Exponential backoff with jitter and a deadline, for retrying requests to D1."""
+
+from __future__ import annotations
+
+import threading
+from typing import Final
+
+from tessera.core.clock_and_chance import Runtime
+from tessera.core.limits import PATIENCE_SECONDS_MAX, SECOND_US
+
+CONFLICT_PAUSE_SECONDS_MAX: Final = 0.5
+OUTAGE_PAUSE_SECONDS_MAX: Final = 2.0
+_FIRST_PAUSE_SECONDS: Final = 0.02
+
+
+class Backoff:
+    """The retries of one step. The deadline is `PATIENCE_SECONDS_MAX` after creation."""
+
+    def __init__(self, runtime: Runtime, closing: threading.Event) -> None:
+        self._runtime = runtime
+        self._closing = closing
+        self._until_us = runtime.elapsed_us() + PATIENCE_SECONDS_MAX * SECOND_US
+        self._retries = 0
+        self._pause_seconds = _FIRST_PAUSE_SECONDS
+
+    def wait(self, seconds_max: float = OUTAGE_PAUSE_SECONDS_MAX, *, retries_min: int = 0) -> bool:
+        """Pause before a retry. Return False if the deadline has passed or the store is closing.
+
+        The first `retries_min` retries ignore the deadline, which one large operation can use up by itself.
+        """
+        if self._retries >= retries_min and self._runtime.elapsed_us() >= self._until_us:
+            return False
+        longest = min(self._pause_seconds, seconds_max)
+        self._retries, self._pause_seconds = self._retries + 1, 2 * longest
+        return not self._closing.wait(self._runtime.uniform(0, longest))

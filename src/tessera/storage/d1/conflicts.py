@@ -1,0 +1,48 @@
+"""Distinguishes contention from a write that fails its guards for another reason."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tessera.core.errors import TesseraError, Unavailable
+from tessera.core.limits import LOST_RACES_MAX
+from tessera.storage.d1 import guards
+from tessera.storage.d1.reads import Reads
+
+
+class Conflicts:
+    """The aborted attempts at one transaction."""
+
+    def __init__(self) -> None:
+        self._reason = ""
+        self._commits: set[int] = set()
+        self._rows: list[list[Any]] | None = None
+        self._rows_changed = False
+        self._unexplained = 0  # consecutive attempts between which nothing was committed
+
+    def add(self, reason: str, reads: Reads) -> None:
+        """Record an attempt: the guard that aborted it, and what it had read."""
+        rows = list(reads.used.values())
+        self._rows_changed |= self._rows is not None and rows != self._rows
+        is_unexplained = reason != guards.MARK and reads.commits == self._commits
+        self._unexplained = self._unexplained + 1 if is_unexplained else 0
+        self._reason, self._commits, self._rows = reason, reads.commits, rows
+
+    @property
+    def are_futile(self) -> bool:
+        """Whether attempts keep failing although no other writer is active."""
+        return self._unexplained >= LOST_RACES_MAX
+
+    def error(self) -> TesseraError:
+        """Return the error for the caller. Nothing was changed."""
+        if self._reason == guards.MARK:
+            detail = "another process copies the store, and nobody writes until it is done"
+            return Unavailable(detail, definite=True)
+        if self._rows_changed and not self.are_futile:
+            return Unavailable("the rows kept changing under the verb; try again", definite=True)
+        detail = f"D1 rejected the write ({self._reason}) although the rows it read did not change"
+        if not self.are_futile:  # other writers were active, so a change may have been undone each time
+            return Unavailable(f"{detail}: try again, and run `tessera verify` if it persists", definite=True)
+        error = TesseraError(f"{detail}: run `tessera verify`")
+        error.definite = True
+        return error

@@ -1,0 +1,104 @@
+"""Statements that abort a batch: because rows changed since they were read, or a result would be too large.
+
+A batch cannot branch, so a guard raises an SQL error whose message names the failed condition.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from tessera.core.errors import InvalidRequest
+from tessera.core.limits import D1_JSON_BYTES_MAX
+from tessera.storage.d1.statements import (
+    RESULT_BYTES_MAX,
+    Asked,
+    Part,
+    Prepared,
+    Read,
+    as_rows,
+    chunks,
+    combined,
+    pieces,
+    prepared,
+    spelled,
+)
+from tessera.storage.d1.worker import Refused, TooLarge
+
+MARK: Final = "mark"  # the condition that fails while another process holds the store
+_SIZE: Final = "size"
+_CONFLICT: Final = re.compile(r"lost (\w+)|UNIQUE constraint failed[^:]*(?::[\w., ]*)?")
+_PAGING_PARAMETER: Final = re.compile(r"\b(limit|offset) [^,]{0,40}?\?")  # cannot refer to an outer query
+_SINGLE_COMPARISONS_MAX: Final = 8  # per statement; more reads are compared through one JSON array
+
+
+def require(condition: Part, name: str) -> Asked:
+    """Return a statement that aborts its batch unless a condition holds."""
+    statement = prepared()["lost"]
+    return spelled(statement.text, statement.bind({"is_so": condition, "what": f"lost {name} "}))
+
+
+def conflict_in(error: Refused) -> str | None:
+    """Return the name of the guard or unique constraint that aborted a batch, or None for other errors."""
+    found = _CONFLICT.search(str(error))
+    return None if found is None else found[1] or found[0]
+
+
+def small(sizes: Sequence[Asked]) -> list[Asked]:
+    """Return guards that abort a batch if some expressions could add up to more than a result's limit."""
+    return [
+        require(Part(f"{' + '.join(terms)} <= {RESULT_BYTES_MAX * len(terms) // len(sizes)}", values), _SIZE)
+        for terms, values in combined(sizes)
+    ]
+
+
+def is_too_large(error: Refused) -> bool:
+    """Whether a guard from `small` aborted the batch."""
+    return conflict_in(error) == _SIZE
+
+
+def request_too_large(error: TooLarge) -> InvalidRequest:
+    """Return the error for an operation that cannot be made to fit."""
+    return InvalidRequest(
+        f"the operation is too large for one D1 transaction ({error}). Nothing was changed: repeat it with "
+        "fewer items per call"
+    )
+
+
+def unchanged(reads: Mapping[Read, Sequence[Any]]) -> Iterator[Asked]:
+    """Yield guards that abort a batch unless each read still returns the given rows."""
+    expected: dict[str, list[tuple[Read, list[str]]]] = defaultdict(list)
+    for read, rows in reads.items():
+        if (statement := prepared()[read.name]).telling:
+            expected[read.name].append((read, statement.fingerprints(rows)))
+    conditions = [one for name, same in expected.items() for one in _conditions(prepared()[name], same)]
+    for terms, values in combined(conditions):
+        # Unlike a chain of `and`, a `case` does not add to the depth of the expression.
+        failures = " ".join(f"when not ({term}) then 0" for term in terms)
+        yield require(Part(f"case {failures} else 1 end", values), "_".join(expected))
+
+
+def compares_many(statement: Prepared) -> bool:
+    """Whether `each_is_now` is valid SQL for a statement."""
+    return _PAGING_PARAMETER.search(statement.text) is None
+
+
+def _conditions(statement: Prepared, expected: list[tuple[Read, list[str]]]) -> Iterator[Asked]:
+    """Yield the conditions for the reads of one statement. No value in them exceeds D1's limit."""
+    together: list[tuple[object, ...]] = []
+    are_many = len(expected) > _SINGLE_COMPARISONS_MAX and compares_many(statement)
+    for read, fingerprints in expected:
+        parts = list(chunks(fingerprints, lambda one: len(one.encode()) + 1, D1_JSON_BYTES_MAX // 4)) or [[]]
+        if are_many and len(parts) == 1 and not any(isinstance(one, bytes) for one in read.values):
+            together.append((*read.values, ";".join(fingerprints) or None))
+            continue
+        offset = 0
+        for part in parts:
+            limit = -1 if part is parts[-1] else len(part)  # the last part also detects added rows
+            condition = f"{statement.is_now(limit, offset)} is ?{len(read.values) + 1}"
+            yield spelled(condition, (*read.values, ";".join(part) or None))
+            offset += len(part)
+    for rows in pieces(together):
+        yield Asked(statement.each_is_now(), (as_rows(rows),))

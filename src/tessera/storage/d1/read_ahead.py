@@ -1,0 +1,132 @@
+"""Predicts the reads of a loop.
+
+An operation that runs one statement per item would need one round trip per item on D1. The items come from
+its request or from rows that it has read. So the values of a read are looked up there, and the same statement
+is fetched for the items that follow. A wrong prediction costs rows read and never changes a result.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Container, Iterator, Sequence
+from itertools import islice
+from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import astuple
+
+from tessera.storage.d1.statements import Read
+
+_FIRST_READS: Final = 16
+_GROWTH: Final = 8
+_READS_MAX: Final = 1_000
+
+
+class ReadAhead:
+    """The lists of items that one attempt at some operations has seen."""
+
+    def __init__(self, requests: Sequence[object]) -> None:
+        self._requests = requests  # until they are needed
+        self._lists: dict[object, list[Any]] = defaultdict(list)  # rows, request structs or plain values
+        self._previous: dict[str, Read] = {}
+        self._window: dict[str, int] = {}  # by statement: how many reads to fetch together
+        self._reduced: set[str] = set()
+        self._unpredicted: Counter[str] = Counter()
+
+    def note_rows(self, name: str, rows: Sequence[Any]) -> None:
+        """Record the rows that a statement returned."""
+        self._lists[name] += rows
+
+    def note_read(self, read: Read) -> None:
+        """Record a read that an operation made."""
+        self._previous[read.name] = read
+
+    def likely_after(self, read: Read, params: Sequence[str], known: Container[Read]) -> list[Read]:
+        """Return the reads that are likely to follow one, except those that are `known`."""
+        name = read.name
+        window = self._window.get(name, _FIRST_READS)
+        if name in self._window and name not in self._reduced:
+            window = min(_GROWTH * window, _READS_MAX)
+        # After a search has failed, repeat it only at the 2nd, 4th, 8th... read, to keep the cost linear.
+        if window > 1 and self._unpredicted[name].bit_count() <= 1:
+            for guesses in self._loops(read, params):
+                new = (one for one in dict.fromkeys(guesses) if one != read and one not in known)
+                if likely := list(islice(new, window - 1)):
+                    self._window[name] = window
+                    return likely
+        self._unpredicted[name] += 1
+        return []
+
+    def reduce(self, name: str) -> None:
+        """Predict fewer reads of a statement from now on, because the last ones did not fit in a result."""
+        self._reduced.add(name)
+        self._window[name] //= 2
+
+    def _loops(self, read: Read, params: Sequence[str]) -> Iterator[Iterator[Read]]:
+        """Yield, for each list that the operation may be iterating over, the reads for its items."""
+        self._note_request("", self._requests)
+        self._requests = ()
+        previous = self._previous.get(read.name)
+        if previous is None:
+            varying = [0] if len(params) == 1 else []
+        else:
+            varying = [place for place, old in enumerate(previous.values) if old != read.values[place]]
+        lists = [_Items(items) for items in self._lists.values() if len(items) > 1] if varying else []
+        # A column named like the parameter is the best evidence, and the only one at the first read.
+        for by_name in (True,) if previous is None else (True, False):
+            for items in lists:
+                columns = [
+                    items.columns_with(
+                        [one.values[place] for one in (read, previous or read)],
+                        params[place] if by_name else None,
+                    )
+                    for place in varying
+                ]
+                for choice in range(max(map(len, columns)) if all(columns) else 0):
+                    chosen = [some[choice % len(some)] for some in columns]
+                    yield _reads_after(read, varying, list(zip(*chosen, strict=True)))
+
+    def _note_request(self, field: str, value: object) -> None:
+        """Collect the structs in a request by type, and the plain values in its lists by field name."""
+        if isinstance(value, Struct):
+            self._lists[type(value)].append(value)
+            for name in value.__struct_fields__:
+                self._note_request(name, getattr(value, name))
+        elif isinstance(value, list | tuple):
+            for item in value:
+                if isinstance(item, int | str):
+                    self._lists["request", field].append(item)
+                else:
+                    self._note_request(field, item)
+
+
+class _Items:
+    """A list of structs or of plain values, by column."""
+
+    def __init__(self, items: list[Any]) -> None:
+        self._columns: dict[str, Sequence[object]] = {"": items}
+        if isinstance(items[0], Struct):
+            self._columns = dict(
+                zip(items[0].__struct_fields__, zip(*map(astuple, items), strict=True), strict=True)
+            )
+
+    def columns_with(self, values: Sequence[object], name: str | None) -> list[Sequence[object]]:
+        """Return the columns that contain all of some values. With a `name`, only that column qualifies."""
+        return [
+            column
+            for field, column in self._columns.items()
+            if name in (None, field) and all(value in column for value in values)
+        ]
+
+
+def _reads_after(read: Read, varying: list[int], items: list[tuple[object, ...]]) -> Iterator[Read]:
+    """Yield the read with each item's values at the `varying` positions, starting at the current item."""
+    current = tuple(read.values[place] for place in varying)
+    if current not in items:
+        return
+    start, values = items.index(current), list(read.values)
+    for item in items[start:] + items[:start]:
+        if all(isinstance(value, int | str) for value in item):
+            for place, value in zip(varying, item, strict=True):
+                values[place] = value
+            yield Read(read.name, tuple(values))

@@ -1,0 +1,89 @@
+"""A proxy that adds what miniflare lacks: the size limits and the error responses of production D1."""
+
+from __future__ import annotations
+
+import json
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import urlsplit
+
+import httpx
+
+RPC_BYTES_MAX = 32 << 20
+VALUE_BYTES_MAX = 2_000_000
+Response = tuple[int, bytes]
+
+
+def d1_error(message: str) -> Response:
+    """Return the database Worker's response when D1 throws an error."""
+    return 409 if "SQLITE_" in message else 503, json.dumps({"refused": f"D1_ERROR: {message}"}).encode()
+
+
+def is_write(body: bytes) -> bool:
+    """Whether a request commits operations."""
+    return b"lost mark" in body
+
+
+@dataclass
+class Production:
+    """The proxy's state. `intercept` is called with each request, and may respond in place of the Worker."""
+
+    url: str = ""
+    intercept: Callable[[bytes], Response | None] = lambda _: None
+    requests: int = 0
+    largest_response: int = 0  # in bytes
+    user_agents: set[str | None] = field(default_factory=set)
+    violations: list[str] = field(default_factory=list)  # limits that a request or its result exceeded
+
+
+@contextmanager
+def production(url: str) -> Iterator[Production]:
+    """Run the proxy in front of the store at `url`. Fails at the end if a limit was exceeded."""
+    state, target = Production(), url.replace("d1://", "http://") + "/batch"
+
+    def forward(body: bytes, authorization: str) -> Response:
+        if len(body) > VALUE_BYTES_MAX:
+            values = [one for _, some in json.loads(body)["statements"] for one in some]
+            if any(isinstance(one, str) and len(one.encode()) > VALUE_BYTES_MAX for one in values):
+                state.violations.append("a value of more than 2 MB")
+                return d1_error("string or blob too big: SQLITE_TOOBIG")
+        response = http.post(target, content=body, headers={"authorization": authorization})
+        state.largest_response = max(state.largest_response, len(response.content))
+        if (size := max(len(body), len(response.content))) > RPC_BYTES_MAX:
+            state.violations.append(f"{size} bytes in one call")
+            return d1_error("Serialized RPC arguments or return values are limited to 32MiB")
+        return response.status_code, response.content
+
+    class Handler(BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+        disable_nagle_algorithm = True
+
+        def do_POST(self) -> None:
+            body = self.rfile.read(int(self.headers["content-length"]))
+            state.requests += 1
+            state.user_agents.add(self.headers["user-agent"])
+            status, content = state.intercept(body) or forward(body, self.headers["authorization"])
+            self.send_response(status)
+            self.send_header("content-length", str(len(content)))
+            self.end_headers()
+            self.wfile.write(content)
+
+        def log_message(self, *_: object) -> None:
+            """Log nothing."""
+
+    with (
+        httpx.Client(timeout=120, verify=False, headers={"accept-encoding": "identity"}) as http,
+        ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server,
+    ):
+        thread = threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True)
+        thread.start()
+        state.url = f"d1://127.0.0.1:{server.server_port}{urlsplit(url).path}"
+        try:
+            yield state
+        finally:
+            server.shutdown()
+            thread.join()
+    assert state.violations == []
