@@ -83,3 +83,10 @@ def test_a_command_keeps_the_cause_of_a_long_error(tmp_path: Path) -> None:
         program.when_ended(ended.set)
         assert ended.wait(60)
         assert cause_of(program.verdict(False).error) == cause_of("OSError: no disk")
+
+
+def test_lists_show_the_exception_of_a_long_traceback(store: Tessera) -> None:
+    """Its first 500 characters hold only frames."""
+    store.define_queue("q", max_attempts=1)
+    fail_with(store, ['  File "a.py", line 1, in f\n    f()\n' * 20 + "KeyError: 'a'"])
+    assert [task.last_error for task in store.find_tasks().tasks] == ["KeyError: 'a'"]

@@ -109,6 +109,8 @@ class Meant:
     def _meant(self, rows: Sequence[TaskRow]) -> set[int]:
         """The serials of those that are meant, by what is cheapest to know first."""
         left = [row for row in rows if self._fits(row)]
+        if left and self._ask.cause is not None:
+            left = self._with_cause(left, self._ask.cause)
         if left and self._ask.unresolved:
             gone_on = successors(self._tx, left)
             left = [row for row in left if row.serial not in gone_on and not _dismissed(row)]
@@ -129,9 +131,16 @@ class Meant:
             return False
         if self._ask.max_priority is not None and row.priority > self._ask.max_priority:
             return False
-        if self._error is not None and self._error not in (row.last_error or "").casefold():
-            return False
-        return self._ask.cause is None or (row.state == DEAD and cause_of(row.last_error) == self._ask.cause)
+        return self._error is None or self._error in (row.last_error or "").casefold()
+
+    def _with_cause(self, rows: list[TaskRow], cause: str) -> list[TaskRow]:
+        """The dead tasks with this cause id, which an open alert may have from an earlier release."""
+        dead = [row for row in rows if row.state == DEAD]
+        others = {row.serial for row in dead if cause_of(row.last_error) != cause}
+        if others:
+            named = self._tx.all("alerted_with_cause", cause=cause, serials=json_text(sorted(others)))
+            others -= {row.value for row in named}
+        return [row for row in dead if row.serial not in others]
 
     @staticmethod
     def _has(texts: dict[int, str], row: TaskRow, word: str) -> bool:

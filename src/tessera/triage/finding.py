@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
 from tessera.core.clock_and_chance import Runtime
-from tessera.core.limits import ERROR_SHOWN_CHARS_MAX, FAILURES_LOOKED_MAX
+from tessera.core.limits import FAILURES_LOOKED_MAX
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.states import LEASED, STATES, WAIT_REASONS
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
@@ -22,7 +22,7 @@ from tessera.lineage.lineages import successors
 from tessera.queue import tasks
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
-from tessera.triage.causes import cause_of, telling_line
+from tessera.triage.causes import cause_of, error_excerpt, telling_line
 from tessera.triage.filters import Meant, workers
 from tessera.triage.models import (
     AskFailures,
@@ -153,7 +153,7 @@ def _shown(tx: Transaction, caller: Caller, rows: Sequence[TaskRow]) -> list[Fou
             expires_at=rfc3339_or_none(row.expires_at),
             created_at=rfc3339(row.created_at),
             updated_at=rfc3339(row.updated_at),
-            last_error=None if row.last_error is None else row.last_error[:ERROR_SHOWN_CHARS_MAX],
+            last_error=None if row.last_error is None else error_excerpt(row.last_error),
             cause=None if row.last_error is None else cause_of(row.last_error),
             requeued_as=goes_on.get(row.serial),
             progress=current[row.serial].line if row.serial in current else None,

@@ -141,6 +141,12 @@ select count(*) as jobs, coalesce(sum(j.cost_usd), 0.0) as cost_usd,
   coalesce(sum(case when j.serial = :serial then 0.0 else j.cost_usd end), 0.0) as under_usd
 from (select serial from family limit 10000) f cross join jobs j on j.serial = f.serial;
 
+-- name: alerted_with_cause
+-- row: Scalar
+-- Those of some tasks (a JSON array of serials) that belong to the open alert about a cause.
+select m.serial as value from alerts a cross join alert_tasks m on m.alert_id = a.alert_id
+where a.subject = 'dead ' || :cause and a.closed_at is null and m.serial in (select value from json_each(:serials));
+
 -- name: notes_of_tasks
 -- row: TextOfTask
 -- The notes about some tasks: a JSON array of serials.

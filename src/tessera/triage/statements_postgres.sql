@@ -85,6 +85,13 @@ where j.job < :before and j.created_at >= :since
   and (cast(:queues as text) is null or t.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
 order by j.job desc limit :limit;
 
+-- name: alerted_with_cause
+-- row: Scalar
+-- Those of some tasks (a JSON array of serials) that belong to the open alert about a cause.
+select m.serial as value from alerts a join alert_tasks m on m.alert_id = a.alert_id
+where a.subject = 'dead ' || :cause and a.closed_at is null
+  and m.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
+
 -- name: notes_of_tasks
 -- row: TextOfTask
 -- The notes about some tasks: a JSON array of serials.
