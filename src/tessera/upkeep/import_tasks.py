@@ -139,11 +139,12 @@ class Tasks:
         """Plan what all new tasks need together: unique keys, resource groups, counts and events."""
         for _, row in sorted(self._keys.items()):
             self._plan.add("hold_unique_key", **row)
-        self._plan.then(partial(self._announce, task_groups.unlimited(self._tx, self.new.values())))
+        unlimited = task_groups.unlimited(self._tx, self.new.values())
+        self._plan.then(partial(task_groups.limit, self._tx, unlimited))
+        self._plan.then(self._announce)
 
-    def _announce(self, unlimited: list[int]) -> None:
+    def _announce(self) -> None:
         tx, new = self._tx, self.new.values()
-        task_groups.limit(tx, unlimited)
         task_groups.added(tx, new)
         task_groups.ready(tx, [task for task in new if task.state == READY and task.due is None])
         for task in new:
