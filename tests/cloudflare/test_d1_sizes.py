@@ -27,7 +27,7 @@ MANY_LARGE = 18  # together they exceed one request
 
 @pytest.fixture(scope="module")
 def urls() -> Iterator[Iterator[str]]:
-    with Databases(8) as databases:
+    with Databases(9) as databases:
         yield iter(databases.urls)
 
 
@@ -177,3 +177,16 @@ def test_a_change_in_a_long_comparison_is_noticed(store: Tessera, url: str) -> N
     with closing(D1Engine(url, real_runtime())) as engine:
         engine.submit(operation).result()
     assert counts[1:] == [counts[0] + 1]
+
+
+def test_reap_scans_the_queues_once_for_all_that_are_due(store, cloudflare, world) -> None:
+    """More queues are due than one turn processes."""
+    for number in range(12):
+        store.define_queue(f"q{number}")
+    store.enqueue_batch({"queue": f"q{n}", "kind": "k", "brief": {}, "delay_seconds": 1} for n in range(12))
+    world.pass_seconds(2)
+    scan, scans = b"h.queue = q.queue and h.expires_at", list[bool]()
+    cloudflare.intercept = lambda body: scans.append(scan in body and not is_write(body))
+
+    assert store.reap() == 12
+    assert sum(scans) == 2

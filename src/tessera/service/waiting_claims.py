@@ -38,7 +38,13 @@ class Waiter:
 class WaitingClaims:
     """The waiting claims, in lines of those that look for the same."""
 
-    def __init__(self, attempt: Try, give_back: Callable[[Caller, Claim, Any], None]) -> None:
+    def __init__(
+        self,
+        attempt: Try,
+        give_back: Callable[[Caller, Claim, Any], None],
+        tick_seconds: float = WAITERS_TICK_SECONDS,
+    ) -> None:
+        self._tick_seconds = tick_seconds
         self._attempt = attempt
         self._give_back = give_back
         self._lines: OrderedDict[Line, deque[Waiter]] = OrderedDict()
@@ -101,7 +107,7 @@ class WaitingClaims:
                 self._by_queue.setdefault(queue, set()).add(line)
         self._lines[line].append(waiter)
         if self._ticking is None:
-            self._ticking = asyncio.get_running_loop().call_later(WAITERS_TICK_SECONDS, self._tick)
+            self._ticking = asyncio.get_running_loop().call_later(self._tick_seconds, self._tick)
 
     def _leave(self, line: Line, waiter: Waiter) -> None:
         waiters = self._lines[line]
@@ -116,7 +122,7 @@ class WaitingClaims:
         """What no commit of ours announces: a retry that falls due, a lapse, another process's task."""
         self._ticking = None
         if self._lines:
-            self._ticking = asyncio.get_running_loop().call_later(WAITERS_TICK_SECONDS, self._tick)
+            self._ticking = asyncio.get_running_loop().call_later(self._tick_seconds, self._tick)
             self._offer_all(LINES_PER_TICK)
 
     def _offer_all(self, lines_max: int) -> None:

@@ -19,7 +19,10 @@ from tessera.storage.d1.statements import Asked, Part, Prepared, Read, first_pag
 from tessera.storage.d1.worker import Refused, TooLarge
 
 # What is asked with the same values right after something else.
-_ASKED_NEXT: Final = {"overdue_queues": ("upload_left_behind",)}
+_ASKED_NEXT: Final = {
+    "overdue_queues": ("upload_left_behind",),
+    "expired_in_queue": ("lapsed_in_queue", "due_in_queue"),
+}
 # What never changes once it can be read. It may be read at any time, and is too much to be asked for at once.
 _LASTING: Final = frozenset({"chunk"})
 # Frequent statements that return one row, of at most 2 MB. A few of them need no size check.

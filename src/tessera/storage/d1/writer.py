@@ -29,7 +29,7 @@ from tessera.storage.d1.transaction import D1Transaction, Decided, Write
 from tessera.storage.d1.worker import Away, NoAnswer, Refused, TooLarge
 from tessera.storage.pending import Pending
 from tessera.storage.port import LostRace, Overdue
-from tessera.storage.verb_jobs import AGAIN, Job, grouped, run_grouped
+from tessera.storage.verb_jobs import AGAIN, Backlog, Job, grouped, run_grouped
 
 log = logging.getLogger("tessera.storage")
 
@@ -143,7 +143,7 @@ class Writer:
             self._commit()
         except BaseException:
             for job, before in zip(jobs, settled, strict=True):
-                job.settled = before
+                job.settled, job.backlog = before, None
             raise
         finally:
             self._gathered.clear()
@@ -168,32 +168,40 @@ class Writer:
 
     def _settling(self, job: Job, verb: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         """Run a verb. What it finds overdue is settled in this batch, and the verb runs in the next."""
-        passed_over: set[int] = set()
+        backlog, job.backlog = job.backlog, None
+        passed_over = set() if backlog is None else backlog.passed_over
         for _ in range(SETTLES_PER_TURN_MAX):
-            tx = D1Transaction(self._reads, self._gathered, job.settled, self._overdue_max)
-            tx.passed_over = passed_over
-            try:
-                answer = verb(tx, self._runtime, *args)
-            except Overdue as overdue:
-                assert not tx.wrote, "a verb may not find something overdue after its first write"
-                if self._settled:
-                    return AGAIN
-                tx = D1Transaction(self._reads, self._gathered, job.settled, self._overdue_max)
-                tx.passed_over = passed_over
-                job.settled += overdue.settle(tx, self._runtime)
-                self._decided.append(tx.decided)
-                if tx.wrote:
-                    self._settled = True
-                    return AGAIN
-            except TesseraError as refusal:
-                self._reads.raise_failure()
-                assert not tx.wrote, "a verb may not refuse after its first write"
-                self._decided.append(tx.decided)
-                return refusal
-            else:
-                self._decided.append(tx.decided)
-                return answer
+            if backlog is None or not backlog.steps:
+                tx = self._transaction(job, passed_over)
+                try:
+                    outcome = verb(tx, self._runtime, *args)
+                except Overdue as overdue:
+                    assert not tx.wrote, "a verb may not find something overdue after its first write"
+                    backlog = Backlog(overdue)
+                except TesseraError as refusal:
+                    self._reads.raise_failure()
+                    assert not tx.wrote, "a verb may not refuse after its first write"
+                    self._decided.append(tx.decided)
+                    return refusal
+                else:
+                    self._decided.append(tx.decided)
+                    return outcome
+            if self._settled:  # the next step has to read what that one writes
+                break
+            tx = self._transaction(job, passed_over)
+            job.settled += backlog.steps.popleft()(tx, self._runtime)
+            self._decided.append(tx.decided)
+            if tx.wrote:
+                self._settled = True
+                break
+        assert backlog is not None
+        job.backlog, backlog.passed_over = backlog, passed_over
         return AGAIN
+
+    def _transaction(self, job: Job, passed_over: set[int]) -> D1Transaction:
+        tx = D1Transaction(self._reads, self._gathered, job.settled, self._overdue_max)
+        tx.passed_over = passed_over
+        return tx
 
     def _commit(self) -> None:
         wrote = self._gathered.events or any(one.writes for one in self._decided)
