@@ -6,7 +6,6 @@ from contextlib import ExitStack
 from typing import Any, Protocol
 
 import apsw
-import psycopg
 
 
 class Raw(Protocol):
@@ -43,6 +42,8 @@ class Database:
     """A PostgreSQL database."""
 
     def __init__(self, dsn: str) -> None:
+        import psycopg  # slow to import, and each crash test starts a process that does not need it
+
         self._connection = psycopg.connect(dsn, autocommit=True)
         self._connection.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
         self._snapshot = ExitStack()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import select
+import shutil
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -124,9 +125,18 @@ def url(tmp_path: Path) -> str:
     return str(tmp_path / "store.db")
 
 
+@pytest.fixture(scope="session")
+def empty_store(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The file of a new store. Copying it is three times faster than creating the schema."""
+    path = tmp_path_factory.mktemp("empty") / "store.db"
+    tessera.open(str(path)).close()
+    return path
+
+
 @pytest.fixture
-def store(url: str) -> Iterator[Tessera]:
+def store(url: str, empty_store: Path) -> Iterator[Tessera]:
     """The store behind the command line, with a queue `q` that retries at once."""
+    shutil.copy(empty_store, url)
     with tessera.open(url) as store:
         store.define_queue("q", heartbeat_seconds=1, backoff_base_seconds=0)
         yield store

@@ -17,7 +17,8 @@ def named_in(folder: Path = SOURCE) -> set[str]:
     for path in sorted(folder.rglob("*.py")):
         if folder == SOURCE and path.relative_to(SOURCE).parts[0] in ROOMS:
             continue  # a room walks its own
-        for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
+        text = path.read_text(encoding="utf-8")
+        for node in ast.walk(ast.parse(text)) if "reach(" in text else ():
             if not isinstance(node, ast.Call) or not _is_reach(node.func):
                 continue
             (name,) = node.args

@@ -7,10 +7,9 @@ from __future__ import annotations
 import hashlib
 import os
 import shutil
-import sys
 import tempfile
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -19,16 +18,16 @@ import pytest
 
 import tessera
 from crash import points
+from crash.fork_server import crashing_stories
 from crash.script import BEGIN_US
 from crash.story import Story
 from crash.wholeness import assert_whole
 from tessera.core.errors import Unauthorized
 from tessera.core.limits import DAY_SECONDS, SECOND_US
-from tessera.testing import World, die_at
+from tessera.testing import World
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
 MEMORY = Path("/dev/shm")
-STORY = str(Path(__file__).parent / "story.py")
 DAMAGED = ("f",)  # whose brief the story itself spoils
 
 
@@ -117,13 +116,20 @@ def place() -> Iterator[Path]:
         yield Path(folder)
 
 
+@pytest.fixture(scope="module")
+def die_at() -> Iterator[Callable[..., None]]:
+    """Run the story in a process that dies at a given crash point."""
+    with crashing_stories() as die_at:
+        yield die_at
+
+
 @pytest.mark.parametrize(("stop", "engine"), walk())
-def test_crash(place: Path, stop: str, engine: str) -> None:
+def test_crash(die_at: Callable[..., None], place: Path, stop: str, engine: str) -> None:
     """A death at this point loses nothing that was answered, leaves nothing by half and doubles nothing."""
     folder = place / "now"
     folder.mkdir()
     store, answers = str(folder / "store.db"), str(folder / "answers")
-    die_at(stop, [sys.executable, STORY, store, answers, engine])
+    die_at(stop, store, answers, engine)
     later = shutil.copytree(folder, place / "later")
 
     with tessera.open(store, runtime=World(now_us=BEGIN_US).runtime()):

@@ -12,10 +12,11 @@ from pathlib import Path
 import pytest
 
 from crash.story import Story
-from crash.test_crash import DAMAGED, STORY, assert_nothing_answered_is_lost, ending, rehearsed
+from crash.test_crash import DAMAGED, assert_nothing_answered_is_lost, ending, rehearsed
 from crash.wholeness import assert_whole
 from tessera.testing import die_at
 
+STORY = str(Path(__file__).parent / "story.py")
 LONG = os.environ.get("TESSERA_LONG") == "1"
 SOME = ("claim.written:1", "submit.written:2", "settle.written:1", "commit.before:60", "commit.written:80")
 

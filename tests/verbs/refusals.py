@@ -158,7 +158,8 @@ def refusals_store_nothing(path: Path) -> Iterator[None]:
     """
     looks = [apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READONLY) for _ in range(2)]
     with closing(looks[0]) as before, closing(looks[1]) as after:
-        before.execute("begin; select count(*) from meta").fetchall()  # what it sees stays as it is here
+        # Pin a snapshot. Unlike a select, the pragma does so without parsing the schema.
+        before.execute("begin; pragma schema_version").fetchall()
         version = after.execute("pragma data_version").get
         try:
             yield
