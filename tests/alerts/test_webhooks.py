@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import time
 from collections.abc import Iterator
 from contextlib import closing
@@ -10,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from alerts.polling import ManualNotifier, park_with
-from alerts.receiver import Receiver
+from alerts.receiver import SECRET, Receiver
 from alerts.rules import written
 
 from tessera.alerts.webhook_channel import ANSWER_SECONDS_MAX
@@ -64,6 +65,21 @@ def test_retry_after_delays_the_next_attempt(
     world.pass_seconds(seconds * 0.1 + 1)
     notifier.poll()
     assert len(receiver.got) == 1
+
+
+def test_each_secret_signs_the_message(
+    store: Tessera, world: World, tmp_path: Path, receiver: Receiver
+) -> None:
+    """A receiver that knows only the old secret still verifies the message."""
+    new = f"whsec_{base64.b64encode(bytes(32)).decode()}"
+    file = Path(written(tmp_path, '[[rules]]\nwhen = "question"\ntell = ["desk"]\n', desk=receiver))
+    file.write_text(file.read_text().replace(f'"{SECRET}"', f'["{new}", "{SECRET}"]'))
+    store.define_queue("q")
+    park_with(store, ["which one?"])
+    with closing(ManualNotifier(store, str(file), world)) as notifier:
+        notifier.poll()
+
+    assert (len(receiver.got), len(set(receiver.signatures))) == (1, 2)
 
 
 def test_the_timeout_is_in_the_recommended_range() -> None:

@@ -43,7 +43,7 @@ class Channel(Struct, frozen=True):
 
     name: str
     webhook: str | None = None
-    secret: bytes = b""
+    secrets: tuple[bytes, ...] = ()  # several while one is being rotated
     apprise: str | None = None
 
     def __repr__(self) -> str:
@@ -101,7 +101,7 @@ class _Channel(Struct, frozen=True, forbid_unknown_fields=True):
     """A channel as it is written."""
 
     webhook: Text | None = None
-    secret: Text | None = None
+    secret: Text | Annotated[tuple[Text, ...], Meta(min_length=1)] | None = None
     apprise: Text | None = None
 
 
@@ -222,7 +222,9 @@ def _channel(name: str, fields: dict[str, Any]) -> Channel:
     _url((*path, "webhook"), channel.webhook)
     if channel.secret is None:
         raise _Wrong(path, f"a webhook is signed: add a secret. Make one with {_HOW_TO_MAKE_A_SECRET}")
-    return Channel(name, webhook=channel.webhook, secret=_secret((*path, "secret"), channel.secret))
+    texts = (channel.secret,) if isinstance(channel.secret, str) else channel.secret
+    secrets = tuple(_secret((*path, "secret"), text) for text in texts)
+    return Channel(name, webhook=channel.webhook, secrets=secrets)
 
 
 def _secret(path: Path_, text: str) -> bytes:

@@ -52,7 +52,7 @@ class WebhookTransport:
             self._url = httpx.URL(channel.webhook)
         except httpx.InvalidURL as error:
             raise InvalidRequest(f"channel {channel.name}: its webhook is no URL") from error
-        self._secrets = (channel.secret,)
+        self._secrets = channel.secrets
         self._client: httpx.AsyncClient | None = None
 
     async def listens(self) -> bool:
