@@ -48,6 +48,7 @@ def ending(path: str) -> dict[str, Any]:
     """What the story leads to, whatever was repeated on the way."""
     with tessera.open(path, runtime=World(now_us=BEGIN_US).runtime()) as store:
         tasks, keys = store.tasks(limit=1_000).tasks, store.keys()
+        position = {task.task_id: index for index, task in enumerate(tasks)}  # requeued tasks have random ids
         return {
             "queues": store.queues(),
             "counts": store.counts(recount=True).queues,
@@ -56,7 +57,7 @@ def ending(path: str) -> dict[str, Any]:
                 ("again" if t.requeued_from or ":now_" in t.task_id else t.task_id,
                  t.state, t.attempts, t.failures, t.parks,
                  t.fencing_token, t.parent_id, t.depth, t.depends_on, t.last_error, t.cancel_reason,
-                 t.requeued_from)
+                 position.get(t.requeued_from, t.requeued_from))
                 for t in tasks
             ],
             "jobs": [(job.job_id, job.status, job.usage, job.cost_usd) for job in store.jobs().jobs],
