@@ -15,9 +15,10 @@ from typing import Any
 from tessera.access.grants import Caller
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
-from tessera.core.limits import LITE_CLAIMS_AT_ONCE, SECOND_US
+from tessera.core.limits import D1_NEWS_SECONDS, LITE_CLAIMS_AT_ONCE, SECOND_US, WAITERS_TICK_SECONDS
 from tessera.core.models import Model
 from tessera.core.settings import Settings
+from tessera.core.store_urls import is_d1
 from tessera.lite.models import ClaimNext, ClaimTask, Rejected
 from tessera.lite.ordered_log import OrderedLog
 from tessera.queue import waitable
@@ -55,6 +56,8 @@ class Waits:
         )  # fmt: skip
         self._lite = asyncio.Semaphore(LITE_CLAIMS_AT_ONCE)
         self._seconds_max = settings.claim_deadline_seconds
+        # On D1 every poll is a billed request.
+        self._tick_seconds = D1_NEWS_SECONDS if is_d1(settings.store) else WAITERS_TICK_SECONDS
         self._release = SURFACE["release"].run()
         self._waiting_by_queue: dict[str, WaitingClaims] = {}
         self._returning: set[asyncio.Future[Any]] = set()
@@ -156,7 +159,7 @@ class Waits:
         name = target.row.name
         if name not in self._waiting_by_queue:
             self._waiting_by_queue[name] = WaitingClaims(
-                partial(self._try, target, _here, True), self.give_back
+                partial(self._try, target, _here, True), self.give_back, self._tick_seconds
             )
         return self._waiting_by_queue[name]
 
