@@ -12,10 +12,12 @@ from tessera.core.decoding_errors import expected
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import CONTESTS_PER_CLAIM, LABEL_CHARS_MAX
 from tessera.core.names import ENTITY_PATTERN, HOST_PATTERN, ORIGIN_PATTERN
+from tessera.core.store_urls import is_d1
 from tessera.core.text_decoding import setting
 from tessera.core.typed_times import seconds
 
 _PREFIX = "TESSERA_"
+_REAP_SECONDS_D1 = 30.0  # the default there: each run costs billed requests and written rows
 
 Origin = Annotated[str, Meta(pattern=ORIGIN_PATTERN)]
 Host = Annotated[str, Meta(pattern=HOST_PATTERN)]
@@ -66,7 +68,11 @@ def from_environ(environ: Mapping[str, str], **given: Any) -> Settings:
     """The service's settings of an environment; those `given` (not None) count more. A wrong value is refused
     with `invalid_request`, in one line that names its variable and does not repeat it.
     """
-    return _read(Settings, environ, given)
+    settings = _read(Settings, environ, given)
+    is_set = given.get("reap_seconds") is not None or setting(environ.get(f"{_PREFIX}REAP_SECONDS", ""))
+    if is_d1(settings.store) and not is_set:
+        return msgspec.structs.replace(settings, reap_seconds=_REAP_SECONDS_D1)
+    return settings
 
 
 def log_from_environ(environ: Mapping[str, str]) -> LogSettings:
