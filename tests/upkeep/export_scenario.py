@@ -24,8 +24,8 @@ CARRIED = (
     "removed_tasks", "removed_keys", "removed_costs",
 )  # fmt: skip
 REBUILT = (
-    "migrations", "meta", "lanes", "task_groups", "receipt_nodes", "retention_progress", "instructions_shown",
-    "import_links", "uploads", "node_roles",
+    "migrations", "meta", "lanes", "task_groups", "lock_requests", "receipt_nodes", "retention_progress",
+    "instructions_shown", "import_links", "uploads", "node_roles",
 )  # fmt: skip
 OMITTED = {
     "events": ["events"],

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
 
@@ -160,13 +161,13 @@ def test_places_that_a_task_has_alone(bench: Bench) -> None:
     """Two tasks never work in one folder, nor one inside the folder of another; beside each other they do."""
     store = bench.store
     put(bench, "api", alone=["path:src/api/"])
-    put(bench, "src", alone=["path:src"])
     put(bench, "docs", alone=["path:docs", "port:8080"])
     put(bench, "pages", alone=["path:src/pages"])
     put(bench, "port", alone=["port:8080"], uses=["path:src"])
     assert claimed(bench) == ["api", "docs", "pages"]
     store.submit("docs", 1, None, "docs")
     assert claimed(bench) == ["port"]
+    put(bench, "src", alone=["path:src"])
     for task_id in ("api", "pages"):
         store.submit(task_id, 1, None, task_id)
     assert claimed(bench) == []
@@ -251,7 +252,14 @@ class Chance:
         if not found:
             ready = [task for task in self.store.tasks(state="ready", limit=1_000).tasks if self.is_due(task)]
             wanted = [task.task_id for task in ready if kinds is None or task.kind in kinds]
-            in_vain = [(one, self.uses[one]) for one in wanted if self.fits(one, leased)]
+            ranked = [
+                task.task_id for task in sorted(ready, key=lambda t: (-t.priority, t.created_at, t.task_id))
+            ]
+            in_vain = [
+                (one, self.uses[one])
+                for one in wanted
+                if self.fits(one, leased) and not self.overlaps(one, ranked[: ranked.index(one)])
+            ]
             assert not in_vain, ([self.uses[one] for one in leased], in_vain)
 
     def is_due(self, task: Any) -> bool:
@@ -260,17 +268,21 @@ class Chance:
 
     def fits(self, task_id: str, leased: set[str]) -> bool:
         """Whether a task may be leased beside others."""
-        kind, uses, alone = self.uses[task_id]
+        kind, uses, _ = self.uses[task_id]
         others = [self.uses[one] for one in leased]
         if kind == "k1" and sum(other[0] == "k1" for other in others) >= 2:
             return False
         for name in uses:
             if sum(name in other[1] for other in others) >= self.LIMITS.get(name, 99):
                 return False
-        taken = [place for other in others for place in other[2]]
-        return not any(
+        return not self.overlaps(task_id, leased)
+
+    def overlaps(self, task_id: str, others: Iterable[str]) -> bool:
+        """Return whether the locks of a task conflict with those of some others."""
+        taken = [place for other in others for place in self.uses[other][2]]
+        return any(
             place == one or place.startswith(one + "/") or one.startswith(place + "/")
-            for place in alone
+            for place in self.uses[task_id][2]
             for one in taken
         )
 

@@ -9,6 +9,7 @@ from tessera import models
 from tessera.cli import text_layout
 from tessera.cli.safe_text import visible
 from tessera.cli.text_layout import Group, Shown, Text
+from tessera.core.limits import HELD_BACK_COUNTED_MAX
 
 
 def _named(one: models.QueueLimit | models.InUse | models.PausedStarts) -> str:
@@ -24,6 +25,12 @@ def _limit(answer: models.QueueLimit) -> Shown:
     )
 
 
+def held_back(count: int) -> str:
+    """Describe a count of held-back tasks, which stops at a bound."""
+    least = "At least " if count >= HELD_BACK_COUNTED_MAX else ""
+    return f"{least}{count} ready {'task is' if count == 1 else 'tasks are'} held back"
+
+
 def _limits(answer: models.Limits) -> Shown:
     limits = ((_named(one), one.at_once, one.per_minute) for one in answer.limits)
     used = (
@@ -31,7 +38,6 @@ def _limits(answer: models.Limits) -> Shown:
          one.paused_until and text_layout.moment(one.paused_until), one.reason)
         for one in answer.used
     )  # fmt: skip
-    held = f"{answer.held_back} ready tasks are held back." if answer.held_back else "No task is held back."
     return Group(
         text_layout.table("limited, at once, per minute", limits, "No limits."),
         Text(),
@@ -39,7 +45,7 @@ def _limits(answer: models.Limits) -> Shown:
             "in use, leased, at once, per minute, paused until, reason", used, "Nothing is in use."
         ),
         Text(),
-        Text(held),
+        Text(f"{held_back(answer.held_back)}." if answer.held_back else "No task is held back."),
     )
 
 

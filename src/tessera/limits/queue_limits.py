@@ -13,13 +13,13 @@ from tessera.core import text_sizes
 from tessera.core.canonical_json import json_text
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied
-from tessera.core.limits import HELD_BACK_COUNTED_MAX, REASON_BYTES_MAX, SECOND_US, WORKER_PAUSE_SECONDS_MAX
+from tessera.core.limits import REASON_BYTES_MAX, SECOND_US, WORKER_PAUSE_SECONDS_MAX
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
-from tessera.limits import resources
-from tessera.limits.openings import Rules, usage_of
+from tessera.limits import reservations, resources, waiting
 from tessera.limits.resources import TOGETHER
 from tessera.limits.rows import LimitStateRow
 from tessera.limits.task_groups import Freed, Known
+from tessera.limits.usage import Rules
 from tessera.queue import tasks
 from tessera.queue.models import (
     AskLimits,
@@ -72,7 +72,7 @@ def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, ask: DefineL
     if queue.limited < limited:
         tx.write("limit_queue", queue=queue.queue, limited=limited)
     if removes:
-        tx.save_any("relax_queue", [Known(queue.queue, "")])
+        _relax(tx, queue.queue)
     tx.save_any("open_all_groups", [Known(queue.queue, "")])
     tx.ready(queue.queue)
     said = {"kind": ask.kind, "resource": ask.resource, "at_once": ask.at_once, "per_minute": ask.per_minute}
@@ -151,6 +151,8 @@ def write(tx: Transaction, caller: Caller, queue: QueueRow, pauses: list[Pause])
             "until": rfc3339(pause.paused_until),
         }
         tx.event("starts_paused", queue.queue, key_id=caller.key_id, data=json_text(said))
+    if queue.limited == reservations.LOCKING:
+        reservations.recheck(tx, queue.queue)
     if any(pause.paused_until <= tx.now for pause in pauses):
         tx.ready(queue.queue)
 
@@ -160,11 +162,17 @@ def settle(tx: Transaction, queue: int, due: list[LimitStateRow]) -> None:
     for row in due:
         tx.write("end_pause", queue=queue, resource=row.resource, kind=row.kind, now=tx.now)
         if row.resource:
-            tx.save_any("look_again", [Freed(queue, row.resource, 0, 0, 0)])
             tx.write("end_more", queue=queue, resource=row.resource)
+            tx.save_any("look_again", [Freed(queue, row.resource, 0, 0, 0)])
+    if any(row.resource.startswith(reservations.LANE) for row in due):
+        reservations.recheck(tx, queue)
     if due:
-        tx.save_any("relax_queue", [Known(queue, "")])
+        _relax(tx, queue)
         tx.ready(queue)
+
+
+def _relax(tx: Transaction, queue: int) -> None:
+    tx.save_any("relax_queue", [reservations.Moment(queue, tx.now)])
 
 
 def limits(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskLimits) -> Limits:
@@ -193,14 +201,7 @@ def limits(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskLimits) ->
 
 def held_back(tx: Transaction, queue: QueueRow) -> int:
     """How many ready tasks of a queue may not start because of a limit or a pause, counted up to a bound."""
-    if not queue.limited:
-        return 0
-    rules = Rules(tx, queue.queue)
-    rows: list[LimitStateRow] = tx.all("states_of_queue", queue=queue.queue)
-    shut = [row.kind for row in rows if usage_of(tx, rules, row).opens_at(TOGETHER, tx.now)]
-    kinds = None if "" in shut else json_text(shut)
-    found: int = tx.one("held_back_of", queue=queue.queue, kinds=kinds, limit=HELD_BACK_COUNTED_MAX).value
-    return min(found, HELD_BACK_COUNTED_MAX)
+    return waiting.held_back(tx, queue)
 
 
 def _used(tx: Transaction, rules: Rules, row: LimitStateRow) -> InUse:

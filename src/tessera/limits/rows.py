@@ -18,12 +18,34 @@ class GroupRow(Row, frozen=True):
     """Tasks of one lane and priority that use the same."""
 
     task_group: int
-    queue: int
     lane: int
     priority: int
     uses: str
     turn: int
-    held: str | None
+    head: str | None  # the rank of its first ready task; None if it has none
+
+
+class WaitingGroup(GroupRow, frozen=True):
+    """A group that has a ready task."""
+
+    since: int  # when its first task became ready
+
+
+class NamedRank(Row, frozen=True):
+    """The rank of whatever is first for a name; None if nothing is."""
+
+    name: str
+    rank: str | None
+
+
+class LaneRow(Row, frozen=True):
+    """A kind and effect class of a queue."""
+
+    lane: int
+    kind: str
+    effect: int
+    has_requests: int  # 1: one of its ready tasks needs a lock
+    claimed_until: int | None  # when the record of its last claim expires
 
 
 class LimitStateRow(Row, frozen=True, array_like=True):

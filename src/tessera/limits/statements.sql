@@ -20,16 +20,17 @@ on conflict (queue, kind, resource) do update set at_once = excluded.at_once, pe
 delete from limits where queue = :queue and kind = :kind and resource = :resource;
 
 -- name: limit_queue
--- From now on claims of the queue look at limits: 1 of what its tasks use, 2 also of itself and its kinds.
+-- From now on claims of the queue look at limits: 1 of what its tasks use, 2 also of itself and its kinds, 3 also
+-- at reservations.
 update queues set limited = max(limited, :limited) where queue = :queue;
 
 -- name: relax_queue
 -- They look only at what its tasks use, if neither the queue nor a kind (those without a `resource`) is limited or paused.
 update queues set limited = 1
 where queue = :queue and limited = 2
-  and not exists (select 1 from limits l where l.queue = :queue and l.resource = :resource)
+  and not exists (select 1 from limits l where l.queue = :queue and l.resource = '')
   and not exists (
-    select 1 from limit_states s where s.queue = :queue and s.resource = :resource and s.paused_until is not null);
+    select 1 from limit_states s where s.queue = :queue and s.resource = '' and s.paused_until > :now);
 
 -- name: add_limit_state
 -- A row for what may be limited, if there is none yet.
@@ -57,7 +58,7 @@ order by resource, kind limit :limit;
 -- name: save_limit_state
 -- How far a resource is used from now on.
 update limit_states set leased = :leased, alone = :alone, inside = :inside, started = :started,
-  paused_until = :paused_until, reason = :reason, due = :due
+  paused_until = :paused_until, reason = :reason, due = :due, more = :more
 where queue = :queue and resource = :resource and kind = :kind;
 
 -- name: free_resource
@@ -65,32 +66,78 @@ where queue = :queue and resource = :resource and kind = :kind;
 update limit_states set leased = leased - :leased, alone = alone - :alone, inside = inside - :inside,
   more = (select count(*) > 4 from (
     select 1 from task_groups where queue = :queue and held = :resource and held > '' limit 5) g)
+    or exists (select 1 from task_groups g where g.queue = :queue and g.held > :resource || '*' and g.held < :resource || '+' and g.held > '')
 where queue = :queue and resource = :resource and kind = '';
 
 -- name: resources_with_more
 -- row: LimitStateRow
 -- Resources for which groups are held that nobody has looked at since something of them became free.
-select * from limit_states where queue = :queue and more = 1 order by resource;
+select * from limit_states indexed by limit_states_more where queue = :queue and more = 1 order by resource;
 
 -- name: held_in_lanes
--- row: Scalar
--- Whether a resource holds a group of some lanes (a JSON array; null: of any).
-select count(*) as value from (
-  select 1 from task_groups where queue = :queue and held = :resource and held > ''
-    and (:lanes is null or lane in (select value from json_each(:lanes))) limit 1) g;
+-- row: NamedRank
+-- The rank of the first group that is held under each of some keys (a JSON array), in some lanes (a JSON array; null: any).
+-- It is null if there is no such group, and '' for a key without a line.
+select k.value as name, case when instr(k.value, '*') then (
+    select g.rank from task_groups g where g.queue = :queue and g.held = k.value and g.held > '' and g.rank is not null
+      and (:lanes is null or g.lane in (select value from json_each(:lanes))) order by g.rank limit 1)
+  else (
+    select '' from task_groups g where g.queue = :queue and g.held = k.value and g.held > ''
+      and (:lanes is null or g.lane in (select value from json_each(:lanes))) limit 1) end as rank
+from json_each(:keys) k;
 
 -- name: look_again
--- Groups that a resource holds are looked at again, those of some lanes (a JSON array; null: of any), the first ones.
+-- Reopen the first groups that a resource holds, and the first of each of its lines.
 update task_groups set held = null where task_group in (
-  select task_group from task_groups where queue = :queue and held = :resource and held > ''
-    and (:lanes is null or lane in (select value from json_each(:lanes)))
+  select task_group from (
+    select task_group from task_groups where queue = :queue and held = :resource and held > ''
+    order by priority desc, turn limit :limit)
+  union all
+  select g.task_group from limit_states s cross join (values ('*!'), ('*/'), ('*+'), ('*~')) k
+    cross join task_groups g on g.task_group in (
+      select task_group from task_groups
+      where queue = :queue and held = :resource || k.column1 and held > '' and rank is not null order by rank limit :limit)
+  where s.queue = :queue and s.resource = :resource and s.kind = '' and s.more = 1);
+
+-- name: reopen_held
+-- Reopen the first groups that are held under a key without a line, in some lanes (a JSON array; null: any).
+update task_groups set held = null where task_group in (
+  select task_group from task_groups g where queue = :queue and held = :key and held > ''
+    and (:lanes is null or g.lane in (select value from json_each(:lanes)))
   order by priority desc, turn limit :limit);
 
+-- name: reopen_line
+-- Reopen the first groups of a line, up to a rank, in some lanes (a JSON array; null: any).
+update task_groups set held = null where task_group in (
+  select task_group from task_groups g where queue = :queue and held = :key and held > '' and rank <= :rank
+    and (:lanes is null or g.lane in (select value from json_each(:lanes)))
+  order by rank limit :limit);
+
+-- name: flag_lines
+-- Set `more` for those of some resources (a JSON array) that have a line.
+update limit_states set more = more or exists (
+  select 1 from task_groups g where g.queue = :queue and g.held > limit_states.resource || '*' and g.held < limit_states.resource || '+' and g.held > '')
+where queue = :queue and kind = '' and resource in (select value from json_each(:resources));
+
+-- name: reopen_lines
+-- Reopen the first groups of each line of some resources (a JSON array).
+update task_groups set held = null where task_group in (
+  select g.task_group from json_each(:resources) n cross join (values ('*!'), ('*/'), ('*+'), ('*~')) k
+    cross join task_groups g on g.task_group in (
+      select task_group from task_groups
+      where queue = :queue and held = n.value || k.column1 and held > '' and rank is not null order by rank limit :limit));
+
+-- name: recheck_lines
+-- Make every resource of a queue that has a line due now.
+update limit_states set due = :now where queue = :queue and kind = '' and resource in (
+  select substr(held, 1, length(held) - 2) from task_groups
+  where queue = :queue and held > '' and rank is not null and held like '%*_');
+
 -- name: end_more
--- Whether even more wait for it.
-update limit_states set more = (
-  select count(*) > 0 from (
-    select 1 from task_groups where queue = :queue and held = :resource and held > '' limit 1) g)
+-- Record whether a resource still holds groups.
+update limit_states set more = coalesce(
+  (select 1 from task_groups where queue = :queue and held = :resource and held > '' limit 1),
+  (select 1 from task_groups g where g.queue = :queue and g.held > :resource || '*' and g.held < :resource || '+' and g.held > '' limit 1), 0)
 where queue = :queue and resource = :resource and kind = '';
 
 -- name: limits_due
@@ -112,14 +159,23 @@ update task_groups set held = null where queue = :queue and held > :resource;
 
 -- name: next_groups
 -- row: GroupRow
--- The groups of some lanes (a JSON array) that go first: priority, then whose turn was longest ago. The first of each lane,
--- then the first of those.
-select g.*
-from json_each(:lanes) j
-  cross join task_groups g on g.task_group in (
-    select task_group from task_groups where lane = j.value and held is null
+-- The open groups of some lanes (a JSON array) that go first: priority, then whose turn was longest ago. `skip` (a JSON
+-- array, or null) has pairs of a marked resource and a rank: groups that name it and rank after that are left out.
+select g.task_group, g.lane, g.priority, g.uses, g.turn, (
+    select printf('%04d%020d%s', 1000 - i.priority, i.created_at, i.task_id) from tasks i
+    where i.lane = g.lane and i.uses = g.uses and i.priority = g.priority and i.state = 0 and i.due is null
+      and i.uses is not null order by i.created_at, i.task_id limit 1) as head
+from (
+  select n.* from json_each(:lanes) j cross join task_groups n on n.task_group in (
+    select task_group from task_groups o where lane = j.value and held is null and (:skip is null or not exists (
+      select 1 from json_each(:skip) s
+      where instr(',' || substr(o.uses, 2), s.value ->> 0) > 0 and (
+        select printf('%04d%020d%s', 1000 - i.priority, i.created_at, i.task_id) from tasks i
+        where i.lane = o.lane and i.uses = o.uses and i.priority = o.priority and i.state = 0 and i.due is null
+          and i.uses is not null order by i.created_at, i.task_id limit 1) > s.value ->> 1))
     order by priority desc, turn, task_group limit :limit)
-order by g.priority desc, g.turn, g.task_group limit :limit;
+  order by n.priority desc, n.turn, n.task_group limit :limit) g
+order by g.priority desc, g.turn, g.task_group;
 
 -- name: first_in_groups
 -- row: TaskRow
@@ -180,9 +236,24 @@ update task_groups set turn = case when :turn is null then turn else max(:turn, 
 where task_group = :task_group;
 
 -- name: close_groups
--- A resource lets no group start that uses it together with others, or alone (as it stands in `uses`, with its quotes).
-update task_groups set held = :resource
-where queue = :queue and held is null and (instr(uses, :together) > 0 or instr(uses, :alone) > 0);
+-- Hold all open groups that name a marked resource and rank after `after`, under a key.
+update task_groups as g set held = :key, rank = (
+    select printf('%04d%020d%s', 1000 - i.priority, i.created_at, i.task_id) from tasks i
+    where i.lane = g.lane and i.uses = g.uses and i.priority = g.priority and i.state = 0 and i.due is null
+      and i.uses is not null order by i.created_at, i.task_id limit 1)
+where lane in (select lane from lanes where queue = :queue) and held is null
+  and instr(',' || substr(uses, 2), :needle) > 0 and (
+    select printf('%04d%020d%s', 1000 - i.priority, i.created_at, i.task_id) from tasks i
+    where i.lane = g.lane and i.uses = g.uses and i.priority = g.priority and i.state = 0 and i.due is null
+      and i.uses is not null order by i.created_at, i.task_id limit 1) > :after;
+
+-- name: line_up_group
+-- Hold an open group in a line, by the rank of its first task.
+update task_groups as g set held = :held, rank = (
+    select printf('%04d%020d%s', 1000 - i.priority, i.created_at, i.task_id) from tasks i
+    where i.lane = g.lane and i.uses = g.uses and i.priority = g.priority and i.state = 0 and i.due is null
+      and i.uses is not null order by i.created_at, i.task_id limit 1)
+where g.task_group = :task_group and g.held is null;
 
 -- name: groups_passed_over
 -- row: Scalar
@@ -213,10 +284,10 @@ on conflict (queue, resource, kind) do update set
   paused_until = excluded.paused_until, reason = excluded.reason, due = excluded.due;
 
 -- name: end_pause
--- Time has come to look at what a limit or a pause has held back; a pause that was made longer goes on.
+-- Time has come to look at what a limit or a pause has held back; a pause that was made longer goes on. The end of
+-- the last pause is kept, because a queue is not stalled before it.
 update limit_states set due = case when paused_until > :now then paused_until end,
-  reason = case when paused_until > :now then reason end,
-  paused_until = case when paused_until > :now then paused_until end
+  reason = case when paused_until > :now then reason end
 where queue = :queue and resource = :resource and kind = :kind;
 
 -- name: held_back
@@ -224,16 +295,116 @@ where queue = :queue and resource = :resource and kind = :kind;
 -- Whether ready tasks of a queue wait for a resource: how many groups, counted up to a bound.
 select count(*) as value from (select 1 from task_groups where queue = :queue and held > '' limit :limit) found;
 
--- name: held_back_of
+-- name: open_groups_with_tasks
+-- row: WaitingGroup
+-- The first open groups of some lanes (a JSON array) that have a ready task. For `skip` see `next_groups`.
+select g.task_group, g.lane, g.priority, g.uses, g.turn, (
+    select printf('%04d%020d%s', 1000 - i.priority, i.created_at, i.task_id) from tasks i
+    where i.lane = g.lane and i.uses = g.uses and i.priority = g.priority and i.state = 0 and i.due is null
+      and i.uses is not null order by i.created_at, i.task_id limit 1) as head, (
+    select case when i.not_before > i.updated_at then i.not_before else i.updated_at end from tasks i
+    where i.lane = g.lane and i.uses = g.uses and i.priority = g.priority and i.state = 0 and i.due is null
+      and i.uses is not null order by i.created_at, i.task_id limit 1) as since
+from (
+  select n.* from json_each(:lanes) j cross join task_groups n on n.task_group in (
+    select task_group from task_groups o where lane = j.value and held is null and (
+        select 1 from tasks i where i.lane = o.lane and i.uses = o.uses and i.priority = o.priority and i.state = 0
+          and i.due is null and i.uses is not null order by i.created_at, i.task_id limit 1) = 1 and (:skip is null or not exists (
+      select 1 from json_each(:skip) s
+      where instr(',' || substr(o.uses, 2), s.value ->> 0) > 0 and (
+        select printf('%04d%020d%s', 1000 - i.priority, i.created_at, i.task_id) from tasks i
+        where i.lane = o.lane and i.uses = o.uses and i.priority = o.priority and i.state = 0 and i.due is null
+          and i.uses is not null order by i.created_at, i.task_id limit 1) > s.value ->> 1))
+    order by priority desc, turn, task_group limit :limit)
+  order by n.priority desc, n.turn, n.task_group limit :limit) g;
+
+-- name: held_groups_with_tasks
+-- row: WaitingGroup
+-- Some closed groups of some lanes (a JSON array) that have a ready task.
+select g.task_group, g.lane, g.priority, g.uses, g.turn, (
+    select printf('%04d%020d%s', 1000 - i.priority, i.created_at, i.task_id) from tasks i
+    where i.lane = g.lane and i.uses = g.uses and i.priority = g.priority and i.state = 0 and i.due is null
+      and i.uses is not null order by i.created_at, i.task_id limit 1) as head, (
+    select case when i.not_before > i.updated_at then i.not_before else i.updated_at end from tasks i
+    where i.lane = g.lane and i.uses = g.uses and i.priority = g.priority and i.state = 0 and i.due is null
+      and i.uses is not null order by i.created_at, i.task_id limit 1) as since
+from task_groups g
+where g.queue = :queue and g.held > '' and g.lane in (select value from json_each(:lanes)) and (
+        select 1 from tasks i where i.lane = g.lane and i.uses = g.uses and i.priority = g.priority and i.state = 0
+          and i.due is null and i.uses is not null order by i.created_at, i.task_id limit 1) = 1
+limit :limit;
+
+-- name: tasks_held_back
 -- row: Scalar
--- How many tasks of a queue that could start by themselves may not, counted up to a bound: those of some kinds (a JSON
--- array; null: all), and those that wait for a resource.
+-- How many claimable tasks are in some lanes (a JSON array), plus those in some groups (a JSON array of pairs: group and
+-- rank) that rank after that rank. Each is counted up to a bound.
 select (select count(*) from (
-    select 1 from lanes l cross join tasks t on t.lane = l.lane and t.state = 0 and t.due is null
-    where l.queue = :queue and (:kinds is null or l.kind in (select value from json_each(:kinds))) limit :limit) k)
+    select 1 from json_each(:lanes) j cross join tasks t on t.lane = j.value and t.state = 0 and t.due is null
+    limit :limit) k)
   + (select count(*) from (
-    select 1 from task_groups g cross join lanes l on l.lane = g.lane
+    select 1 from json_each(:groups) j cross join task_groups g on g.task_group = j.value ->> 0
       cross join tasks t on t.lane = g.lane and t.uses = g.uses and t.priority = g.priority and t.state = 0
         and t.due is null and t.uses is not null
-    where g.queue = :queue and g.held > '' and :kinds is not null
-      and l.kind not in (select value from json_each(:kinds)) limit :limit) users) as value;
+    where printf('%04d%020d%s', 1000 - t.priority, t.created_at, t.task_id) > j.value ->> 1 limit :limit) users) as value;
+
+-- name: states_named
+-- row: LimitStateRow
+-- The usage of some resources (a JSON array of names), without locking them.
+select s.* from json_each(:resources) j
+  cross join limit_states s on s.queue = :queue and s.resource = j.value and s.kind = '';
+
+-- name: lanes_of_queue
+-- row: LaneRow
+-- The lanes of a queue, whether each has a lock request, and when its record of a recent claim expires.
+select l.lane, l.kind, l.effect,
+  coalesce((select 1 from lock_requests r where r.lane = l.lane order by r.marked limit 1), 0) as has_requests,
+  (select s.due from limit_states s
+   where s.queue = l.queue and s.resource = '*' || cast(l.lane as text) and s.kind = '') as claimed_until
+from lanes l where l.queue = :queue;
+
+-- name: note_lane_claimed
+-- Record until when a lane counts as having a worker. `resource` is `*` and the lane's number.
+insert into limit_states (queue, resource, kind, due) values (:queue, :resource, '', :due)
+on conflict (queue, resource, kind) do update set due = excluded.due;
+
+-- name: add_lock_requests
+-- Record the locks that ready tasks need: a JSON array of pairs of a task's id and a marked resource.
+insert into lock_requests (task_id, marked, lane, rank)
+select t.task_id, j.value ->> 1, t.lane, printf('%04d%020d%s', 1000 - t.priority, t.created_at, t.task_id)
+from json_each(:requests) j cross join tasks t on t.task_id = j.value ->> 0 where true
+on conflict (task_id, marked) do update set lane = excluded.lane, rank = excluded.rank;
+
+-- name: remove_lock_requests
+-- Remove a lock request, if it exists.
+delete from lock_requests where task_id = :task_id and marked = :marked;
+
+-- name: first_lock_requests
+-- row: NamedRank
+-- The rank of the first request for each of some marked resources (a JSON array) in some lanes (a JSON array), or null.
+-- Tasks that a paused resource holds back are left out.
+select k.value as name, (select min(f.rank) from (select (
+    select r.rank from lock_requests r cross join tasks t on t.task_id = r.task_id
+    where r.lane = n.value and r.marked = k.value and t.state = 0 and t.due is null and not exists (
+      select 1 from json_each(t.uses) u
+        cross join limit_states s on s.queue = t.queue and s.resource = substr(u.value, 2) and s.kind = ''
+      where s.paused_until > :now and (substr(u.value, 1, 1) = '+'
+        or exists (select 1 from lock_requests o where o.task_id = r.task_id and o.marked = u.value)))
+    order by r.rank limit 1) as rank
+  from json_each(:lanes) n) f) as rank
+from json_each(:marked) k;
+
+-- name: ready_in_lane_since
+-- row: Scalar
+-- When the first claimable task of a lane that uses nothing became ready, or null.
+select (
+  select case when not_before > updated_at then not_before else updated_at end from tasks
+  where lane = :lane and state = 0 and due is null and uses is null
+  order by priority desc, created_at, task_id limit 1) as value;
+
+-- name: queues_active
+-- row: Scalar
+-- The queues that have an event of some types (a JSON array) after an instant, among the last `limit` events.
+select distinct e.queue as value from events e
+where e.type in (select value from json_each(:types)) and e.seq > coalesce((
+  select seq from events where seq > (select max(seq) from events) - :limit and at <= :since order by seq desc limit 1),
+  (select max(seq) from events) - :limit);

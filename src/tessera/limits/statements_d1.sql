@@ -30,3 +30,17 @@ from json_each(:groups) j cross join task_groups g on g.task_group = j.value
     order by i.created_at, i.task_id limit :limit)
   cross join lanes l on l.lane = t.lane left join briefs b on b.serial = t.serial
 order by t.priority desc, t.created_at, t.task_id;
+
+-- name: remove_lock_requests
+-- rows: as arrays
+-- Remove those of some lock requests that exist.
+delete from lock_requests where (task_id, marked) in (select :task_id, :marked from given_rows j);
+
+-- name: line_up_group
+-- rows: as arrays
+-- Hold some open groups in a line, each by the rank of its first task.
+update task_groups as g set held = :held, rank = (
+    select printf('%04d%020d%s', 1000 - i.priority, i.created_at, i.task_id) from tasks i
+    where i.lane = g.lane and i.uses = g.uses and i.priority = g.priority and i.state = 0 and i.due is null
+      and i.uses is not null order by i.created_at, i.task_id limit 1)
+from given_rows j where g.task_group = :task_group and g.held is null;

@@ -23,17 +23,19 @@ select * from limit_states where queue = :queue and resource = '' order by kind 
 -- name: resource_states
 -- row: LimitStateRow
 -- How far some resources (a JSON array of names) are used: one claim at a time decides by that.
-select * from limit_states
-where queue = :queue and kind = '' and resource = any (array(select json_array_elements_text(cast(:resources as json))))
-order by resource for no key update;
+-- The names are sorted, so rows are locked in that order. Each is sought by its key, whatever the statistics say.
+select s.* from json_array_elements_text(cast(:resources as json)) j (value) join lateral (
+  select * from limit_states where queue = :queue and resource = j.value and kind = '' for no key update) s on true;
 
 -- name: free_resource
 -- rows: as arrays
 -- Leases that used resources have ended.
 with changed as (
   update limit_states s set leased = s.leased - v.leased, alone = s.alone - v.alone, inside = s.inside - v.inside,
-    more = (select (count(*) > 4)::int from (
+    more = ((select count(*) > 4 from (
       select from task_groups g where g.queue = v.queue and g.held = v.resource and g.held > '' limit 5) g)
+      or (select 1 from task_groups g where g.queue = v.queue and g.held > v.resource || '*' and g.held < v.resource || '+' and g.held > ''
+          limit 1) is not null)::int
   from unnest(:queue::bigint[], :resource::text[], :leased::bigint[], :alone::bigint[], :inside::bigint[])
     v (queue, resource, leased, alone, inside)
   where s.queue = v.queue and s.resource = v.resource collate "C" and s.kind = ''
@@ -41,28 +43,69 @@ with changed as (
 select 1 / (count(*) = cardinality(:queue::bigint[]))::int as all_of_them from changed;
 
 -- name: held_in_lanes
--- row: Scalar
--- Whether a resource holds a group of some lanes (a JSON array; null: of any).
-select count(*) as value from (
-  select from task_groups where queue = :queue and held = :resource and held > ''
-    and (cast(:lanes as text) is null
-         or lane in (select json_array_elements_text(cast(:lanes as json))::bigint)) limit 1) g;
+-- row: NamedRank
+-- The rank of the first group that is held under each of some keys, in some lanes.
+select k.value as name, case when strpos(k.value, '*') > 0 then (
+    select g.rank from task_groups g where g.queue = :queue and g.held = k.value and g.held > '' and g.rank is not null
+      and (cast(:lanes as text) is null or g.lane in (select json_array_elements_text(cast(:lanes as json))::bigint))
+    order by g.rank limit 1)
+  else (
+    select '' from task_groups g where g.queue = :queue and g.held = k.value and g.held > ''
+      and (cast(:lanes as text) is null or g.lane in (select json_array_elements_text(cast(:lanes as json))::bigint))
+    order by g.priority desc, g.turn limit 1) end as rank
+from json_array_elements_text(cast(:keys as json)) k (value);
 
 -- name: look_again
--- Groups that a resource holds are looked at again, those of some lanes (a JSON array; null: of any), the first ones. What
--- somebody has locked is looked at, or will be.
+-- Reopen the first groups that a resource holds, and the first of each of its lines. A locked group is being examined.
 update task_groups set held = null where task_group = any (array(
   select task_group from task_groups where queue = :queue and held = :resource and held > ''
-    and (cast(:lanes as text) is null
-         or lane in (select json_array_elements_text(cast(:lanes as json))::bigint))
+  order by priority desc, turn limit :limit for no key update skip locked) || array(
+  select g.task_group from limit_states s join (values ('*!'), ('*/'), ('*+'), ('*~')) k (mark) on true
+    join lateral (
+      select task_group from task_groups
+      where queue = :queue and held = :resource || k.mark and held > '' and rank is not null
+      order by rank limit :limit for no key update skip locked) g on true
+  where s.queue = :queue and s.resource = :resource and s.kind = '' and s.more = 1));
+
+-- name: reopen_held
+-- Reopen the first groups that are held under a key without a line, in some lanes.
+update task_groups set held = null where task_group = any (array(
+  select task_group from task_groups g where queue = :queue and held = :key and held > ''
+    and (cast(:lanes as text) is null or g.lane in (select json_array_elements_text(cast(:lanes as json))::bigint))
   order by priority desc, turn limit :limit for no key update skip locked));
 
--- name: end_more
--- Whether even more wait for it.
-update limit_states set more = (
-  select count(*) from (
-    select from task_groups where queue = :queue and held = :resource and held > '' limit 1) g)
-where queue = :queue and resource = :resource and kind = '';
+-- name: reopen_line
+-- Reopen the first groups of a line, up to a rank, in some lanes.
+update task_groups set held = null where task_group = any (array(
+  select task_group from task_groups g where queue = :queue and held = :key and held > '' and rank <= :rank
+    and (cast(:lanes as text) is null or g.lane in (select json_array_elements_text(cast(:lanes as json))::bigint))
+  order by rank limit :limit for no key update skip locked));
+
+-- name: flag_lines
+-- Lock some resources (a sorted JSON array), and set `more` for those that have a line. A row that it had to wait for is
+-- only locked.
+update limit_states set more = coalesce((
+  select 1 from task_groups g where g.queue = :queue and g.held > limit_states.resource || '*' and g.held < limit_states.resource || '+' and g.held > ''
+  limit 1), more)
+where ctid = any (array(
+  select s.ctid from json_array_elements_text(cast(:resources as json)) j (value) join lateral (
+    select ctid from limit_states where queue = :queue and resource = j.value and kind = '' for no key update) s on true));
+
+-- name: reopen_lines
+-- Reopen the first groups of each line of some resources (a JSON array).
+update task_groups set held = null where task_group = any (array(
+  select g.task_group from json_array_elements_text(cast(:resources as json)) n (value)
+    join (values ('*!'), ('*/'), ('*+'), ('*~')) k (mark) on true
+    join lateral (
+      select task_group from task_groups
+      where queue = :queue and held = n.value || k.mark and held > '' and rank is not null
+      order by rank limit :limit for no key update skip locked) g on true));
+
+-- name: recheck_lines
+-- Make every resource of a queue that has a line due now.
+update limit_states set due = :now where queue = :queue and kind = '' and resource = any (array(
+  select distinct left(held, -2) from task_groups
+  where queue = :queue and held > '' and rank is not null and held like '%*_'));
 
 -- name: open_groups
 -- rows: as arrays
@@ -74,19 +117,29 @@ with changed as (
     :created_at::bigint[]) v (queue, kind, effect, priority, uses, created_at)
     join lanes l on l.queue = v.queue and l.kind = v.kind collate "C" and l.effect = v.effect
   order by l.lane, v.priority, v.uses
-  on conflict (lane, priority, uses) do update set held = null
+  on conflict (lane, priority, md5(uses)) do update set held = null
   returning 1)
 select 1 / (count(*) = cardinality(:queue::bigint[]))::int as all_of_them from changed;
 
 -- name: next_groups
 -- row: GroupRow
--- The groups of some lanes (a JSON array) that go first: priority, then whose turn was longest ago. The first of each lane,
--- then the first of those.
-select g.* from json_array_elements_text(cast(:lanes as json)) j (value)
-  join lateral (
-    select * from task_groups where lane = j.value::bigint and held is null
-    order by priority desc, turn, task_group limit :limit for no key update skip locked) g on true
-order by g.priority desc, g.turn, g.task_group limit :limit;
+-- The open groups of some lanes (a JSON array) that go first: priority, then whose turn was longest ago. `skip` (a JSON
+-- array, or null) has pairs of a marked resource and a rank: groups that name it and rank after that are left out.
+select g.task_group, g.lane, g.priority, g.uses, g.turn, (
+    select lpad((1000 - i.priority)::text, 4, '0') || lpad(i.created_at::text, 20, '0') || i.task_id from tasks i
+    where i.lane + 0 = g.lane and (md5(i.uses), i.uses) = (md5(g.uses), g.uses) and i.priority = g.priority and i.state = 0 and i.due is null
+      and i.uses is not null order by i.created_at, i.task_id limit 1) as head
+from (
+  select n.* from json_array_elements_text(cast(:lanes as json)) j (value) join lateral (
+    select * from task_groups o where lane = j.value::bigint and held is null and (cast(:skip as text) is null or not exists (
+      select from json_array_elements(cast(:skip as json)) s (value)
+      where strpos(',' || substr(o.uses, 2), s.value ->> 0) > 0 and (
+        select lpad((1000 - i.priority)::text, 4, '0') || lpad(i.created_at::text, 20, '0') || i.task_id from tasks i
+        where i.lane + 0 = o.lane and (md5(i.uses), i.uses) = (md5(o.uses), o.uses) and i.priority = o.priority and i.state = 0 and i.due is null
+          and i.uses is not null order by i.created_at, i.task_id limit 1) > s.value ->> 1))
+    order by priority desc, turn, task_group limit :limit for no key update of o skip locked) n on true
+  order by n.priority desc, n.turn, n.task_group limit :limit) g
+order by g.priority desc, g.turn, g.task_group;
 
 -- name: first_in_groups
 -- row: ReadyRow
@@ -97,7 +150,7 @@ from (
     null::bigint as expires_at, null::bigint as hard_expires_at
   from json_array_elements_text(cast(:groups as json)) j (value) join task_groups g on g.task_group = j.value::bigint
     join lateral (
-      select * from tasks i where i.lane = g.lane and i.uses = g.uses and i.priority = g.priority and i.state = 0
+      select * from tasks i where i.lane + 0 = g.lane and (md5(i.uses), i.uses) = (md5(g.uses), g.uses) and i.priority = g.priority and i.state = 0
         and i.due is null and i.uses is not null
       order by i.created_at, i.task_id limit :limit for no key update skip locked) t on true
     join lanes l on l.lane = t.lane
@@ -111,7 +164,7 @@ with changed as (
   update task_groups g set turn = case when v.turn is null then g.turn else greatest(v.turn, (
     select 1 + o.turn from task_groups o where o.lane = g.lane and o.priority = g.priority and o.held is null
     order by o.turn desc limit 1)) end, held = coalesce(v.held, case when (
-    select 1 from tasks t where t.lane = g.lane and t.uses = g.uses and t.priority = g.priority and t.state = 0
+    select 1 from tasks t where t.lane + 0 = g.lane and (md5(t.uses), t.uses) = (md5(g.uses), g.uses) and t.priority = g.priority and t.state = 0
       and t.due is null and t.uses is not null limit 1) is null then '' end)
   from unnest(:turn::bigint[], :held::text[], :task_group::bigint[]) v (turn, held, task_group)
   where g.task_group = v.task_group
@@ -121,44 +174,117 @@ select 1 / (count(*) = cardinality(:task_group::bigint[]))::int as all_of_them f
 -- name: groups_passed_over
 -- row: Scalar
 -- Whether others hold a group of some lanes (a JSON array) just now, so that a claim which found none has passed over it;
--- `seen` is a JSON array of the groups that this transaction has looked at.
+-- `seen` is a JSON array of the groups that this transaction has looked at. For `skip` see `next_groups`.
 select count(*) as value from (
   select from json_array_elements_text(cast(:lanes as json)) j (value)
     join lateral (
-      select task_group from task_groups where lane = j.value::bigint and held is null
+      select task_group from task_groups o where lane = j.value::bigint and held is null and (cast(:skip as text) is null or not exists (
+      select from json_array_elements(cast(:skip as json)) s (value)
+      where strpos(',' || substr(o.uses, 2), s.value ->> 0) > 0 and (
+        select lpad((1000 - i.priority)::text, 4, '0') || lpad(i.created_at::text, 20, '0') || i.task_id from tasks i
+        where i.lane + 0 = o.lane and (md5(i.uses), i.uses) = (md5(o.uses), o.uses) and i.priority = o.priority and i.state = 0 and i.due is null
+          and i.uses is not null order by i.created_at, i.task_id limit 1) > s.value ->> 1))
       order by priority desc, turn, task_group limit json_array_length(cast(:seen as json)) + 1) g
     on g.task_group not in (select json_array_elements_text(cast(:seen as json))::bigint) limit 1) p;
 
 -- name: close_groups
--- A resource lets no group start that uses it together with others, or alone (as it stands in `uses`, with its quotes).
--- What somebody has locked is looked at once more.
-update task_groups set held = :resource where task_group = any (array(
-  select task_group from task_groups
-  where queue = :queue and held is null and (strpos(uses, :together) > 0 or strpos(uses, :alone) > 0)
-  order by task_group for no key update skip locked));
+-- Hold all open groups that name a marked resource and rank after `after`, under a key. A locked group is being examined.
+update task_groups g set held = :key, rank = (
+    select lpad((1000 - i.priority)::text, 4, '0') || lpad(i.created_at::text, 20, '0') || i.task_id from tasks i
+    where i.lane + 0 = g.lane and (md5(i.uses), i.uses) = (md5(g.uses), g.uses) and i.priority = g.priority and i.state = 0 and i.due is null
+      and i.uses is not null order by i.created_at, i.task_id limit 1)
+where task_group = any (array(
+  select task_group from task_groups o
+  where lane = any (array(select lane from lanes where queue = :queue)) and held is null
+    and strpos(',' || substr(uses, 2), :needle) > 0 and (
+    select lpad((1000 - i.priority)::text, 4, '0') || lpad(i.created_at::text, 20, '0') || i.task_id from tasks i
+    where i.lane + 0 = o.lane and (md5(i.uses), i.uses) = (md5(o.uses), o.uses) and i.priority = o.priority and i.state = 0 and i.due is null
+      and i.uses is not null order by i.created_at, i.task_id limit 1) > :after
+  for no key update of o skip locked));
+
+-- name: line_up_group
+-- rows: as arrays
+-- Hold some open groups in a line, each by the rank of its first task. (`held is null` would walk the index of open groups.)
+with changed as (
+  update task_groups g set held = v.held, rank = (
+    select lpad((1000 - i.priority)::text, 4, '0') || lpad(i.created_at::text, 20, '0') || i.task_id from tasks i
+    where i.lane + 0 = g.lane and (md5(i.uses), i.uses) = (md5(g.uses), g.uses) and i.priority = g.priority and i.state = 0
+      and i.due is null and i.uses is not null order by i.created_at, i.task_id limit 1)
+  from unnest(:held::text[], :task_group::bigint[]) v (held, task_group)
+  where g.task_group = v.task_group and num_nulls(g.held) = 1)
+select 1 as all_of_them;
 
 -- name: limit_state
 -- row: LimitStateRow
 -- How far one thing is used, and whether it is paused: one verb at a time decides by that.
 select * from limit_states where queue = :queue and resource = :resource and kind = :kind for no key update;
 
--- name: held_back_of
+-- name: open_groups_with_tasks
+-- row: WaitingGroup
+-- The first open groups of some lanes (a JSON array) that have a ready task. For `skip` see `next_groups`.
+select g.task_group, g.lane, g.priority, g.uses, g.turn, (
+    select lpad((1000 - i.priority)::text, 4, '0') || lpad(i.created_at::text, 20, '0') || i.task_id from tasks i
+    where i.lane + 0 = g.lane and (md5(i.uses), i.uses) = (md5(g.uses), g.uses) and i.priority = g.priority and i.state = 0 and i.due is null
+      and i.uses is not null order by i.created_at, i.task_id limit 1) as head, (
+    select case when i.not_before > i.updated_at then i.not_before else i.updated_at end from tasks i
+    where i.lane + 0 = g.lane and (md5(i.uses), i.uses) = (md5(g.uses), g.uses) and i.priority = g.priority and i.state = 0 and i.due is null
+      and i.uses is not null order by i.created_at, i.task_id limit 1) as since
+from (
+  select n.* from json_array_elements_text(cast(:lanes as json)) j (value) join lateral (
+    select * from task_groups o where lane = j.value::bigint and held is null and (
+        select 1 from tasks i where i.lane + 0 = o.lane and (md5(i.uses), i.uses) = (md5(o.uses), o.uses) and i.priority = o.priority and i.state = 0
+          and i.due is null and i.uses is not null order by i.created_at, i.task_id limit 1) = 1 and (cast(:skip as text) is null or not exists (
+      select from json_array_elements(cast(:skip as json)) s (value)
+      where strpos(',' || substr(o.uses, 2), s.value ->> 0) > 0 and (
+        select lpad((1000 - i.priority)::text, 4, '0') || lpad(i.created_at::text, 20, '0') || i.task_id from tasks i
+        where i.lane + 0 = o.lane and (md5(i.uses), i.uses) = (md5(o.uses), o.uses) and i.priority = o.priority and i.state = 0 and i.due is null
+          and i.uses is not null order by i.created_at, i.task_id limit 1) > s.value ->> 1))
+    order by priority desc, turn, task_group limit :limit) n on true
+  order by n.priority desc, n.turn, n.task_group limit :limit) g;
+
+-- name: held_groups_with_tasks
+-- row: WaitingGroup
+-- Some closed groups of some lanes (a JSON array) that have a ready task.
+select g.task_group, g.lane, g.priority, g.uses, g.turn, (
+    select lpad((1000 - i.priority)::text, 4, '0') || lpad(i.created_at::text, 20, '0') || i.task_id from tasks i
+    where i.lane + 0 = g.lane and (md5(i.uses), i.uses) = (md5(g.uses), g.uses) and i.priority = g.priority and i.state = 0 and i.due is null
+      and i.uses is not null order by i.created_at, i.task_id limit 1) as head, (
+    select case when i.not_before > i.updated_at then i.not_before else i.updated_at end from tasks i
+    where i.lane + 0 = g.lane and (md5(i.uses), i.uses) = (md5(g.uses), g.uses) and i.priority = g.priority and i.state = 0 and i.due is null
+      and i.uses is not null order by i.created_at, i.task_id limit 1) as since
+from task_groups g
+where g.queue = :queue and g.held > '' and g.lane in (select json_array_elements_text(cast(:lanes as json))::bigint)
+  and (
+        select 1 from tasks i where i.lane + 0 = g.lane and (md5(i.uses), i.uses) = (md5(g.uses), g.uses) and i.priority = g.priority and i.state = 0
+          and i.due is null and i.uses is not null order by i.created_at, i.task_id limit 1) = 1
+limit :limit;
+
+-- name: tasks_held_back
 -- row: Scalar
--- How many tasks of a queue that could start by themselves may not, counted up to a bound: those of some kinds (a JSON
--- array; null: all), and those that wait for a resource.
+-- How many claimable tasks are in some lanes, plus those in some groups that rank after a rank, each up to a bound.
 select (select count(*) from (
-    select from lanes l join tasks t on t.lane = l.lane and t.state = 0 and t.due is null
-    where l.queue = :queue and (cast(:kinds as text) is null
-      or l.kind in (select json_array_elements_text(cast(:kinds as json)))) limit :limit) k)
+    select from json_array_elements_text(cast(:lanes as json)) j (value)
+      join lateral (select from tasks where lane = j.value::bigint and state = 0 and due is null limit :limit) t on true
+    limit :limit) k)
   + (select count(*) from (
-    select from task_groups g join lanes l on l.lane = g.lane
-      join tasks t on t.lane = g.lane and t.uses = g.uses and t.priority = g.priority and t.state = 0
-        and t.due is null and t.uses is not null
-    where g.queue = :queue and g.held > '' and cast(:kinds as text) is not null
-      and l.kind not in (select json_array_elements_text(cast(:kinds as json))) limit :limit) users) as value;
+    select from json_array_elements(cast(:groups as json)) j (value)
+      join lateral (select * from task_groups where task_group = (j.value ->> 0)::bigint limit 1) g on true
+      join lateral (
+        select from tasks i where i.lane + 0 = g.lane and (md5(i.uses), i.uses) = (md5(g.uses), g.uses) and i.priority = g.priority and i.state = 0
+          and i.due is null and i.uses is not null
+          and lpad((1000 - i.priority)::text, 4, '0') || lpad(i.created_at::text, 20, '0') || i.task_id > j.value ->> 1
+        order by i.created_at, i.task_id limit :limit) t on true
+    limit :limit) users) as value;
+
+-- name: states_named
+-- row: LimitStateRow
+-- The usage of some resources (a JSON array of names), without locking them.
+select s.* from json_array_elements_text(cast(:resources as json)) j (value) join lateral (
+  select * from limit_states where queue = :queue and resource = j.value and kind = '' limit 1) s on true;
 
 -- name: limit_queue
--- From now on claims of the queue look at limits: 1 of what its tasks use, 2 also of itself and its kinds.
+-- From now on claims of the queue look at limits: 1 of what its tasks use, 2 also of itself and its kinds, 3 also
+-- at reservations.
 update queues set limited = greatest(limited, :limited) where queue = :queue;
 
 -- name: next_grouped
@@ -172,11 +298,10 @@ select r.*, b.sha256, convert_to(b.brief, 'UTF8') as brief, b.traceparent, g.tas
     order by o.priority desc, o.created_at, o.task_id limit 1), 0) as is_second,
   (select json_agg(json_build_array(s.queue, s.resource, s.kind, s.leased, s.alone, s.inside, s.started,
      s.paused_until, s.reason, s.due, s.more))::text
-   from (
-     select * from limit_states
-     where queue = g.queue and kind = ''
-       and resource = any (array(select substr(u, 2) from json_array_elements_text(g.uses::json) u))
-     order by resource for no key update) s) as states
+   from (select distinct substr(u, 2) collate "C" as name from json_array_elements_text(g.uses::json) u order by 1) n
+     join lateral (
+       select * from limit_states where queue = g.queue and resource = n.name and kind = '' for no key update) s on true
+  ) as states
 from (
   select n.* from json_array_elements_text(cast(:lanes as json)) j (value)
     join lateral (
@@ -184,7 +309,7 @@ from (
       order by priority desc, turn, task_group limit 1 for no key update skip locked) n on true
   order by n.priority desc, n.turn, n.task_group limit 1) g
   join lateral (
-    select * from tasks i where i.lane = g.lane and i.uses = g.uses and i.priority = g.priority and i.state = 0
+    select * from tasks i where i.lane + 0 = g.lane and (md5(i.uses), i.uses) = (md5(g.uses), g.uses) and i.priority = g.priority and i.state = 0
       and i.due is null and i.uses is not null
     order by i.created_at, i.task_id limit 1 for no key update skip locked) t on true
   join lateral (
@@ -192,3 +317,59 @@ from (
       null::bigint as expires_at, null::bigint as hard_expires_at
     from lanes l where l.lane = t.lane) r on true
   left join briefs b on b.serial = t.serial;
+
+-- name: add_lock_requests
+-- Record the locks that ready tasks need: a JSON array of pairs of a task's id and a marked resource.
+insert into lock_requests (task_id, marked, lane, rank)
+select t.task_id, j.value ->> 1, t.lane, lpad((1000 - t.priority)::text, 4, '0') || lpad(t.created_at::text, 20, '0') || t.task_id
+from json_array_elements(cast(:requests as json)) j (value)
+  join lateral (select * from tasks where task_id = j.value ->> 0 limit 1) t on true
+on conflict (task_id, marked) do update set lane = excluded.lane, rank = excluded.rank;
+
+-- name: remove_lock_requests
+-- rows: as arrays
+-- Remove those of some lock requests that exist.
+with removed as (
+  delete from lock_requests where ctid = any (array(
+    select (select ctid from lock_requests where task_id = v.task_id and marked = v.marked)
+    from unnest(:task_id::text[], :marked::text[]) v (task_id, marked))))
+select 1 as all_of_them;
+
+-- name: first_lock_requests
+-- row: NamedRank
+-- The rank of the first request for each of some marked resources in some lanes, or null. Paused tasks are left out.
+select k.value as name, (
+  select min(f.rank) from json_array_elements_text(cast(:lanes as json)) n (value) join lateral (
+    select r.rank from lock_requests r
+    where r.lane = n.value::bigint and r.marked = k.value and (
+      select t.state = 0 and t.due is null and not exists (
+        select from json_array_elements_text(t.uses::json) u (value)
+        where (select s.paused_until from limit_states s
+               where s.queue = t.queue and s.resource = substr(u.value, 2) and s.kind = '') > :now
+          and (left(u.value, 1) = '+'
+            or (select true from lock_requests o where o.task_id = r.task_id and o.marked = u.value)))
+      from tasks t where t.task_id = r.task_id)
+    order by r.rank limit 1) f on true) as rank
+from json_array_elements_text(cast(:marked as json)) k (value);
+
+-- name: groups_wrong
+-- row: Wrong
+-- Ready tasks that no claim would find, because their group is missing or passes for empty.
+select 'task ' || t.task_id as thing, 'is ready, and no claim looks at it' as says
+from tasks t
+where t.state = 0 and t.due is null and t.uses is not null and (
+  select coalesce(g.held <> '', true) from task_groups g where g.lane = t.lane and g.priority = t.priority
+    and (md5(g.uses), g.uses) = (md5(t.uses), t.uses)) is not true;
+
+-- name: resources_with_more
+-- row: LimitStateRow
+-- Resources that may hold groups which can start now.
+select * from limit_states where queue = :queue and more = 1 order by resource;
+
+-- name: queues_active
+-- row: Scalar
+-- The queues that have an event of some types (a JSON array) after an instant, among the last `limit` events.
+select distinct e.queue as value from events e
+where e.type = any (array(select json_array_elements_text(cast(:types as json))::bigint)) and e.seq > coalesce((
+  select seq from events where seq > (select max(seq) from events) - :limit and at <= :since order by seq desc limit 1),
+  (select max(seq) from events) - :limit);

@@ -9,14 +9,14 @@ Why: docs/decisions/limits.md#a-claim-looks-at-groups
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Protocol
 
 from msgspec import Struct
 
 from tessera.core.limits import GROUPS_LOOKED_AT_AGAIN
-from tessera.limits import resources
-from tessera.limits.resources import ALONE, INSIDE, TOGETHER
+from tessera.limits import reservations, resources
+from tessera.limits.resources import ALONE, INSIDE, TOGETHER, USED_INSIDE
 from tessera.queue.rows import QueueRow
 from tessera.storage.port import Transaction
 
@@ -24,6 +24,8 @@ from tessera.storage.port import Transaction
 class ReadyTask(Protocol):
     """A task that may be leased, new or not."""
 
+    @property
+    def task_id(self) -> str: ...
     @property
     def queue(self) -> int: ...
     @property
@@ -76,24 +78,29 @@ class Freed(Struct, frozen=True):
     leased: int
     alone: int
     inside: int
-    lanes: str | None = None
     limit: int = GROUPS_LOOKED_AT_AGAIN
 
 
-def unlimited(tx: Transaction, new: Iterable[Using]) -> list[int]:
-    """Queues whose claims look at no limits yet, but have to: some tasks that are new there are the first
-    that use something.
+def unlimited(tx: Transaction, new: Iterable[Using]) -> list[tuple[int, int]]:
+    """Return the queues whose claims have to check more because of some new tasks, each with the value that
+    its `limited` must have.
     """
-    if not (queues := {task.queue for task in new if task.uses is not None}):
+    needed: dict[int, int] = {}
+    for task in new:
+        if resources.has_lock(task.uses):
+            needed[task.queue] = reservations.LOCKING
+        elif task.uses is not None:
+            needed.setdefault(task.queue, 1)
+    if not needed:
         return []
-    rows: list[QueueRow] = [tx.one("queue_numbered", queue=queue) for queue in sorted(queues)]
-    return [row.queue for row in rows if not row.limited]
+    rows: list[QueueRow] = [tx.one("queue_numbered", queue=queue) for queue in sorted(needed)]
+    return [(row.queue, needed[row.queue]) for row in rows if row.limited < needed[row.queue]]
 
 
-def limit(tx: Transaction, queues: Iterable[int]) -> None:
-    """Let the claims of some queues look at limits from now on."""
-    for queue in queues:
-        tx.write("limit_queue", queue=queue, limited=1)
+def limit(tx: Transaction, queues: Iterable[tuple[int, int]]) -> None:
+    """Write what `unlimited` returned."""
+    for queue, limited in queues:
+        tx.write("limit_queue", queue=queue, limited=limited)
 
 
 def added(tx: Transaction, new: Iterable[ReadyTask]) -> None:
@@ -108,7 +115,7 @@ def added(tx: Transaction, new: Iterable[ReadyTask]) -> None:
         tx.save_any("add_limit_state", sorted(used))
 
 
-def ready(tx: Transaction, tasks: Iterable[ReadyTask]) -> None:
+def ready(tx: Transaction, tasks: Sequence[ReadyTask]) -> None:
     """Some tasks may be leased from now on: to be said of each that becomes ready and has no delay, or that
     moves to another queue, kind or priority while it is.
     """
@@ -119,6 +126,7 @@ def ready(tx: Transaction, tasks: Iterable[ReadyTask]) -> None:
             opened.setdefault(group, Opened(*group, task.created_at))
     if opened:
         tx.save_all("open_groups", list(opened.values()))
+        reservations.request(tx, tasks)
 
 
 def freed(tx: Transaction, tasks: Iterable[Using]) -> None:
@@ -127,7 +135,8 @@ def freed(tx: Transaction, tasks: Iterable[Using]) -> None:
     for task in tasks:
         if task.uses is not None:
             for mark, name in resources.marked(task.uses):
-                counts.setdefault((task.queue, name), {TOGETHER: 0, ALONE: 0, INSIDE: 0})[mark] += 1
+                count = counts.setdefault((task.queue, name), {TOGETHER: 0, ALONE: 0, INSIDE: 0})
+                count[INSIDE if mark == USED_INSIDE else mark] += 1
     if counts:
         rows = [
             Freed(queue, name, one[TOGETHER], one[ALONE], one[INSIDE])

@@ -72,7 +72,7 @@ class NewTasks(Struct, frozen=True):
     task_ids: list[str]
     tasks: list[NewTask]
     lanes: list[tuple[int, str, int]]  # that are missing
-    unlimited: list[int]  # queues whose first tasks that use something are among them
+    unlimited: list[tuple[int, int]]  # see `task_groups.unlimited`
     said: dict[str, str]  # by their events
     other_briefs: list[int]  # places of specs whose tasks are there with other briefs
 

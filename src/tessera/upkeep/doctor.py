@@ -11,9 +11,11 @@ from tessera.core.limits import (
     BUSY_SECONDS_MAX,
     CLOCK_BEHIND_SECONDS,
     DISK_BYTES_SPARE,
+    HELD_BACK_COUNTED_MAX,
     REAP_SECONDS_MAX,
     WAL_BYTES_LARGE,
 )
+from tessera.limits import stalled, waiting
 from tessera.queue.page_queries import AskParked, parked
 from tessera.recall import index
 from tessera.storage.disk_state import READ_ONLY
@@ -208,7 +210,7 @@ def late(times: TimeFigures) -> Iterator[Advice]:
 
 def contents(tx: Transaction, runtime: Runtime) -> list[Advice]:
     """A look: whether everything can be found by its words, and which tasks wait for a person."""
-    advice = list(_waiting(tx, runtime))
+    advice = [*_waiting(tx, runtime), *_queues(tx)]
     if index.left(tx):
         says = "an upgrade has left records and objects that cannot be found by their words yet"
         advice.append(Advice("nouns", "note", says, "run the service, which indexes them, or tessera reap"))
@@ -227,11 +229,31 @@ def _waiting(tx: Transaction, runtime: Runtime) -> Iterator[Advice]:
             f"{asked}{'+' if parks.more else ''} {'task waits' if asked == 1 else 'tasks wait'} for an answer"
         )
         yield Advice("questions", "note", says, "tessera questions list --open, or the page /work")
-    counts = {row.name: row for row in tx.all("counts")}
-    for queue in tx.all("all_queues"):
-        if queue.paused and (ready := counts[queue.name].ready):
-            says = f"queue {queue.name} is paused, with {ready} ready {'task' if ready == 1 else 'tasks'}"
-            yield Advice("queues", "note", says, f"tessera queues resume {queue.name}")
+
+
+def _queues(tx: Transaction) -> Iterator[Advice]:
+    """Report the queues whose ready tasks do not start: paused, stalled, or held back by limits."""
+    queues = tx.all("all_queues")
+    health = {row.name: row for row in tx.all("health", now=tx.now)}
+    stalled_names = stalled.stalled_queues(tx, queues, health)
+    for queue in queues:
+        name = queue.name
+        if not (ready := health[name].ready):
+            continue
+        tasks = f"{ready} ready {'task' if ready == 1 else 'tasks'}"
+        if queue.paused:
+            yield Advice(
+                "queues", "note", f"queue {name} is paused, with {tasks}", f"tessera queues resume {name}"
+            )
+            continue
+        if name in stalled_names:
+            says = f"queue {name} is stalled: it has {tasks}, and no worker has claimed one for "
+            do = "start a worker, with a key that covers the kinds and effect classes of these tasks"
+            yield Advice("queues", "note", f"{says}{stalled.STALLED_SECONDS // 60} minutes or more", do)
+        if held := waiting.held_back(tx, queue):
+            least = "at least " if held == HELD_BACK_COUNTED_MAX < ready else ""
+            says = f"queue {name} has {tasks}, {least}{held} held back by a limit, a pause or a lock"
+            yield Advice("limits", "note", says, f"tessera limits show {name}")
 
 
 def _size(count: int) -> str:

@@ -1,0 +1,173 @@
+"""Reservations keep a task that needs an exclusive lock from starving.
+
+Every ready task has a request for each lock that it needs. A task that conflicts with a request of an earlier
+rank does not start. A request counts only while its task is not paused and a worker claims its lane, so a
+task that nobody will run reserves nothing.
+
+Why: docs/decisions/limits.md#a-waiting-lock-is-reserved
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from typing import Final, Protocol
+
+from msgspec import Struct
+
+from tessera.core.canonical_json import json_text
+from tessera.core.limits import GROUPS_LOOKED_AT_AGAIN, PRIORITY_MAX, SECOND_US
+from tessera.limits import resources
+from tessera.limits.resources import ALONE, INSIDE
+from tessera.limits.rows import LaneRow, NamedRank
+from tessera.queue.rows import QueueRow, TaskRow
+from tessera.storage.port import Transaction
+
+LOCKING: Final = 3  # `limited` of a queue that has had a task with an exclusive lock
+LANE: Final = "*"  # with a lane's number: the resource name under which its last claim is recorded
+LAST: Final = "~"  # sorts after every rank
+NAMES_PER_STATEMENT_MAX: Final = 1_000  # keeps a JSON parameter below the size that D1 accepts
+CLAIM_RECORD_US: Final = 90 * SECOND_US  # when the record of a claim expires, and blocked groups are reopened
+CLAIM_REFRESH_US: Final = 20 * SECOND_US  # a more recent record is not rewritten
+# A record stops counting this long before it expires, so that no claim still relies on it at that moment.
+CLAIM_MARGIN_US: Final = 10 * SECOND_US
+
+
+class Requesting(Protocol):
+    """The fields of a task that identify its lock requests."""
+
+    @property
+    def task_id(self) -> str: ...
+    @property
+    def queue(self) -> int: ...
+    @property
+    def uses(self) -> str | None: ...
+
+
+class Moment(Struct, frozen=True):
+    """A queue and the current time."""
+
+    queue: int
+    now: int
+
+
+class _Request(Struct, frozen=True):
+    task_id: str
+    marked: str
+
+
+class _Lines(Struct, frozen=True):
+    queue: int
+    resources: str
+    limit: int = GROUPS_LOOKED_AT_AGAIN
+
+
+def rank(task: TaskRow) -> str:
+    """Return a text that sorts tasks by priority, age and id. SQL statements build the same text."""
+    return f"{PRIORITY_MAX - task.priority:04}{task.created_at:020}{task.task_id}"
+
+
+def in_parts(items: Sequence[object]) -> Iterable[str]:
+    """Split a list into JSON arrays that each fit into one statement."""
+    size = NAMES_PER_STATEMENT_MAX
+    return (json_text(items[first : first + size]) for first in range(0, len(items), size))
+
+
+class Reservations:
+    """The lock requests of one queue that count, as one transaction sees them."""
+
+    def __init__(self, tx: Transaction, queue: QueueRow, paused_kinds: Collection[str]) -> None:
+        self._tx = tx
+        self._queue = queue.queue
+        lanes: list[LaneRow] = tx.all("lanes_of_queue", queue=queue.queue) if queue.limited == LOCKING else []
+        self._requesting = [lane for lane in lanes if lane.has_requests]
+        self._paused = {lane.lane for lane in lanes if lane.kind in paused_kinds}
+        self._counting = {
+            lane.lane for lane in self._requesting if tx.now < (lane.claimed_until or 0) - CLAIM_MARGIN_US
+        } - self._paused
+        self._claimed: set[int] = set()
+        self._first: dict[str, str] = {}  # by marked resource
+
+    def note_claim(self, lanes: Collection[int]) -> None:
+        """Note that a worker is claiming from some lanes, so that their requests count."""
+        self._claimed.update(lane.lane for lane in self._requesting if lane.lane in lanes)
+        if new := self._claimed - self._counting - self._paused:
+            self._counting |= new
+            self._read(sorted(self._first))
+
+    def read(self, used: Iterable[tuple[str, str]]) -> None:
+        """Read the requests that conflict with some uses, each a mark and a resource."""
+        if self._requesting:
+            wanted = {one for mark, name in used for one in _conflicting(mark, name)}
+            self._read(sorted(wanted - self._first.keys()))
+
+    def first(self, mark: str, name: str) -> str:
+        """Return the rank of the first request that conflicts with a use that was read, or `LAST`."""
+        return min(self._first[one] for one in _conflicting(mark, name)) if self._requesting else LAST
+
+    def write(self) -> None:
+        """Record the claims that were noted."""
+        due = self._tx.now + CLAIM_RECORD_US
+        for lane in self._requesting:
+            if lane.lane in self._claimed and (lane.claimed_until or 0) <= due - CLAIM_REFRESH_US:
+                self._tx.write("note_lane_claimed", queue=self._queue, resource=f"{LANE}{lane.lane}", due=due)
+                self._tx.alarm(self._queue, due)
+
+    def _read(self, marked: Sequence[str]) -> None:
+        self._first |= dict.fromkeys(marked, LAST)
+        if self._counting:
+            lanes = json_text(sorted(self._counting))
+            for part in in_parts(marked):
+                rows: list[NamedRank] = self._tx.all(
+                    "first_lock_requests", marked=part, lanes=lanes, now=self._tx.now
+                )
+                self._first |= {row.name: row.rank or LAST for row in rows}
+
+
+def request(tx: Transaction, tasks: Iterable[Requesting]) -> None:
+    """Record the locks that some tasks need. Their rows are written, and they are claimable."""
+    requests = [(task.task_id, mark + name) for task in tasks for mark, name in _locks(task)]
+    for part in in_parts(requests):
+        tx.write("add_lock_requests", requests=part)
+
+
+def fulfil(tx: Transaction, tasks: Iterable[Requesting]) -> None:
+    """Remove the requests of tasks that have been leased, and so hold their locks now."""
+    if requests := [_Request(task.task_id, mark + name) for task in tasks for mark, name in _locks(task)]:
+        tx.save_any("remove_lock_requests", requests)
+
+
+def withdraw(tx: Transaction, tasks: Sequence[Requesting]) -> None:
+    """Remove the requests of ready tasks that end or are edited, and reopen the groups that waited behind
+    them.
+    """
+    locked: dict[int, set[str]] = {}
+    for task in tasks:
+        for _, name in _locks(task):
+            locked.setdefault(task.queue, set()).add(name)
+    if not locked:
+        return
+    fulfil(tx, tasks)
+    for queue, names in sorted(locked.items()):
+        for part in in_parts(sorted(names)):
+            # On PostgreSQL the first statement waits for concurrent claims; the others then see their lines.
+            for statement in ("flag_lines", "flag_lines", "reopen_lines"):
+                tx.save_any(statement, [_Lines(queue, part)])
+        tx.ready(queue)
+
+
+def recheck(tx: Transaction, queue: int) -> None:
+    """Have the next claim reopen every line of a queue, because requests may have stopped counting."""
+    tx.save_any("recheck_lines", [Moment(queue, tx.now)])
+    tx.alarm(queue, tx.now)
+    tx.ready(queue)
+
+
+def _locks(task: Requesting) -> list[tuple[str, str]]:
+    if task.uses is None or not resources.has_lock(task.uses):
+        return []
+    return [(mark, name) for mark, name in resources.marked(task.uses) if mark in (ALONE, INSIDE)]
+
+
+def _conflicting(mark: str, name: str) -> tuple[str, ...]:
+    """Return the requests that conflict with one use of a resource."""
+    return (ALONE + name, INSIDE + name) if mark == ALONE else (ALONE + name,)

@@ -1,0 +1,64 @@
+"""The one definition of a stalled queue, shared by `health`, `doctor`, `top`, the web UI and alerts.
+
+A queue is stalled when it has a task that could be claimed, no live lease, and no worker has claimed or ended
+a lease for some time. Tasks that a pause, a limit or a lock holds back never make it stalled.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from tessera.core.canonical_json import json_text
+from tessera.core.limits import SECOND_US
+from tessera.core.names import EVENT_NUMBER
+from tessera.limits import waiting
+from tessera.limits.capacity import Capacity
+from tessera.queue.rows import HealthRow, QueueRow
+from tessera.storage.port import Transaction
+
+STALLED_SECONDS: Final = 300  # an alert rule sets its own duration
+EVENTS_SEARCHED_MAX: Final = 200_000
+# Events after which a queue has not been idle: a worker was there, or could not be until then.
+ACTIVITY: Final = frozenset(
+    EVENT_NUMBER[name] for name in ("claimed", "submitted", "released", "parked", "split", "queue_resumed")
+)
+
+
+def idle_since(tx: Transaction, queue: QueueRow, health: HealthRow) -> int | None:
+    """Return since when a queue without a live lease has had a claimable task, or None.
+
+    The queue is stalled once both this instant and its last `ACTIVITY` are old enough.
+    """
+    if queue.paused or not health.ready or health.leased > health.expired_leases:
+        return None
+    if not queue.limited:
+        return health.oldest_ready_at
+    capacity = Capacity(tx, queue, locking=False)
+    free, blocked = waiting.split_lanes(tx, queue, capacity)
+    groups = waiting.claimable(tx, queue, capacity, json_text([lane.lane for lane in free]))
+    instants = [group.since for group in groups]
+    if blocked:
+        instants += [tx.one("ready_in_lane_since", lane=lane.lane).value for lane in free]
+    elif health.oldest_ready_at is not None:
+        instants.append(health.oldest_ready_at)
+    oldest = min(filter(None, instants), default=None)
+    if oldest is None:
+        return None
+    pauses = (usage.row.paused_until or 0 for usage in capacity.usages.values())
+    return max([oldest, *(until for until in pauses if until <= tx.now)])
+
+
+def stalled_queues(tx: Transaction, queues: Iterable[QueueRow], health: Mapping[str, HealthRow]) -> list[str]:
+    """Return the names of those queues that have been stalled for `STALLED_SECONDS`."""
+    since = tx.now - STALLED_SECONDS * SECOND_US
+    idle = [
+        queue
+        for queue in queues
+        if queue.name in health and (idle_since(tx, queue, health[queue.name]) or tx.now) <= since
+    ]
+    if not idle:
+        return []
+    rows = tx.all("queues_active", since=since, types=json_text(sorted(ACTIVITY)), limit=EVENTS_SEARCHED_MAX)
+    active = {row.value for row in rows}
+    return [queue.name for queue in idle if queue.queue not in active]

@@ -1,0 +1,170 @@
+"""The limits of a queue, and how much of each queue, kind and resource is in use."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
+
+import msgspec
+from msgspec import Struct, structs
+
+from tessera.core.canonical_json import json_text
+from tessera.core.limits import NEVER_US, SECOND_US
+from tessera.limits.resources import ALONE, INSIDE, USED_INSIDE
+from tessera.limits.rows import LimitStateRow
+from tessera.storage.port import Transaction
+
+Thing = tuple[str, str]  # what may be limited: a kind and a resource; one of them is empty, for a queue both
+MINUTE_US = 60 * SECOND_US
+
+
+class Rule(Struct, frozen=True, array_like=True):
+    """How many may be leased at once, and how many may start in a minute; None: any number."""
+
+    kind: str
+    resource: str
+    at_once: int | None
+    per_minute: int | None
+
+
+UNLIMITED = Rule("", "", None, None)
+
+
+@lru_cache(maxsize=256)
+def _rules(text: str) -> tuple[Mapping[Thing, Rule], Sequence[Rule]]:
+    """The limits of a queue by what they are about, and those of every resource whose name begins in a
+    certain way, the longest beginning first.
+    """
+    found = msgspec.json.decode(text, type=list[Rule])
+    exact = {(one.kind, one.resource): one for one in found}
+    wide = sorted((one for one in found if one.resource.endswith("*")), key=lambda one: -len(one.resource))
+    return exact, wide
+
+
+@lru_cache(maxsize=65_536)
+def _rule(text: str, kind: str, resource: str) -> Rule:
+    exact, wide = _rules(text)
+    if (found := exact.get((kind, resource))) is not None:
+        return found
+    return next((one for one in wide if resource and resource.startswith(one.resource[:-1])), UNLIMITED)
+
+
+class Rules:
+    """The limits of a queue."""
+
+    def __init__(self, tx: Transaction, queue: int) -> None:
+        self._text: str = tx.one("limits_of", queue=queue).value
+
+    def of(self, kind: str, resource: str) -> Rule:
+        """What counts for a kind, a resource or, without either, for the queue."""
+        return _rule(self._text, kind, resource)
+
+
+class Usage:
+    """How far one thing is used, with what this transaction has started."""
+
+    __slots__ = ("alone", "due", "inside", "leased", "limit", "more", "row", "starts")
+
+    def __init__(self, row: LimitStateRow, limit: Rule, leased: int, now: int) -> None:
+        self.row = row
+        self.limit = limit
+        self.leased, self.alone, self.inside, self.due = leased, row.alone, row.inside, row.due
+        self.more = row.more
+        self.starts: list[tuple[int, int]] = []
+        if limit.per_minute is not None:
+            found = msgspec.json.decode(row.started, type=list[tuple[int, int]])
+            self.starts = [(at, tasks) for at, tasks in found if now < at + MINUTE_US]
+
+    def copy(self) -> Usage:
+        """The same, to try on it what would come of a start."""
+        other = Usage.__new__(Usage)
+        for name in Usage.__slots__:
+            setattr(other, name, getattr(self, name))
+        other.starts = list(self.starts)
+        return other
+
+    def opens_at(self, mark: str, now: int) -> int:
+        """When a task that uses it in a certain way may start: 0: now; `NEVER_US`: once a lease has ended."""
+        if mark == USED_INSIDE:
+            return NEVER_US if self.alone else 0
+        if self.row.paused_until is not None and now < self.row.paused_until:
+            return self.row.paused_until
+        if self.alone or (mark == ALONE and (self.leased or self.inside)):
+            return NEVER_US
+        if mark == INSIDE:
+            return 0
+        if self.limit.at_once is not None and self.leased >= self.limit.at_once:
+            return NEVER_US
+        if self.limit.per_minute is not None:
+            over = 1 + sum(tasks for _, tasks in self.starts) - self.limit.per_minute
+            for at, tasks in self.starts:
+                if over <= 0:
+                    break
+                over -= tasks
+                if over <= 0:
+                    return at + MINUTE_US
+        return 0
+
+    def start(self, mark: str, now: int) -> None:
+        """One more task starts that uses it."""
+        if mark in (INSIDE, USED_INSIDE):
+            self.inside += 1
+            return
+        if mark == ALONE:
+            self.alone += 1
+        else:
+            self.leased += 1
+        if self.limit.per_minute is not None:
+            last, tasks = self.starts[-1] if self.starts else (0, 0)
+            if last // SECOND_US == now // SECOND_US:  # so a minute has no more than 61 entries
+                self.starts[-1] = now, tasks + 1
+            else:
+                self.starts.append((now, 1))
+
+    def recheck_at(self, instant: int) -> None:
+        """Reopen the groups that it holds at this instant, unless that is 0 (now) or `NEVER_US`."""
+        if 0 < instant < NEVER_US and (self.due is None or instant < self.due):
+            self.due = instant
+
+    def used(self) -> Used:
+        """What one start has changed."""
+        row = self.row
+        started = json_text(self.starts) if self.limit.per_minute is not None else "[]"
+        return Used(
+            row.queue, row.resource, self.leased - row.leased, self.alone - row.alone,
+            self.inside - row.inside, started, self.due, row.leased, row.alone, row.inside,
+        )  # fmt: skip
+
+    def after(self) -> LimitStateRow:
+        """The row as it becomes. The leases of a queue and of its kinds are counted, not kept."""
+        counted = not self.row.resource
+        started = json_text(self.starts) if self.limit.per_minute is not None else "[]"
+        return structs.replace(
+            self.row, leased=0 if counted else self.leased, alone=self.alone, inside=self.inside,
+            started=started, due=self.due, more=self.more,
+        )  # fmt: skip
+
+
+def usage_of(tx: Transaction, rules: Rules, row: LimitStateRow) -> Usage:
+    """How far something is used. The leases of a queue and of its kinds are counted, if their number
+    matters.
+    """
+    limit, leased = rules.of(row.kind, row.resource), row.leased
+    if not row.resource and limit.at_once is not None:
+        leased = tx.one("leased_of_kind", queue=row.queue, kind=row.kind).value
+    return Usage(row, limit, leased, tx.now)
+
+
+class Used(Struct, frozen=True):
+    """One more task that uses a resource, and how far that was used before."""
+
+    queue: int
+    resource: str
+    leased: int
+    alone: int
+    inside: int
+    started: str
+    due: int | None
+    was_leased: int
+    was_alone: int
+    was_inside: int
