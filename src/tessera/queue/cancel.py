@@ -14,8 +14,8 @@ from tessera.core.canonical_json import json_text
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidState
 from tessera.core.limits import REASON_BYTES_MAX
-from tessera.core.states import CANCELLED, ENDED, LEASED, STATES
-from tessera.limits import task_groups
+from tessera.core.states import CANCELLED, ENDED, LEASED, READY, STATES
+from tessera.limits import reservations, task_groups
 from tessera.queue import cancelled_jobs, dependencies, tasks, transitions
 from tessera.queue.dependencies import Waiter
 from tessera.queue.models import Cancel, TaskView
@@ -87,6 +87,7 @@ def _cancel_under(
     if leased := [one.serial for one in under if one.state == LEASED]:
         tx.write("end_leases", serials=json_text(leased))
         task_groups.freed(tx, [one for one in under if one.state == LEASED])
+    reservations.withdraw(tx, [one for one in under if one.state == READY])
     for (queue, state), number in Counter((one.queue, one.state) for one in under).items():
         tx.count(queue, state, CANCELLED, number)
     data = json_text({"under": root})

@@ -101,6 +101,7 @@ class Backlog(Answer, frozen=True):
     waiting: int
     parked: int  # at most PARKED_COUNTED_MAX; more of them count as waiting
     held_back: int = 0  # of the ready ones, those that a limit or a pause keeps from starting; at most 1,000
+    needs_effects: dict[str, int] | UnsetType = UNSET  # absent unless the caller's key lacks one
 
 
 class DefineLimit(Model, frozen=True):
@@ -665,6 +666,7 @@ class QueueHealth(Answer, frozen=True):
     cancelled: int
     oldest_ready_age_seconds: float | None
     expired_leases: int
+    stalled: bool = False
 
 
 class Health(Answer, frozen=True):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from msgspec import Raw
+from msgspec import UNSET, Raw
 
 from tessera.access import grants
 from tessera.access.grants import Caller
@@ -14,7 +14,7 @@ from tessera.core.names import EVENT_TYPES, VERSION
 from tessera.core.paging import page_of
 from tessera.core.states import STATE_NUMBER, STATES
 from tessera.core.timestamps import rfc3339
-from tessera.limits import queue_limits
+from tessera.limits import queue_limits, stalled, waiting
 from tessera.lineage import lineages
 from tessera.queue import leases, stored_results
 from tessera.queue import tasks as task_rows
@@ -119,19 +119,26 @@ def backlog(tx: Transaction, runtime: Runtime, caller: Caller, ask: QueueRef) ->
     grants.covers_queue(caller, queue.name)
     row: BacklogRow = tx.one("backlog", queue=queue.queue, parked_max=PARKED_COUNTED_MAX)
     held_back = queue_limits.held_back(tx, queue)
-    return Backlog(queue.name, row.ready, row.leased, row.waiting - row.parked, row.parked, held_back)
+    needs = waiting.needing_effects(tx, caller, queue) if row.ready else {}
+    return Backlog(
+        queue.name, row.ready, row.leased, row.waiting - row.parked, row.parked, held_back, needs or UNSET
+    )
 
 
 def health(tx: Transaction, runtime: Runtime, caller: Caller, ask: Nothing) -> Health:
     """Whether the store answers, and what waits in it. Needs no key."""
-    reaped, in_sight = tx.one("reaper_last_run"), _names(tx, caller)
+    reaped, in_sight = tx.one("reaper_last_run"), task_rows.queues_in_sight(tx, caller)
+    rows: dict[str, HealthRow] = {row.name: row for row in tx.all("health", now=tx.now)}
+    stalled_names = stalled.stalled_queues(tx, in_sight, rows)
     return Health(
         db_ok=tx.writable,
         version=VERSION,
         time=rfc3339(tx.now),
         reaper_last_run=None if reaped is None else rfc3339(reaped.value),
         queues={
-            row.name: _health(row, tx.now) for row in tx.all("health", now=tx.now) if row.name in in_sight
+            queue.name: _health(tx, queue, rows[queue.name], queue.name in stalled_names)
+            for queue in in_sight
+            if queue.name in rows
         },
     )
 
@@ -154,12 +161,13 @@ def _by_queue(rows: list[CountsRow], in_sight: set[str]) -> dict[str, QueueCount
     }
 
 
-def _health(row: HealthRow, now: int) -> QueueHealth:
-    oldest = row.oldest_ready_at
+def _health(tx: Transaction, queue: QueueRow, row: HealthRow, is_stalled: bool) -> QueueHealth:
+    oldest = waiting.oldest_ready_at(tx, queue, row)
     return QueueHealth(
         **{state: getattr(row, state) for state in STATES},
-        oldest_ready_age_seconds=None if oldest is None else (now - oldest) / SECOND_US,
+        oldest_ready_age_seconds=None if oldest is None else (tx.now - oldest) / SECOND_US,
         expired_leases=row.expired_leases,
+        stalled=is_stalled,
     )
 
 

@@ -263,8 +263,8 @@ from queues q left join tasks t on t.queue = q.queue group by q.name order by q.
 -- Every queue's counts, since when its oldest claimable task could be claimed, and how many leases have expired
 -- unsettled. A task became claimable when it last changed, or later, when its delay or backoff was over. None could be
 -- claimed before it was made: so of a priority the first in line counts, and those that were made before that one could
--- be claimed, a thousand of them at most. Of tasks that use something the first of a thousand groups count, those that were
--- served longest ago. A deep queue costs no more.
+-- be claimed, a thousand of them at most. For tasks that use something see limits/waiting.py.
+-- A deep queue costs no more.
 with recursive level (queue, priority) as (
   select queue, (select max(priority) from tasks t
     where t.queue = q.queue and t.state = 0 and t.due is null and t.uses is null)
@@ -287,13 +287,6 @@ with recursive level (queue, priority) as (
       and t.uses is null and t.created_at < f.since
     order by t.created_at, t.task_id limit 1000) o)
   from first f
-  union all
-  select q.queue, (select min(o.since) from (
-    select (select case when t.not_before > t.updated_at then t.not_before else t.updated_at end
-      from tasks t where t.lane = g.lane and t.uses = g.uses and t.priority = g.priority and t.state = 0
-        and t.due is null and t.uses is not null order by t.created_at, t.task_id limit 1) as since
-    from task_groups g where g.queue = q.queue and g.held is null order by g.priority desc, g.turn limit 1000) o)
-  from queues q where q.limited = 1
   union all
   select t.queue, t.due from queues q cross join tasks t
     on t.queue = q.queue and t.due is not null and t.due <= :now and t.state = 0

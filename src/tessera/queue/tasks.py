@@ -18,7 +18,7 @@ from tessera.core.models import NULL
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.states import ENDED, INPUT, LEASED, NEW, READY, WAITING
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
-from tessera.limits import task_groups
+from tessera.limits import reservations, task_groups
 from tessera.lineage import lineages
 from tessera.queue import briefs, event_log, removed_tasks
 from tessera.queue.models import TaskView
@@ -128,6 +128,8 @@ def move_all(
         tx.save_all("insert_lease", after)
     elif ends:
         tx.save_all("end_lease", before)
+    elif came_from == READY:
+        reservations.withdraw(tx, before)
     said = json_text(data) if data else None
     moved: dict[int, int] = {}
     for old, new, key_id in zip(before, after, key_ids, strict=True):
@@ -169,6 +171,8 @@ def edit(tx: Transaction, before: TaskRow, after: TaskRow) -> None:
     exists.
     """
     tx.save("edit_task", after)
+    if before.state == READY:
+        reservations.withdraw(tx, [before])
     if after.queue != before.queue:
         tx.count(before.queue, None, before.state, -1)
         tx.count(after.queue, None, after.state)

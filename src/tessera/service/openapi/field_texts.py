@@ -74,6 +74,8 @@ FIELDS: Final[dict[str, Word]] = {
     "every_seconds": Word(None, "Or every so many seconds, counted from 1970."),
     "expected_version": Word(None, "The version that this one follows. Left out, there must be none."),
     "expired_leases": Word(0, "Leases that have lapsed and are not settled yet."),
+    "stalled": Word(False, "A task could be claimed, but no worker has been active for five minutes."),
+    "needs_effects": Word({"write-repo": 1}, "Ready tasks by each effect class that the caller's key lacks."),
     "expires_at": Word("2026-11-30T09:44:07.000250Z", "When it ends by itself."),
     "failures": Word(0, "How often it failed or lapsed."),
     "feed": Word("news", "The feed's name."),
