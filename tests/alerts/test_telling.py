@@ -174,9 +174,10 @@ def test_a_queue_that_stands_still_is_told(tmp_path: Path, receiver: Receiver) -
             service.enqueue(queue)
         service.post("/v1/queues/pause", {"name": "paused"})
         told = receiver.wait(lambda message: True)
-        assert service.claim("q").status == 200
+        lease = service.claim("q").json
         assert receiver.wait(is_end).data["outcome"] == "claimed from again"
-        service.enqueue("q")
+        held = {name: lease[name] for name in ("task_id", "fencing_token")}
+        assert service.post("/v1/tasks/release", held).status == 200  # a live lease means not stalled
         second = receiver.wait(lambda message: message.id not in (told.id, f"{told.id}_end"))
         listed = service.get("/v1/alerts").json
         assert service.post(f"/v1/alerts/{second.id}/dismiss").status == 200

@@ -35,17 +35,16 @@ from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import ALERT_CHARS_MAX, ALERT_LOG_LINES, ALERTS_PER_LOOK, SECOND_US
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.states import ENDED, STATES
+from tessera.limits import stalled
 from tessera.lineage.lineages import Lineages
 from tessera.queue.page_queries import first_line_at
 from tessera.queue.rows import HealthRow
 from tessera.storage.port import Transaction
 from tessera.triage.causes import cause_of
 
-# What shows that a queue is served, or that its stillness was meant.
-_SERVED: Final = frozenset({EVENT_NUMBER["claimed"], EVENT_NUMBER["queue_resumed"]})
 # What shows that dead tasks may need nobody any more.
 _SETTLED: Final = frozenset({EVENT_NUMBER["requeued"], EVENT_NUMBER["dismissed"]})
-_LOOKED_FOR: Final = json_text(sorted({*_SERVED, *_SETTLED}))
+_LOOKED_FOR: Final = json_text(sorted({*stalled.ACTIVITY, *_SETTLED}))
 _START_US: Final = (
     60 * SECOND_US
 )  # after a start, workers have so long to come back before a queue stands still
@@ -212,7 +211,7 @@ def _served_lately(tx: Transaction, rules: Rules, place: int) -> dict[str, int]:
 
 def _served(happened: list[QueueInLog]) -> dict[str, int]:
     """When somebody last claimed from each queue, or let it go on."""
-    served = (one for one in happened if one.type in _SERVED)
+    served = (one for one in happened if one.type in stalled.ACTIVITY)
     return {one.queue: one.at for one in sorted(served, key=lambda one: one.at)}
 
 
@@ -221,7 +220,7 @@ def _stillness(
     changes: list[Change], over: dict[str, str],
 ) -> None:  # fmt: skip
     """Queues with ready tasks from which nobody claims: which begin to stand still, and which go on."""
-    paused = {queue.name for queue in tx.all("all_queues") if queue.paused}
+    queues = {queue.name: queue for queue in tx.all("all_queues")}
     known = {alert.subject: alert for alert in alerts if alert.about == STALLED}
     health: list[HealthRow] = tx.all("health", now=tx.now)
     for row in health:
@@ -229,13 +228,15 @@ def _stillness(
         if alert is not None and served.get(row.name, 0) > alert.opened_at:
             over[alert.alert_id] = "claimed from again"
             continue
-        if row.oldest_ready_at is None or row.name in paused:
+        queue = queues.get(row.name)
+        if queue is None or (idle_since := stalled.idle_since(tx, queue, row)) is None:
             if alert is not None:
-                over[alert.alert_id] = "paused" if row.name in paused else "nothing is ready any more"
+                why = "no task can be claimed now" if row.ready else "nothing is ready any more"
+                over[alert.alert_id] = "paused" if queue is not None and queue.paused else why
             continue
         if alert is not None:
             continue
-        still = max(row.oldest_ready_at, served.get(row.name, 0))
+        still = max(idle_since, served.get(row.name, 0))
         after = min((one.after_us for one in rules.rules if one.covers(STALLED, row.name)), default=None)
         if after is None or tx.now - still < after or tx.now - since < min(after, _START_US):
             continue
