@@ -281,3 +281,24 @@ def test_a_task_that_succeeded_can_be_run_again_and_followed(bench):
     again = bench.store.requeue(dead)
 
     assert bench.store.task(done, follow=True).task_id == again != done
+
+
+def test_a_successor_from_an_earlier_release_gets_its_predecessors_dependencies(bench):
+    dead_fan_in(bench)
+    at = bench.now()
+    bench.store._call(
+        "import_entries",
+        entries=[
+            {
+                "type": "task", "task_id": "old", "queue": "r", "kind": "k", "effect_class": "read",
+                "priority": 0, "state": "ready", "brief": {}, "created_at": at, "updated_at": at,
+                "requeued_from": "total",
+            }
+        ],
+    )  # fmt: skip
+    bench.store._call("import_entries", entries=[], finish=True)
+
+    lease = bench.claim("r")
+    assert (lease.task_id, [one.output for one in lease.dependencies]) == ("old", [42])
+    bench.fail(lease)
+    assert bench.store.task(bench.store.requeue("total")).depends_on == ["part"]

@@ -61,6 +61,16 @@ class Lineages:
         later = (one for one in reversed(self.members(serial)) if one.serial > serial)
         return next((one for one in later if one.state != CANCELLED), None)
 
+    def with_dependencies(self, task: TaskRow) -> int:
+        """Return the serial of the task whose dependencies apply to this one, normally its own.
+
+        Earlier releases created successors without dependencies, so those use a predecessor's.
+        """
+        if task.dependencies:
+            return task.serial
+        earlier = (one for one in reversed(self.members(task.serial)) if one.serial < task.serial)
+        return next((one.serial for one in earlier if one.dependencies), task.serial)
+
 
 class Listed(Protocol):
     """A row in a list of children or dependencies."""

@@ -70,18 +70,23 @@ class Links:
 
     def lacks_input(self, task: TaskRow, needed: Sequence[Prerequisite]) -> bool:
         """Return whether retention has removed a prerequisite of a task, or the output of a needed one."""
-        return task.serial in self._incomplete or any(
+        sources = [task.serial] if task.dependencies else self.lineages.serials(task.serial)
+        return not self._incomplete.isdisjoint(sources) or any(
             one.task.serial in self._without_output for one in needed
         )
 
     def _load_prerequisites(self, serials: list[int]) -> None:
-        tx, waiters = self._tx, json_text(serials)
-        self._incomplete |= {one.value for one in tx.all("with_missing_inputs", serials=waiters)}
-        if not any(self.rows[serial].children or self.rows[serial].dependencies for serial in serials):
+        tx, rows = self._tx, [self.rows[serial] for serial in serials]
+        lineages = sorted({one for serial in serials for one in self.lineages.serials(serial)})
+        self._incomplete |= {one.value for one in tx.all("with_missing_inputs", serials=json_text(lineages))}
+        heirs = {self.lineages.with_dependencies(row): row.serial for row in rows}
+        if not any(row.children or row.dependencies or row.serial not in heirs for row in rows):
             return
-        links: list[Link] = tx.all("prerequisites_of", serials=waiters)
+        found: list[Link] = tx.all("prerequisites_of", serials=json_text(sorted({*serials, *heirs})))
+        own = set(serials)
+        links = [link for link in found if link.waiter in own or not link.is_child]
         for link in links:
-            self._links[link.waiter].append(link)
+            self._links[heirs.get(link.waiter, link.waiter)].append(link)
         linked = {link.prerequisite for link in links}
         self.lineages.load(linked)
         linked |= set(map(self.lineages.current, linked))

@@ -14,6 +14,7 @@ class Member(Row, frozen=True):
     queue: int
     state: int
     updated_at: int
+    dependencies: int
 
 
 class Link(Row, frozen=True):

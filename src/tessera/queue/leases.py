@@ -94,7 +94,7 @@ def brief_alone(tx: Transaction, task: TaskRow) -> Contents:
 
 def contents(tx: Transaction, task: TaskRow, brief: Brief) -> Contents:
     """What a new lease carries. A plain task's carries nothing but the brief."""
-    if not (task.children or task.dependencies or task.parks or task.parent):
+    if not (task.children or task.dependencies or task.parks or task.parent or task.requeued_from):
         return Contents(brief, None)
     room = LEASE_OUTPUTS_BYTES_MAX
     children: list[Outcome] = []
@@ -103,8 +103,9 @@ def contents(tx: Transaction, task: TaskRow, brief: Brief) -> Contents:
     if task.children:
         rows: list[OutcomeRow] = tx.all("children_of", serial=task.serial)
         children, room = _outcomes(lineages.in_place(tx, rows, children=True), room)
-    if task.dependencies:
-        rows = tx.all("dependencies_of", serial=task.serial)
+    if task.dependencies or task.requeued_from:
+        lineage = lineages.Lineages(tx, [] if task.dependencies else [task.serial])
+        rows = tx.all("dependencies_of", serial=lineage.with_dependencies(task))
         dependencies, room = _outcomes(lineages.in_place(tx, rows, children=False), room)
     if task.parks:
         inputs = [
