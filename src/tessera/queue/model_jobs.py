@@ -20,7 +20,7 @@ from tessera.core.models import NULL
 from tessera.core.paging import page_of
 from tessera.core.states import CANCEL_REQUESTED, DEAD, JOB_ENDED, LEASED
 from tessera.core.timestamps import rfc3339
-from tessera.queue import cancelled_jobs, dependencies, failures, leases, overdue, tasks
+from tessera.queue import cancelled_jobs, dependencies, failures, leases, overdue, removed_tasks, tasks
 from tessera.queue.models import Job, Jobs, KnownJob, ListJobs, RegisterJob, UpdateJob
 from tessera.queue.rows import JobRow, QueueRow, TaskRow
 from tessera.storage.port import Overdue, Transaction
@@ -36,7 +36,7 @@ def register_job(tx: Transaction, runtime: Runtime, caller: Caller, ask: Registe
     """Note a model job under the live lease. The same job again changes nothing; with other particulars it is
     a conflict.
     """
-    task = tasks.known(tx, caller, ask.task_id)
+    task = tasks.known(tx, caller, ask.task_id, refuse_removed=removed_tasks.refuse_held)
     grants.covers_task(caller, tasks.queue_of(tx, task).name, task.kind)
     known: JobRow | None = tx.one("job_named", job_id=ask.job_id)
     if known is not None:

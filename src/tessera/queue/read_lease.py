@@ -12,7 +12,7 @@ from tessera.core.errors import StaleLease
 from tessera.core.states import LEASED
 from tessera.handover import handover
 from tessera.handover.models import Handover
-from tessera.queue import briefs, leases, tasks
+from tessera.queue import briefs, leases, removed_tasks, tasks
 from tessera.queue.models import LeaseText, ReadLease
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
@@ -20,7 +20,7 @@ from tessera.storage.port import Transaction
 
 def read_lease(tx: Transaction, runtime: Runtime, caller: Caller, ask: ReadLease) -> LeaseText:
     """A piece of the JSON text of one part of a live lease, for its holder."""
-    task = tasks.known(tx, caller, ask.task_id)
+    task = tasks.known(tx, caller, ask.task_id, refuse_removed=removed_tasks.refuse_held)
     grants.covers_task(caller, tasks.queue_of(tx, task).name, task.kind)
     if task.state != LEASED or task.fencing_token != ask.fencing_token:
         raise StaleLease
