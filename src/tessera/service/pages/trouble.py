@@ -15,12 +15,12 @@ from tessera.access import grants
 from tessera.access.guard import Guarded
 from tessera.core.limits import PARKED_SHOWN_MAX, SECOND_US, TROUBLE_SECONDS
 from tessera.core.models import Nothing
+from tessera.limits.stalled import STALLED_SECONDS
 from tessera.queue import page_queries
 from tessera.service.answers import Answer
 from tessera.service.pages.visit import PageActions, Visit, drawn
 from tessera.triage.queue_figures import settled_dead
 
-STILL_SECONDS: Final = 300  # for which a claimable task may wait before its queue stands still
 CALLERS_MAX: Final = 1_000  # whose trouble is remembered
 _PARKED = Guarded(page_queries.parked, None)
 _QUEUES = Guarded(page_queries.every_queue, None)
@@ -119,8 +119,7 @@ class Watch:
             StillQueue(name, queue.ready, queue.oldest_ready_age_seconds, name in paused)
             for name, queue in covered.items()
             if queue.oldest_ready_age_seconds is not None
-            and queue.oldest_ready_age_seconds >= STILL_SECONDS
-            and (name in paused or not queue.leased)
+            and (queue.stalled or (name in paused and queue.oldest_ready_age_seconds >= STALLED_SECONDS))
         ]
         return Trouble(
             failures=failures.failures,
