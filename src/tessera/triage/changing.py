@@ -141,7 +141,11 @@ def change(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskChange) ->
         change_id=ask.change_id,
         requeued=requeued,
         cancelled=sorted(cancelled, key=lambda task_id: serials.get(task_id, 0)),
-        dismissed=[str(row.task_id) for row in seen if row.type == EVENT_NUMBER["dismissed"]],
+        dismissed=[
+            str(row.task_id)
+            for row in seen
+            if row.type == EVENT_NUMBER["dismissed"] and msgspec.json.decode(row.data or "")["dismissed"]
+        ],
         next=next_line(tx, until),
         edited=[str(row.task_id) for row in seen if row.type == EVENT_NUMBER["edited"]],
     )
