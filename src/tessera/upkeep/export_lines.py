@@ -13,7 +13,7 @@ from typing import Any, Final
 from msgspec import structs
 
 from tessera.core.canonical_json import strict_json
-from tessera.core.errors import NotFound
+from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.names import VERSION
 from tessera.core.progress import Tell
 from tessera.upkeep.entries import FORMAT
@@ -34,6 +34,7 @@ def exported(
 ) -> Iterator[dict[str, Any]]:
     """The lines of an export."""
     names = None if queues is None else list(queues)
+    check_version(store)
     counts = store.counts()
     if names is not None and (unknown := sorted({*names} - {queue.name for queue in store.queues()})):
         raise NotFound(f"no queue {unknown[0]}")
@@ -66,6 +67,16 @@ def exported(
             tell(what, done, max(total, done))
     not_exported = {name: number for name, number in not_exported.items() if number > 0}
     yield {"type": "end", "lines": lines + 1, "left_out": left_out, "not_exported": not_exported}
+
+
+def check_version(store: Any) -> None:
+    """Raise `InvalidRequest` if the store is behind a service that predates the current format."""
+    try:
+        store.export_entries("pauses", limit=1, format=FORMAT)
+    except InvalidRequest as error:
+        raise InvalidRequest(
+            f"the service does not support export format {FORMAT}: upgrade it, or use a client of its version"
+        ) from error
 
 
 def _pages(store: Any, what: str, queues: list[str] | None) -> Iterator[Exported]:

@@ -19,7 +19,7 @@ from tessera.core.limits import BATCH_BYTES_MAX, IMPORTED_TOGETHER_MAX, INTEGER_
 from tessera.core.models import decode
 from tessera.queue.models import DefineLimit, DefineQueue, QueueConfig
 from tessera.upkeep.entries import FORMAT, read_entry, references
-from tessera.upkeep.export_lines import HEADER
+from tessera.upkeep.export_lines import HEADER, check_version
 from tessera.upkeep.models import Imported
 
 Line = Mapping[str, Any]
@@ -32,6 +32,7 @@ def imported(store: Any, lines: Iterable[Line], tell: Callable[[int], None]) -> 
     number, header = next(numbered, (1, {}))
     with _at_line(number):
         _check_header(header)
+    check_version(store)
     work = _Import(store)
     count, ended = 1, False
     for count, (number, line) in enumerate(numbered, 2):
