@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # make.sh FOLDER: what a user of the `tessera` on the PATH leaves behind, as data for the tests of later versions.
 #
-# FOLDER gets two stores and a backup, a wake store, and a catalog of messages; and in answers/ questions to them, each
-# as a command with what that version answered. The wake service that this starts ends with it. Take a FOLDER that no
-# machine has, for the wake store names it, and pack it with:
+# FOLDER gets three stores, a backup and an export, a wake store, a catalog of messages, and a repository with a stopped
+# swarm; and in answers/ questions to them, each as a command with what that version answered. The services that this
+# starts end with it. Take a FOLDER that no machine has, for the wake store names it, and pack it with:
 #
 #     tar --sort=name --owner=0 --group=0 --numeric-owner -C FOLDER -cJf tests/released/COMMIT.tar.xz .
 set -euo pipefail
+agent=$(realpath "$(dirname "$0")/../swarm/scripted_agent.py")
 mkdir -p "$1/answers" && cd "$1" && here=$PWD
 id() { python3 -c 'import json, sys; print(json.load(sys.stdin)[sys.argv[1]])' "$1"; }
 ask() { # ask NAME COMMAND...: note the command and its answer
@@ -81,6 +82,67 @@ for one in first second; do
 done
 tessera notes add 'naïve 🙂' --task first
 
+# A third store with workflows, and its export.
+export TESSERA_STORE=$here/workflows.db
+put() { tessera enqueue "${queue:-flow}" "$1" '{}' --task-id "$@"; } # put ID OPTION...: a task of its own kind
+take() { tessera claim "${queue:-flow}" --worker w1 --kind "$1" --json > lease.json; task=$(id task_id < lease.json); token=$(id fencing_token < lease.json); }
+succeed() { take "$1" && tessera submit "$task" "$token" "$2" --idempotency-key "$1-key"; }
+fail() { take "$1" && tessera submit "$task" "$token" --failed --error 'a bug'; }
+for one in flow old hollow; do tessera queues define $one --max-attempts 1; done
+tessera instructions set flow 'Be brief.' && tessera instructions set flow 'Add them up.' --kind sum
+queue=old put removed && queue=old succeed removed 1
+queue=hollow put emptied && queue=hollow succeed emptied 1
+put left && put right && succeed left 1 && succeed right 2
+put sum --depends-on left --depends-on right && fail sum
+put parent && take parent
+tessera split "$task" "$token" '[{"brief": {}, "kind": "a", "task_id": "a"}, {"brief": {}, "kind": "b", "task_id": "b"}]'
+succeed a 1 && succeed b 2 && fail parent
+for one in sum parent; do tessera requeue $one && fail $one; done # their successors are dead too
+put total --depends-on left --depends-on right && fail total && tessera requeue total # this one's is ready
+put retried --unique-key retried && take retried
+tessera notes add 'Mind the gap.' --task retried
+tessera heartbeat "$task" "$token" --checkpoint '{"page": 3}'
+for one in 1 2 3 4 5 6 7 8 9; do
+  tessera jobs register "$task" "$token" job-$one --model some-model
+  tessera jobs update job-$one --status completed --cost-usd 0.25
+  tessera records put facts fact-$one $one
+done
+tessera park "$task" "$token" 'How many?' && tessera resume retried 7
+fail retried && tessera requeue retried
+put wide --alone path:src --priority 1 && put narrow --alone path:src/api && put shared --uses account:acme
+tessera enqueue flow picture "{\"blob\": \"$(printf 'A picture.' | tessera blobs put - --json | id sha256)\"}" --task-id picture
+for one in 1 2; do tessera records put facts fact-1 "\"version $((one + 1))\"" --expected-version $one; done
+tessera retention set tasks old 0 --yes && tessera retention set outputs hollow 0 --yes
+tessera retention set records facts 0 --yes && tessera retention run
+tessera verify
+tessera backup workflows-backup.db
+tessera export --blobs --output export.jsonl
+
+# A swarm that was stopped with a task in each stage: landed, waiting to land, asking for permission, and cut off.
+unset TESSERA_STORE
+mkdir -p bin sessions project && cd project
+printf '#!/bin/sh\nexec python3 -S %s\n' "$agent" > ../bin/scripted-agent && chmod +x ../bin/scripted-agent
+export PATH=$here/bin:$PATH SCRIPTED_SESSIONS=$here/sessions TESSERA_PORT=0 GIT_CONFIG_GLOBAL=/dev/null
+git init --quiet --initial-branch=main --template=
+git config user.name Tests && git config user.email tests@example.org
+echo 'A project.' > README && git add README && git commit --quiet -m 'Begin'
+tessera init --agent scripted-agent --count 1 --check 'test -e README'
+echo 'day_usd = 50.0' >> swarm.toml
+echo '- > write landed.txt one' > ../tasks.md
+tessera up ../tasks.md --drain
+tessera queues pause tasks.landing
+script() { tessera enqueue tasks code "{\"script\": \"$2\"}" --task-id "$1"; }
+script finished '> write finished.txt two'
+script asking '> run touch allowed.txt'
+script cut-off '> write before.txt three\n> think\n> write after.txt four'
+tessera up &
+trap 'tessera down' EXIT
+until [ -e .tessera/worktrees/cut-off+1/before.txt ]; do sleep 0.2; done
+sleep 1
+tessera down && wait
+trap - EXIT
+cd "$here" && printf %s "$here" > folder.txt
+
 # The wake store: a wake in each state, three endpoints that have ended and one that has not.
 export TESSERA_WAKE_HOME=$here/run TESSERA_WAKE_STATE=$here/wake TESSERA_WAKE_GITA_DIR=$here/gita
 mkdir -p gita repos/api/.git repos/web/.git
@@ -131,4 +193,4 @@ ask archive-reviewer message ls dev4.reviewer --archive --include-body
 ask agents message agents list
 TESSERA_CRASH_AT=message.recipient tessera message send dev4.reviewer --as dev3.maker -m 'cut off' || true
 
-rm -rf lease.json plan.md copy.jsonl agent.txt once.txt run wake.log gita repos
+rm -rf lease.json plan.md copy.jsonl agent.txt once.txt run wake.log gita repos bin
