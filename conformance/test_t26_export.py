@@ -119,3 +119,64 @@ def test_another_task_keeps_its_id(bench: Bench, tmp_path: Path) -> None:
     assert done.passed_over[own] == "another task has this id"
     assert (bench.state(own), bench.client.results(own)) == ("ready", [])
     assert bench.claim(queue).task_id == own
+
+
+def test_settings_and_removed_tasks_arrive(bench: Bench, tmp_path: Path) -> None:
+    """A removed task's id stays taken. A replay gets the first receipt, also if the output was removed."""
+    removed, emptied = bench.name("removed"), bench.name("emptied")
+    with tessera.open(str(tmp_path / "one.db")) as store:
+        receipts = []
+        for queue, task_id in ((removed, removed), (emptied, emptied), (emptied, bench.name("newest"))):
+            store.define_queue(queue)
+            store.enqueue(queue=queue, kind="k", brief={}, task_id=task_id)
+            receipts.append(store.submit(task_id, claimed(store, queue).fencing_token, 1, f"{task_id}-key"))
+        store.put_record(removed, "k", 1)
+        store.put_record(removed, "k", 2, 1)
+        for what, name in (("tasks", removed), ("outputs", emptied), ("records", removed)):
+            store.set_retention(what, name, 0)
+        store.remove_expired()
+        store.set_instructions(removed, "Be brief.")
+        store.define_limit(removed, at_once=2)
+        task = {"queue": removed, "kind": "k", "brief": {}}
+        store.define_schedule(removed, task=task, every_seconds=60, paused=True)
+        lines = list(store.export())
+    assert {"removed", "schedule"} <= {line["type"] for line in lines}
+
+    assert bench.client.import_lines(lines).passed_over == {}
+    for receipt in receipts:
+        replay = bench.client.submit(receipt.task_id, receipt.fencing_token, 2, receipt.idempotency_key)
+        assert (replay.sha256, replay.submitted_at, replay.replayed) == (
+            receipt.sha256,
+            receipt.submitted_at,
+            True,
+        )
+    bench.client.enqueue(queue=removed, kind="k", brief={}, task_id=removed)
+    bench.idle(removed)
+    assert bench.client.get_record(removed, "k").version == 2
+    assert list(bench.client.export([removed, emptied]))[1:-1] == [
+        line for line in lines[1:-1] if line["type"] != "record"
+    ]
+    in_format_1 = bench.client.export_entries("tasks", [emptied]).entries
+    assert [entry["type"] for entry in in_format_1] == ["task", "task"]
+
+
+def test_a_task_waits_for_a_successor_that_comes_later(bench: Bench, tmp_path: Path) -> None:
+    """After a requeue, a task can depend on a younger one."""
+    queue = bench.name("lineage")
+    first, second, total = (bench.name(name) for name in ("first", "second", "total"))
+    with tessera.open(str(tmp_path / "one.db")) as store:
+        store.define_queue(queue, **LONG, max_attempts=1)
+        for task_id, depends_on in ((first, []), (second, []), (total, [first, second])):
+            store.enqueue(queue=queue, kind="k", brief={}, task_id=task_id, depends_on=depends_on)
+        store.submit(
+            first, claimed(store, queue).fencing_token, None, f"{first}-key", ok=False, error="a bug"
+        )
+        successor = store.requeue(first)
+        store.submit(second, claimed(store, queue).fencing_token, 2, f"{second}-key")
+        assert bench.client.import_lines(store.export()).passed_over == {}
+    lease = claimed(bench.client, queue)
+    assert lease.task_id == successor
+    bench.idle(queue)
+    bench.client.submit(successor, lease.fencing_token, 1, f"{successor}-key")
+    assert [one.output for one in claimed(bench.client, queue).dependencies] == [1, 2]
+    bench.counts(queue)
