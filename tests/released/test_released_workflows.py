@@ -102,7 +102,13 @@ def test_workflows_continue(workflows: tuple[str, Tessera]) -> None:
     assert store.enqueue(queue="flow", kind="k", brief={}, unique_key="retried") == retried.task_id
     assert (retried.handover.checkpoint, retried.handover.notes[0].text) == ({"page": 3}, "Mind the gap.")
     assert retried.handover.questions[0].answer == 7
-    assert store.task("total", follow=True).task_id == claimed(store, "total").task_id
+
+    # The release stored no dependencies for successors. The one of `total` is ready, that of `sum` is dead.
+    store.requeue("sum")
+    for task_id in ("total", "sum"):
+        lease = claimed(store, task_id)
+        assert lease.task_id == store.task(task_id, follow=True).task_id
+        assert [one.output for one in lease.dependencies] == [1, 2]
 
     # The release gave the parent's successor no children, so its own successor splits again.
     assert store.requeue("parent") == (parent := claimed(store, "parent")).task_id

@@ -21,9 +21,9 @@ if TYPE_CHECKING:
 @click.command("export")
 @click.argument("queues", metavar="[QUEUE]...", nargs=-1, shell_complete=options.complete_queues)
 @click.option("--output", "target", type=click.Path(dir_okay=False), default=files.STANDARD, metavar="FILE",
-              help="Where to write. Left out: standard output.")  # fmt: skip
+              help="Where to write. Default: standard output.")  # fmt: skip
 @click.option("--records/--no-records", default=None,
-              help="With records, or without. Left out: with them if no queue is named.")  # fmt: skip
+              help="Include records, or not. Default: only if no queue is named.")  # fmt: skip
 @click.option("--blobs", is_flag=True, help="With the blobs that tasks and records refer to.")
 @options.takes_store
 def export(store: Tessera, queues: tuple[str, ...], target: str, records: bool | None, blobs: bool) -> None:

@@ -1,7 +1,7 @@
 """import_entries: put into a store what another one has exported, in the form of `entries.py`.
 
 A task keeps its id, its receipts and its idempotency keys. What the store has already stays as it is. So an
-import that was cut short is begun again from the start.
+interrupted import resumes when it is run again.
 
 A lease does not travel: a task that was leased is ready, and the token of that lease opens nothing here.
 A queue that gets tasks gives no leases until `finish`, or a parent could come back before its last child is
