@@ -27,7 +27,7 @@ MANY_LARGE = 18  # together they exceed one request
 
 @pytest.fixture(scope="module")
 def urls() -> Iterator[Iterator[str]]:
-    with Databases(9) as databases:
+    with Databases(10) as databases:
         yield iter(databases.urls)
 
 
@@ -130,6 +130,15 @@ def test_many_dependents_are_released_in_few_round_trips(store: Tessera, cloudfl
     assert cloudflare.requests < 12
     assert writes[0] < 1_000 * 300
     assert store.counts().queues["q"].ready == 1_000
+
+
+def test_a_bulk_edit_takes_few_round_trips(store: Tessera, cloudflare: Production) -> None:
+    task_ids = store.enqueue_batch([{"queue": "q", "kind": "k", "brief": {}}] * 200)
+    cloudflare.requests = 0
+
+    store.edit_tasks(task_ids, brief={"model": "small"})
+    assert cloudflare.requests < 20
+    assert store.task(task_ids[-1]).brief == {"model": "small"}
 
 
 def test_overdue_work_is_divided_until_it_fits(store, world, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -62,8 +62,8 @@ def is_too_large(error: Refused) -> bool:
 def request_too_large(error: TooLarge) -> InvalidRequest:
     """Return the error for an operation that cannot be made to fit."""
     return InvalidRequest(
-        f"the operation is too large for one D1 transaction ({error}). Nothing was changed: repeat it with "
-        "fewer items per call"
+        f"the operation is too large for one D1 transaction ({error}), so that transaction changed "
+        "nothing: repeat it with fewer items per call"
     )
 
 

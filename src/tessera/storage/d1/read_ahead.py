@@ -7,6 +7,7 @@ is fetched for the items that follow. A wrong prediction costs rows read and nev
 
 from __future__ import annotations
 
+import re
 from collections import Counter, defaultdict
 from collections.abc import Container, Iterator, Sequence
 from itertools import islice
@@ -20,6 +21,7 @@ from tessera.storage.d1.statements import Read
 _FIRST_READS: Final = 16
 _GROWTH: Final = 8
 _READS_MAX: Final = 1_000
+_ONE_NUMBER: Final = re.compile(r"\[(\d+)\]")
 
 
 class ReadAhead:
@@ -77,7 +79,7 @@ class ReadAhead:
             for items in lists:
                 columns = [
                     items.columns_with(
-                        [one.values[place] for one in (read, previous or read)],
+                        [_item(one.values[place]) for one in (read, previous or read)],
                         params[place] if by_name else None,
                     )
                     for place in varying
@@ -119,14 +121,20 @@ class _Items:
         ]
 
 
+def _item(value: object) -> object:
+    """Return the item that a parameter refers to. A statement for many tasks may get an array of only one."""
+    found = _ONE_NUMBER.fullmatch(value) if isinstance(value, str) else None
+    return value if found is None else int(found[1])
+
+
 def _reads_after(read: Read, varying: list[int], items: list[tuple[object, ...]]) -> Iterator[Read]:
     """Yield the read with each item's values at the `varying` positions, starting at the current item."""
-    current = tuple(read.values[place] for place in varying)
+    current = tuple(_item(read.values[place]) for place in varying)
     if current not in items:
         return
     start, values = items.index(current), list(read.values)
     for item in items[start:] + items[:start]:
         if all(isinstance(value, int | str) for value in item):
             for place, value in zip(varying, item, strict=True):
-                values[place] = value
+                values[place] = f"[{value}]" if _ONE_NUMBER.fullmatch(str(read.values[place])) else value
             yield Read(read.name, tuple(values))
