@@ -17,6 +17,7 @@ from tessera.core.clock_and_chance import Runtime, real_runtime
 from tessera.core.errors import InvalidRequest, TesseraError, Unavailable
 from tessera.core.limits import PATIENCE_SECONDS_MAX, SECOND_US
 from tessera.core.names import VERSION
+from tessera.core.settings import from_environ
 from tessera.library import Tessera
 from tessera.storage.d1.engine import D1Engine
 from tessera.storage.port import Transaction
@@ -215,3 +216,12 @@ def test_text_with_control_characters_compares_equal(store, queue) -> None:
     store.define_bucket(queue, text)
 
     assert store.define_bucket(queue, f"{text}!").description == f"{text}!"
+
+
+def test_a_service_on_d1_reaps_less_often_by_default() -> None:
+    """Each run costs requests and written rows, also when there is nothing to do."""
+    on_d1 = {"TESSERA_STORE": "d1://example.com/DB"}
+
+    assert from_environ(on_d1).reap_seconds == 30
+    assert from_environ(on_d1 | {"TESSERA_REAP_SECONDS": "5"}).reap_seconds == 5
+    assert from_environ({}).reap_seconds == 5
