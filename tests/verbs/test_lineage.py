@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from msgspec import UNSET
 from verbs.bench import LAPSE, Bench
 
 import tessera
@@ -302,3 +303,66 @@ def test_a_successor_from_an_earlier_release_gets_its_predecessors_dependencies(
     assert (lease.task_id, [one.output for one in lease.dependencies]) == ("old", [42])
     bench.fail(lease)
     assert bench.store.task(bench.store.requeue("total")).depends_on == ["part"]
+
+
+def test_a_split_requeue_orders_downstream_tasks_with_the_named_ones(bench):
+    first, middle, last = dead_chain(bench, 3)
+    others = bench.store.enqueue_batch([{"queue": "r", "kind": "k", "brief": {}}] * 200)
+    bench.store.cancel_tasks(others, "filler")
+
+    answer = bench.store.requeue_tasks([last, first, *others], downstream=True)
+
+    assert bench.store.task(answer.requeued[last]).depends_on == [answer.requeued[middle]]
+    assert (len(answer.requeued), answer.passed_over, answer.warnings) == (203, {}, UNSET)
+
+
+def test_downstream_passes_through_a_lineage_that_once_succeeded(bench):
+    bench.dead(task_id="parent")
+    bench.dead("r", task_id="total", depends_on=["parent"])
+    bench.store.requeue("parent")
+    bench.ok(bench.claim())
+    bench.store.requeue("parent")
+    (child,) = bench.store.split(bench.claim().task_id, 1, [{"brief": {}}])
+    bench.fail(bench.claim())
+    bench.fail(bench.claim())
+
+    bench.store.requeue(child, downstream=True)
+
+    assert bench.store.task("total", follow=True).state == "waiting"
+
+
+def test_a_cancelled_rerun_does_not_hide_a_success(bench):
+    dead = bench.dead()
+    done = bench.store.requeue(dead)
+    bench.ok(bench.claim())
+
+    bench.store.cancel(bench.store.requeue(dead), "by mistake")
+
+    assert bench.store.task(dead, follow=True).task_id == done
+
+
+def test_a_lineage_that_leaves_its_family_and_returns_is_removed(bench):
+    bench.leased(task_id="parent")
+    (child,) = bench.store.split("parent", 1, [{"brief": {}, "queue": "r"}])
+    bench.fail(bench.claim("r"))
+    bench.store.requeue(child)
+    bench.fail(bench.claim("r"))
+    bench.store.park("parent", bench.claim().fencing_token, "again?")
+    bench.store.requeue(child)
+    bench.store.cancel("parent", "no")
+
+    expire(bench, queue="*")
+    bench.store.remove_expired()
+
+    assert bench.store.tasks("q").tasks == bench.store.tasks("r").tasks == []
+
+
+def test_warnings_name_what_still_misses_a_result(bench):
+    first, second = dead_chain(bench, 2)
+    answer = bench.store.requeue_tasks([second])
+    assert f"without the result of {first}, which is dead" in answer.warnings[answer.requeued[second]]
+
+    bench.enqueue("r", task_id="part")
+    bench.enqueue("r", task_id="total", depends_on=["part"])
+    undone = bench.store.undo_change(bench.store.cancel_tasks(["part"], "by mistake").change_id)
+    assert "total is already ready" in undone.warnings["total"]

@@ -139,11 +139,14 @@ def requeue_found(
     done = store.requeue_tasks(meant, downstream=downstream, from_scratch=from_scratch, progress=progress)
     if not dry_run:
         say(done)
-    warnings = [*(done.warnings or {}).values()]
-    for warning in warnings[:SAMPLE]:
+    _warn(done.warnings or {})
+
+
+def _warn(warnings: dict[str, str]) -> None:
+    for warning in list(warnings.values())[:SAMPLE]:
         click.echo(warning, err=True)
     if len(warnings) > SAMPLE:
-        click.echo(f"The same applies to {len(warnings) - SAMPLE} more tasks; --json lists them.", err=True)
+        click.echo(f"There are {len(warnings) - SAMPLE} more warnings; --json lists them.", err=True)
 
 
 @click.command("cancel")
@@ -284,7 +287,9 @@ def undo(store: Tessera, say: Any, change_id: str) -> None:
     Example:
       tessera tasks undo c_006490a1f3b2c4d0a1b2c3d4
     """
-    say(store.undo_change(change_id))
+    undone = store.undo_change(change_id)
+    say(undone)
+    _warn(undone.warnings or {})
 
 
 @click.command()
@@ -348,6 +353,8 @@ def _all_meant(
     asked = {name for one in several for name in one} - {"state", "unresolved"}
     if task_ids and asked:
         raise click.UsageError("name tasks, or say which are meant; not both")
+    if task_ids and dry_run:
+        _telling(len(task_ids), act)
     if task_ids:
         return [] if dry_run else list(task_ids)
     return _found(store, several, act, dry_run=dry_run, yes=yes)

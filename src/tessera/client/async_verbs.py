@@ -132,7 +132,8 @@ class AsyncVerbs:
     async def requeue(self, task_id: str, *, downstream: bool = False, from_scratch: bool = False) -> str:
         """Run a dead task again, as a successor that takes its place in the workflow.
 
-        A warning is logged for each parent or dependent that no longer waits, and so misses the new result.
+        A warning is logged for each parent or dependent that no longer waits, and if a child or
+        dependency of the successor has failed too.
 
         Args:
             task_id: The dead task's id.
@@ -1054,7 +1055,7 @@ class AsyncVerbs:
 
         Returns:
             The successors' ids by the old ids, the reason for each task that was passed over, the
-            `change_id`, and `warnings` about parents and dependents that no longer wait.
+            `change_id`, and `warnings` about tasks that still miss a result.
         """
         from tessera.triage.bulk_requeue import BulkRequeue
 
@@ -1184,6 +1185,7 @@ class AsyncVerbs:
                 **restored.passed_over,
             },
             restored=restored.edited,
+            warnings=again.warnings,
         )
 
     async def workers(self) -> list[models.WorkerView]:

@@ -180,7 +180,8 @@ class Tessera(
     def requeue(self, task_id: str, *, downstream: bool = False, from_scratch: bool = False) -> str:
         """Run a dead task again, as a successor that takes its place in the workflow.
 
-        A warning is logged for each parent or dependent that no longer waits, and so misses the new result.
+        A warning is logged for each parent or dependent that no longer waits, and if a child or
+        dependency of the successor has failed too.
 
         Args:
             task_id: The dead task's id.

@@ -65,7 +65,7 @@ class TriageVerbs:
 
         Returns:
             The successors' ids by the old ids, the reason for each task that was passed over, the
-            `change_id`, and `warnings` about parents and dependents that no longer wait.
+            `change_id`, and `warnings` about tasks that still miss a result.
         """
         from tessera.triage.bulk_requeue import BulkRequeue  # here, since few programs need it
 
@@ -174,6 +174,7 @@ class TriageVerbs:
                 **restored.passed_over,
             },
             restored=restored.edited,
+            warnings=again.warnings,
         )
 
     def workers(self) -> list[models.WorkerView]:

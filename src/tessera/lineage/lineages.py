@@ -12,9 +12,9 @@ from collections.abc import Iterable, Sequence
 from typing import Protocol, TypeVar
 
 from tessera.core.canonical_json import json_text
-from tessera.core.states import CANCELLED, ENDED, FAILED
+from tessera.core.states import CANCELLED, DONE, ENDED, FAILED
 from tessera.lineage.rows import Member
-from tessera.queue.rows import TaskRow
+from tessera.queue.rows import NamedTask, TaskRow
 from tessera.storage.port import Transaction
 
 
@@ -50,11 +50,16 @@ class Lineages:
         return members[0].serial if members else serial
 
     def current(self, serial: int) -> int:
-        """Return the serial of the unfinished task of the lineage if there is one, else of the newest."""
+        """Return the serial of the lineage's unfinished task if there is one, else of its newest.
+
+        A success is not hidden by a later run that was cancelled.
+        """
         members = self.members(serial)
         if not members:
             return serial
-        return next((one for one in reversed(members) if one.state not in ENDED), members[-1]).serial
+        kept = [one for one in reversed(members) if one.state != CANCELLED]
+        newest = kept[0] if kept and kept[0].state == DONE else members[-1]
+        return next((one for one in kept if one.state not in ENDED), newest).serial
 
     def successor(self, serial: int) -> Member | None:
         """Return the newest later task that is not cancelled. Without one, a failure is still unresolved."""
@@ -99,7 +104,7 @@ def in_place(tx: Transaction, rows: list[L], *, children: bool) -> list[L]:
     return sorted(rows, key=lambda row: lineages.origin(row.serial))
 
 
-def successors(tx: Transaction, rows: Iterable[TaskRow]) -> dict[int, str]:
+def successors(tx: Transaction, rows: Iterable[TaskRow | NamedTask]) -> dict[int, str]:
     """Return the ids of the tasks that continue the work of dead and cancelled ones, by the old serial."""
     failed = [row.serial for row in rows if row.state in FAILED]
     lineages = Lineages(tx, failed)

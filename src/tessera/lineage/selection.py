@@ -72,14 +72,19 @@ class Selection:
         later = self.links.lineages.successor(task.serial)
         return None if later is None else later.task_id
 
-    def failed_prerequisites(self, task: TaskRow) -> list[str]:
-        """Return the ids of the failed children and dependencies of a task, with their predecessors."""
-        lineages = self.links.lineages
-        failed = [
-            one.task for one in self.links.prerequisites(self.current(task)) if one.task.state in FAILED
-        ]
-        earlier = (one.task_id for row in failed for one in lineages.members(row.serial))
-        return sorted({*earlier, *(row.task_id for row in failed)})
+    def failed_prerequisites(self) -> dict[str, list[str]]:
+        """Return each selected task's failed children and dependencies with their lineages, all by id."""
+        members = self.links.lineages.members
+        refused: dict[str, list[str]] = {task_id: [] for task_id in self.refused}
+        return refused | {
+            selected.task_id: [
+                task_id
+                for one in selected.prerequisites
+                if one.task.state in FAILED
+                for task_id in [member.task_id for member in members(one.task.serial)] or [one.task.task_id]
+            ]
+            for selected in self.selected.values()
+        }
 
     def add(self, task: TaskRow, *, from_scratch: bool = False, is_listed: bool = True) -> None:
         """Select a task whose lineage has ended.
@@ -110,6 +115,7 @@ class Selection:
         self._load(reachable)
         lineages = self.links.lineages
         waiters = waiters_of(self._tx, lineages, reachable, DEAD)
+        self._load(one.waiter for several in waiters.values() for one in several)
         self.links.load_rows(one.waiter for several in waiters.values() for one in several)
         todo = deque(map(lineages.origin, resolved))
         while todo:
@@ -140,7 +146,22 @@ class Selection:
             ]
 
     def warnings(self) -> dict[str, str]:
-        """Return a warning, by id, for each parent or dependent that will not get a successor's result."""
+        """Return a warning, by id, for each task that misses a result although this requeue succeeds."""
+        return self._without_prerequisite() | self._left_behind()
+
+    def _without_prerequisite(self) -> dict[str, str]:
+        origin = self.links.lineages.origin
+        return {
+            selected.new.task_id: (
+                f"The successor of {selected.task_id} runs without the result of {one.task.task_id}, "
+                f"which is {STATES[one.task.state]}. If it needs that result, cancel it and requeue both."
+            )
+            for selected in self.selected.values()
+            for one in selected.prerequisites
+            if one.task.state in FAILED and origin(one.task.serial) not in self.selected
+        }
+
+    def _left_behind(self) -> dict[str, str]:
         if not self.selected:
             return {}
         lineages = self.links.lineages

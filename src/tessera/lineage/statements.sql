@@ -35,15 +35,16 @@ order by w.prerequisite, w.waiter;
 
 -- name: failed_downstream
 -- row: Scalar
--- Some tasks (a JSON array of serials) and every dead or cancelled task that can be reached from them through parents,
--- dependents and requeues.
+-- Some tasks (a JSON array of serials) and, transitively, their lineages and their dead or cancelled parents and
+-- dependents.
 with recursive found (serial) as (
   select value from json_each(:serials)
   union select t.serial from found f cross join tasks c on c.serial = f.serial
-    cross join tasks t on t.serial in (c.parent, c.requeued_from) and t.state > 3
+    cross join tasks t on t.serial = c.parent and t.state > 3
   union select t.serial from found f cross join task_deps d on d.dependency = f.serial
     cross join tasks t on t.serial = d.dependent and t.state > 3
-  union select t.serial from found f cross join tasks t on t.requeued_from = f.serial and t.state > 3
+  union select t.requeued_from from found f cross join tasks t on t.serial = f.serial where t.requeued_from is not null
+  union select t.serial from found f cross join tasks t on t.requeued_from = f.serial
 )
 select serial as value from found;
 

@@ -84,15 +84,18 @@ order by w.prerequisite, w.waiter;
 
 -- name: failed_downstream
 -- row: Scalar
--- Some tasks (a JSON array of serials) and every dead or cancelled task that can be reached from them through parents,
--- dependents and requeues.
+-- Some tasks (a JSON array of serials) and, transitively, their lineages and their dead or cancelled parents and
+-- dependents.
 with recursive found (serial) as (
   select json_array_elements_text(cast(:serials as json))::bigint
   union select n.serial from found f join lateral (
-    select unnest(array[c.parent, c.requeued_from]) as serial from tasks c where c.serial = f.serial
-    union all select d.dependent from task_deps d where d.dependency = f.serial
+    select w.serial from (
+      select c.parent as serial from tasks c where c.serial = f.serial
+      union all select d.dependent from task_deps d where d.dependency = f.serial
+    ) w join lateral (select from tasks t where t.serial = w.serial and t.state > 3 offset 0) t on true
+    union all select c.requeued_from from tasks c where c.serial = f.serial and c.requeued_from is not null
     union all select r.serial from tasks r where r.requeued_from = f.serial
-  ) n on true join lateral (select from tasks t where t.serial = n.serial and t.state > 3 offset 0) t on true
+  ) n on true
 )
 select serial as value from found;
 

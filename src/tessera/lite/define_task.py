@@ -39,7 +39,7 @@ def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, ask: Lit
         return EnqueuedBefore(task_id=known[ask.task_id].task_id)
     if ask.task_id is not None and removed_tasks.of_tasks(tx, [ask.task_id]):
         raise IdempotencyConflict("the task id was in use: choose another")
-    depends_on = tuple(dict.fromkeys(ask.depends_on))
+    depends_on = _dependencies(tx, ask, known)
     asked = (queue.queue, ask.required_role_id, requirements.capabilities_text(ask.required_capabilities))
     numbers, missing = requirements.numbered(tx, [asked])
     task = NewTask(
@@ -52,8 +52,8 @@ def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, ask: Lit
         sha256=briefs.digest(brief),
         title=titles.of_brief(brief),
         now=tx.now,
-        depends_on=depends_on,
-        pending_deps=_unresolved(ask, known),
+        depends_on=tuple(depends_on),
+        pending_deps=sum(state not in ENDED for state in depends_on.values()),
         requirement=numbers[asked],
     )
     lanes = tasks.missing_lanes(tx, {(queue.queue, LITE, READ)})
@@ -78,9 +78,10 @@ def _queue(tx: Transaction, caller: Caller, ask: LiteTaskSpec) -> QueueRow:
     return queue
 
 
-def _unresolved(ask: LiteTaskSpec, known: dict[str, NamedTask]) -> int:
-    """How many dependencies have not ended. Those of another workspace, or of none, do not exist here."""
+def _dependencies(tx: Transaction, ask: LiteTaskSpec, known: dict[str, NamedTask]) -> dict[str, int]:
+    """The dependencies' states by id. Those of another workspace, or of none, do not exist here."""
     for place, one in enumerate(ask.depends_on):
         if one not in known or known[one].workspace_id != ask.workspace_id:
             raise NotFound(f"depends_on[{place}]: no such task: enqueue it first")
-    return sum(known[one].state not in ENDED for one in set(ask.depends_on))
+    current = known | tasks.replacements(tx, known.values())
+    return {current[one].task_id: current[one].state for one in ask.depends_on}

@@ -163,8 +163,9 @@ from (
 
 -- name: dependencies_among
 -- row: EdgeRow
--- Which of some tasks depend on which others of them: a JSON array of serials.
-select d.dependency, d.dependent
+-- Which of some tasks depend on which others of them: a JSON array of serials. A parent leads to an inherited child.
+select case when d.is_child = 1 then d.dependent else d.dependency end as dependency,
+  case when d.is_child = 1 then d.dependency else d.dependent end as dependent
 from json_each(:serials) j cross join task_deps d on d.dependency = j.value
 where d.dependent in (select value from json_each(:serials));
 

@@ -69,6 +69,14 @@ def named(tx: Transaction, task_ids: Iterable[str | None]) -> dict[str, NamedTas
     return {task.task_id: task for task in tx.all("tasks_named", task_ids=json_text(wanted))}
 
 
+def replacements(tx: Transaction, dependencies: Iterable[NamedTask]) -> dict[str, NamedTask]:
+    """The successors of requeued tasks, by the old id. A new task depends on these instead."""
+    old = {task.serial: task for task in dependencies}
+    later = lineages.successors(tx, old.values())
+    rows = named(tx, later.values())
+    return {old[serial].task_id: rows[task_id] for serial, task_id in later.items()}
+
+
 def queue_known(tx: Transaction, caller: Caller, name: str) -> QueueRow:
     """The queue's settings, or `not_found`: also for one of a workspace that the caller knows nothing of."""
     queue: QueueRow | None = tx.one("queue_named", name=name)

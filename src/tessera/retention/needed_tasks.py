@@ -59,9 +59,8 @@ class Needs:
     def resolves_remaining_task(self, serial: int, removed: Collection[int]) -> bool:
         """Return whether removing a task would make an earlier one of its lineage look unfinished again."""
         members = self.lineages.members(serial)
-        if any(one.serial > serial and one.state != CANCELLED for one in members):
-            return False
-        return any(one.serial < serial and one.serial not in removed for one in members)
+        last = max((one.serial for one in members if one.state != CANCELLED), default=None)
+        return serial == last and any(one.serial < serial and one.serial not in removed for one in members)
 
     def _may_run(self, waiter: Waiting) -> bool:
         if waiter.state not in ENDED or waiter.updated_at > self._sweep.cutoff(self._tx.now):

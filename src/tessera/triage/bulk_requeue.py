@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from graphlib import TopologicalSorter
+from itertools import groupby
 from typing import Any
 
 from msgspec import UNSET
@@ -49,29 +50,30 @@ class BulkRequeue:
         self._failed |= response.failed_prerequisites or {}
         self._warnings |= response.warnings or {}
         self.requeued |= response.requeued
-        self.passed_over |= {
-            old: why for old, why in response.passed_over.items() if old not in self.requeued
-        }
+        self.passed_over |= response.passed_over
 
     def result(self) -> Requeued:
         """Return all responses as one."""
         warnings = {task_id: text for task_id, text in self._warnings.items() if task_id not in self.requeued}
-        return Requeued(self.change_id or "", self.requeued, self.passed_over, warnings or UNSET)
+        passed_over = {
+            task_id: why for task_id, why in self.passed_over.items() if task_id not in self.requeued
+        }
+        return Requeued(self.change_id or "", self.requeued, passed_over, warnings or UNSET)
 
     def _plan(self, task_ids: list[str], downstream: bool, from_scratch: bool) -> Iterator[dict[str, Any]]:
-        is_split = len(task_ids) > TASKS_PER_CHANGE_MAX
-        if is_split:
-            yield from _batches(task_ids, preview=True)
-            task_ids = self._prerequisites_first(task_ids)
-        yield from _batches(task_ids, from_scratch=from_scratch, downstream=downstream and not is_split)
-        if downstream and is_split:  # only now, so that a downstream task finds all of the successors
-            yield from _batches(task_ids, from_scratch=from_scratch, downstream=True)
-
-    def _prerequisites_first(self, task_ids: list[str]) -> list[str]:
+        if len(task_ids) <= TASKS_PER_CHANGE_MAX:
+            yield from _batches(task_ids, from_scratch=from_scratch, downstream=downstream)
+            return
+        yield from _batches(task_ids, from_scratch=from_scratch, downstream=downstream, preview=True)
         named = set(task_ids)
-        sorter = TopologicalSorter[str](dict.fromkeys(task_ids, ()))
+        self._failed = {task_id: [] for task_id in task_ids} | self._failed
+        for restarts, some in groupby(self._prerequisites_first(), lambda one: from_scratch and one in named):
+            yield from _batches(list(some), from_scratch=restarts)
+
+    def _prerequisites_first(self) -> list[str]:
+        sorter = TopologicalSorter[str](dict.fromkeys(self._failed, ()))
         for task_id, prerequisites in self._failed.items():
-            sorter.add(task_id, *(one for one in prerequisites if one in named))
+            sorter.add(task_id, *(one for one in prerequisites if one in self._failed))
         return list(sorter.static_order())
 
 

@@ -52,9 +52,6 @@ def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: Requeu
     change_id = ask.change_id or new_id(tx, runtime)
     rows, passed_over = each_allowed(tx, caller, ask.task_ids, _may_requeue)
     selection = Selection(tx, runtime, caller, rows)
-    if ask.preview:
-        failed = {row.task_id: ids for row in rows if (ids := selection.failed_prerequisites(row))}
-        return Requeued(change_id, {}, passed_over, failed_prerequisites=failed)
     for row in sorted(rows, key=attrgetter("serial")):
         if later := selection.continued_as(row):
             passed_over[row.task_id] = f"its work goes on as {later}"
@@ -65,6 +62,8 @@ def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: Requeu
             passed_over[row.task_id] = refusal.detail
     if ask.downstream:
         selection.add_downstream(rows)
+    if ask.preview:
+        return Requeued(change_id, {}, {}, failed_prerequisites=selection.failed_prerequisites())
     selection.add_cancelled_children()
     succession, warnings = Succession(tx, selection), selection.warnings()
     runtime.reach("requeue_tasks.read")

@@ -234,6 +234,7 @@ class Undone(Answer, frozen=True):
     recalled: list[str]
     passed_over: dict[str, str]
     restored: list[str] = []
+    warnings: dict[str, str] | UnsetType = UNSET
 
 
 class AskChange(Model, frozen=True):

@@ -26,3 +26,17 @@ def test_requeue_with_downstream_tasks(service, visit):
     page = visitor.get(f"/admin/tasks/{part}").text
     assert "requeued as" in page
     assert "with downstream" not in page
+
+
+def test_warnings_are_shown(service, visit):
+    queue = service.queue("warned", max_attempts=1)
+    parts = [fail(service, queue, "no") for _ in range(2)]
+    total = fail(service, queue, "no parts", depends_on=parts)
+    visitor = visit(service.admin, "/admin")
+    token = visitor.get("/admin").form("/admin/sign-out")
+
+    one = visitor.post(f"/admin/tasks/{parts[0]}/requeue", token)
+    many = visitor.post("/admin/changes", {**token, "act": "requeue", "task": parts[1], "next": "/admin"})
+
+    assert "not fully repaired" in visitor.get(one.headers["location"]).text
+    assert f"Task {total} is already dead" in visitor.get(many.headers["location"]).text

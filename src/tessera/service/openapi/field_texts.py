@@ -223,7 +223,7 @@ FIELDS: Final[dict[str, Word]] = {
     ),
     "unresolved": Word(False, "Without dead tasks whose work goes on as another task."),
     "failed_prerequisites": Word(
-        {}, "In a preview: each task's dead or cancelled children and dependencies."
+        {}, "In a preview: the tasks to requeue, each with its failed children and dependencies."
     ),
     "from_scratch": Word(False, "Do not inherit children, resume inputs or the checkpoint."),
     "preview": Word(False, "Change nothing; only report which tasks should be requeued first."),
@@ -246,8 +246,8 @@ FIELDS: Final[dict[str, Word]] = {
 _IN_ONE: Final[dict[str, str]] = {
     "AddNote.text": "What others are to know; up to 8 KiB.",
     "AskTask.follow": "If the task was requeued, return the task that continues its work.",
-    "Requeued.warnings": "By id, the parents and dependents that will miss a new result.",
-    "Successor.warnings": "By id, the parents and dependents that will miss the new result.",
+    "Requeued.warnings": "By id, the tasks that still miss a result, and why.",
+    "Successor.warnings": "By id, the tasks that still miss a result, and why.",
     "ChunkInfo.number": "The chunk's place, from 1.",
     "ChunkInfo.total": "How many chunks there are.",
     "ClaimView.claim_id": "The claim's id, as the log shows it.",

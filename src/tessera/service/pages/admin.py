@@ -95,12 +95,12 @@ class Admin:
             answer: models.Requeued = await self._desk.act(visit, "requeue_tasks", ask)
             if not answer.requeued:
                 raise InvalidState(answer.passed_over[task_id])
-            new_id = next(iter(answer.requeued.values()))
+            new_id, warnings = next(iter(answer.requeued.values())), answer.warnings
         else:
-            new: models.Enqueued = await self._desk.act(visit, "requeue", models.Requeue(task_id=task_id))
-            new_id = new.task_id
+            new: models.Successor = await self._desk.act(visit, "requeue", models.Requeue(task_id=task_id))
+            new_id, warnings = new.task_id, new.warnings
         self._watch.forget(visit)
-        return elsewhere(path_of("admin", "tasks", new_id, did="requeued"))
+        return elsewhere(path_of("admin", "tasks", new_id, did="requeued-partly" if warnings else "requeued"))
 
     async def pause(self, visit: Visit) -> Answer:
         """Give no leases of a queue any more."""

@@ -34,6 +34,7 @@ class Progress(Struct):
     done: int = 0
     passed_over: int = 0
     why: str | None = None  # the last one was passed over
+    warnings: list[str] = []
     running: bool = True
     problem: str | None = None
     undone: bool = False
@@ -82,8 +83,8 @@ class Changes:
             ask = models.RequeueTasks(**request)
             answer: models.Requeued = await self._desk.act(visit, "requeue_tasks", ask)
             bulk.record(answer)
-            if not ask.preview:
-                _note(progress, answer.change_id, len(answer.requeued), answer.passed_over)
+            _note(progress, answer.change_id, len(answer.requeued), answer.passed_over)
+        progress.warnings += (bulk.result().warnings or {}).values()
 
     async def cancel(
         self, visit: Visit, which: models.TaskFilter | Sequence[str], reason: str
