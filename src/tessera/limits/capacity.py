@@ -52,7 +52,8 @@ class Capacity:
         """With `locking`, other claims wait for every row that is read until the transaction ends."""
         self._tx = tx
         self._queue = queue.queue
-        self._states = "resource_states" if locking else "states_named"
+        self._locking = locking
+        self._may_wait = locking and not tx.settled
         self.rules = Rules(tx, queue.queue)
         rows = tx.all("queue_states" if locking else "states_of_queue", queue=queue.queue)
         self.usages: dict[Thing, Usage] = {(row.kind, ""): usage_of(tx, self.rules, row) for row in rows}
@@ -62,11 +63,19 @@ class Capacity:
         self.skipped: list[Hold] = []  # these block so many groups that statements leave them out
 
     def read(self, groups: Sequence[GroupRow]) -> list[str]:
-        """Read the usage of the resources of some groups. Return the names that were not known before."""
+        """Read the usage of the resources of some groups. Return the names that were asked for.
+
+        On PostgreSQL only the first read waits for locked rows. Later ones would wait out of order and could
+        deadlock, so they leave such rows out.
+        """
         names = {name for group in groups for _, name in resources.marked(group.uses)}
         new = sorted(name for name in names if ("", name) not in self.usages)
+        statement = "resource_states" if self._may_wait else "resource_states_unless_locked"
+        self._may_wait = self._may_wait and not new
         for part in in_parts(new):
-            for row in self._tx.all(self._states, queue=self._queue, resources=part):
+            for row in self._tx.all(
+                statement if self._locking else "states_named", queue=self._queue, resources=part
+            ):
                 self.usages["", row.resource] = usage_of(self._tx, self.rules, row)
         self.reservations.read(
             used

@@ -28,6 +28,9 @@ from tessera.storage.port import Overdue, Transaction
 
 Filters = tuple[str | None, str | None]  # kinds and effects as JSON, None: any
 _STATES = msgspec.json.Decoder(list[LimitStateRow])
+_BUSY_GROUPS_MAX: Final = (
+    16  # that a claim passes over because other transactions have locked their resources
+)
 _LOOKS_MAX: Final = 3  # for the rest of a batch, once some of it is found
 
 
@@ -284,24 +287,33 @@ class Openings:
             groups: list[GroupRow] = self._tx.all(
                 "next_groups", lanes=lanes, skip=capacity.skip(), limit=limit
             )
-            for group in groups:
+            usable = self._without_busy(groups)
+            for group in usable:
                 self._groups[group.task_group] = group
                 self._group_of[group.lane, group.priority, group.uses] = group.task_group
-            if new := capacity.read(groups):
-                self._read_held(new)
-            free = capacity.free(groups)
-            if len(free) >= wanted or len(groups) < limit:
+            free = capacity.free(usable)
+            is_contended = len(groups) - len(usable) > _BUSY_GROUPS_MAX
+            if len(free) >= wanted or len(groups) < limit or is_contended:
                 return free[:wanted]
             limit *= 4
 
-    def _read_held(self, names: Sequence[str]) -> None:
-        """Check that resources have a row, and read which groups they hold beyond the open ones."""
-        usages = self._capacity.usages
-        if missing := [name for name in names if ("", name) not in usages]:
-            raise Overdue(partial(_make_known, self._queue.queue, missing))
-        self._first_held |= self._held(
-            {name: usages["", name] for name in names if usages["", name].more}, None
-        )
+    def _without_busy(self, groups: list[GroupRow]) -> list[GroupRow]:
+        """Read the resources of some groups. Return the groups for which all could be locked."""
+        usages, queue = self._capacity.usages, self._queue.queue
+        names = self._capacity.read(groups)
+        unread = {name for name in names if ("", name) not in usages}
+        busy = {
+            row.resource
+            for part in reservations.in_parts(sorted(unread))
+            for row in self._tx.all("states_named", queue=queue, resources=part)
+        }
+        if unread - busy:
+            raise Overdue(partial(_make_known, queue, sorted(unread - busy)))
+        holding = {name: usages["", name] for name in names if name not in busy and usages["", name].more}
+        self._first_held |= self._held(holding, None)
+        if not busy:
+            return groups
+        return [one for one in groups if busy.isdisjoint(name for _, name in resources.marked(one.uses))]
 
     def _held(self, usages: dict[str, Usage], lanes: str | None) -> dict[str, str]:
         """Return the rank of the first held group by key, for the keys that some resources have room for."""

@@ -408,3 +408,9 @@ select distinct e.queue as value from events e
 where e.type in (select value from json_each(:types)) and e.seq > coalesce((
   select seq from events where seq > (select max(seq) from events) - :limit and at <= :since order by seq desc limit 1),
   (select max(seq) from events) - :limit);
+
+-- name: resource_states_unless_locked
+-- row: LimitStateRow
+-- The usage of those of some resources (a JSON array of names) that no other transaction has locked. Here none has.
+select s.* from json_each(:resources) j
+  cross join limit_states s on s.queue = :queue and s.resource = j.value and s.kind = '';

@@ -373,3 +373,10 @@ select distinct e.queue as value from events e
 where e.type = any (array(select json_array_elements_text(cast(:types as json))::bigint)) and e.seq > coalesce((
   select seq from events where seq > (select max(seq) from events) - :limit and at <= :since order by seq desc limit 1),
   (select max(seq) from events) - :limit);
+
+-- name: resource_states_unless_locked
+-- row: LimitStateRow
+-- Lock and return the usage of those of some resources (a JSON array of names) that no other transaction has locked.
+select s.* from json_array_elements_text(cast(:resources as json)) j (value) join lateral (
+  select * from limit_states where queue = :queue and resource = j.value and kind = ''
+  for no key update skip locked) s on true;
