@@ -123,3 +123,50 @@ def test_what_a_task_has_alone(bench: Bench) -> None:
     bench.ok(around)
     assert names[bench.claim(queue).task_id] == "path:src/api/v1"
     audit(bench)
+
+
+def test_a_lock_excludes_what_is_used_inside(bench: Bench) -> None:
+    """A task that only uses something inside a locked path waits; one that uses a path around it does not."""
+    queue = bench.queue()
+    bench.enqueue(queue, alone=["path:src/api"])
+    lock = bench.claim(queue)
+    inside, around = (bench.enqueue(queue, uses=[path]) for path in ("path:src/api/v1", "path:src"))
+    assert bench.claim(queue).task_id == around
+    bench.idle(queue)
+    bench.ok(lock)
+    assert bench.claim(queue).task_id == inside
+    audit(bench)
+
+
+def test_a_waiting_lock_is_reserved(bench: Bench) -> None:
+    """No younger task starts inside a path that a task waits for, until that task has run or is gone."""
+    queue = bench.queue()
+    bench.enqueue(queue, alone=["path:src/a"])
+    running = bench.claim(queue)
+    cancelled, wide = (bench.enqueue(queue, alone=["path:src"], priority=n) for n in (3, 1))
+    urgent = bench.enqueue(queue, alone=["path:src/b"], priority=2)
+    narrow = bench.enqueue(queue, uses=["path:src/c"])
+    bench.idle(queue)
+    assert bench.client.backlog(queue).held_back == 4
+    bench.client.cancel(cancelled, "not needed")
+    bench.ok(running)
+    for expected in (urgent, wide, narrow):
+        lease = bench.claim(queue)
+        assert lease.task_id == expected
+        bench.idle(queue)
+        bench.ok(lease)
+    audit(bench)
+
+
+def test_many_tasks_behind_one_lock(bench: Bench) -> None:
+    """300 blocked tasks do not keep a claim from the free one behind them."""
+    queue = bench.queue()
+    bench.enqueue(queue, alone=["path:src"])
+    bench.claim(queue)
+    bench.client.enqueue_batch(
+        {"queue": queue, "kind": "k", "brief": {}, "alone": [f"path:src/{n}"]} for n in range(300)
+    )
+    free = bench.enqueue(queue, alone=["path:docs"])
+    assert bench.claim(queue).task_id == free
+    assert bench.client.backlog(queue).held_back == 300
+    audit(bench)

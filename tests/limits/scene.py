@@ -5,9 +5,13 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
+import pytest
+
 from tessera import Tessera
 from tessera.queue.models import Lease
 from tessera.testing import World
+
+on_every_engine = pytest.mark.parametrize("scene", ["sqlite", "postgres", "d1"], indirect=True)
 
 
 @dataclass

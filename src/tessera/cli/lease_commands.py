@@ -61,22 +61,25 @@ def claim(
     if isinstance(answer, models.Empty):
         nothing: dict[str, object] = {"lease": None} if limit is None else {"leases": []}
         say(answer, wire={**nothing, "retry_after_seconds": answer.retry_after_seconds})
-        _tell_held_back(store, queues)
+        _explain_empty(store, queues)
     else:
         say(answer)
 
 
-def _tell_held_back(store: Tessera, queues: Sequence[str]) -> None:
-    """Say on stderr why nothing was found, if limits are the reason."""
+def _explain_empty(store: Tessera, queues: Sequence[str]) -> None:
+    """Print on stderr why nothing was found, if limits or the key's effect classes are the reason."""
+    from tessera.cli.show_limits import held_back
+
     for queue in queues:
         try:
-            held_back = store.backlog(queue).held_back
+            backlog = store.backlog(queue)
         except TesseraError:
             return  # a service of an earlier version does not tell it
-        if held_back:
-            click.echo(
-                f"{queue}: {held_back} ready tasks are held back: tessera limits show {queue}", err=True
-            )
+        if backlog.held_back:
+            click.echo(f"{queue}: {held_back(backlog.held_back)}: tessera limits show {queue}", err=True)
+        for effect, count in (backlog.needs_effects or {}).items():
+            tasks = "1 task needs" if count == 1 else f"{count} tasks need"
+            click.echo(f"{queue}: {tasks} {effect}, which this key does not hold", err=True)
 
 
 @click.command()

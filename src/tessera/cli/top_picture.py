@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import platform
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -17,6 +17,7 @@ from tessera.core.timestamps import instant_us, rfc3339
 from tessera.swarm import agent_limits, supervisor
 from tessera.swarm.live import listing
 from tessera.swarm.repository import FOLDER
+from tessera.triage.causes import telling_line
 
 if TYPE_CHECKING:
     from tessera import models
@@ -81,9 +82,11 @@ def picture(store: Tessera, root: Path | None = None) -> Picture:
     questions = store.questions(open=True, limit=LINES_MAX)
     dead = store.find_tasks(state="dead", unresolved=True, limit=LINES_MAX)
     workers = store.workers()
+    stalled = {name: one for name, one in store.health().queues.items() if one.stalled}
     busy = {one.worker for one in workers if one.tasks}
     idle = [entry for entry in listing.entries(root) if entry.worker not in busy] if root else []
     waiting = [*_questions(questions, now_us), *_sessions(idle, waiting=True), *_dead(dead, now_us)]
+    waiting += islice(_stalled(stalled), LINES_MAX)
     working = [*islice(_working(store, workers, now_us), LINES_MAX), *_sessions(idle, waiting=False)]
     if root is not None and supervisor.was_killed(root / FOLDER / supervisor.LOCK):
         waiting.insert(0, Line("killed", ("dead", "`tessera up` was killed: run it again", "", "", "")))
@@ -103,7 +106,7 @@ def picture(store: Tessera, root: Path | None = None) -> Picture:
             Part("Working", ("worker", "what", "since", "progress", "USD", "queue"), working,
                  "Nobody holds a task."),
             Part("Queues", ("queue", "", "leased", "ready", "waiting", "dead", "done", "USD in 24 h"),
-                 list(_queues(queues, counts, costs))[:LINES_MAX], "No queue is defined."),
+                 list(_queues(queues, counts, costs, stalled))[:LINES_MAX], "No queue is defined."),
         ),
         paused=frozenset(queue.name for queue in queues if queue.paused),
     )  # fmt: skip
@@ -121,9 +124,17 @@ def _questions(page: models.Questions, now_us: int) -> Iterator[Line]:
 
 def _dead(page: models.FoundTasks, now_us: int) -> Iterator[Line]:
     for one in page.tasks:
-        what = _short(f"{one.title or one.kind}: {one.last_error or 'no reason given'}")
+        what = _short(f"{one.title or one.kind}: {telling_line(one.last_error)}")
         cells = ("dead", what, _age(one.updated_at, now_us), one.worker or "", one.queue)
         yield Line(one.task_id, cells, one.queue, one.task_id, dead=True)
+
+
+def _stalled(queues: Mapping[str, models.QueueHealth]) -> Iterator[Line]:
+    for name, one in queues.items():
+        age = _duration(int(one.oldest_ready_age_seconds or 0))
+        yield Line(
+            f"stalled {name}", ("stalled", f"{one.ready} ready, and no worker claims", age, "", name), name
+        )
 
 
 def _sessions(idle: Sequence[listing.Entry], *, waiting: bool) -> Iterator[Line]:
@@ -161,7 +172,9 @@ def _working(store: Tessera, workers: Sequence[models.WorkerView], now_us: int) 
             )
 
 
-def _queues(queues: list[models.QueueConfig], counts: models.Counts, costs: models.Costs) -> Iterator[Line]:
+def _queues(
+    queues: list[models.QueueConfig], counts: models.Counts, costs: models.Costs, stalled: Container[str]
+) -> Iterator[Line]:
     """The queues, those with most to do first, and the one for the agents' limits last."""
     spent = {one.name: one.cost_usd for one in costs.queues}
     known = [(queue, counts.queues[queue.name]) for queue in queues if queue.name in counts.queues]
@@ -170,14 +183,17 @@ def _queues(queues: list[models.QueueConfig], counts: models.Counts, costs: mode
     )
     for queue, has in known:
         numbers = map(str, (has.leased, has.ready, has.waiting, has.dead, has.done))
-        state = "paused" if queue.paused else ""
+        state = "paused" if queue.paused else "stalled" if queue.name in stalled else ""
         yield Line(
             f"queue {queue.name}", (queue.name, state, *numbers, _dollars(spent.get(queue.name))), queue.name
         )
 
 
 def _age(since: str, now_us: int) -> str:
-    seconds = max(now_us - instant_us(since), 0) // SECOND_US
+    return _duration(max(now_us - instant_us(since), 0) // SECOND_US)
+
+
+def _duration(seconds: int) -> str:
     size, unit = next((one for one in _UNITS if seconds >= one[0]), _UNITS[-1])
     return f"{seconds // size} {unit}"
 

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 _ABOVE: Final = 3  # lines of a part before its first one: an empty one, the title, the columns
 _COLUMN: Final = 10  # characters of a terminal's width for each column, or the last ones are left out
 _CELL: Final = 24  # characters of a cell at most, but for the one that takes what is left
-_COLOURS: Final = {**STYLES, "asks": "yellow"}
+_COLOURS: Final = {**STYLES, "asks": "yellow", "stalled": "yellow"}
 
 
 class Window:

@@ -1,7 +1,7 @@
 """The one definition of a stalled queue, shared by `health`, `doctor`, `top`, the web UI and alerts.
 
-A queue is stalled when it has a task that could be claimed, no live lease, and no worker has claimed or ended
-a lease for some time. Tasks that a pause, a limit or a lock holds back never make it stalled.
+A queue is stalled when it has a task that could be claimed, and no worker has claimed, sent a heartbeat or
+ended a lease for some time. Tasks that a pause, a limit or a lock holds back never make it stalled.
 """
 
 from __future__ import annotations
@@ -26,11 +26,22 @@ ACTIVITY: Final = frozenset(
 
 
 def idle_since(tx: Transaction, queue: QueueRow, health: HealthRow) -> int | None:
-    """Return since when a queue without a live lease has had a claimable task, or None.
+    """Return since when a queue has had a claimable task and no heartbeat, or None if it has no such task.
 
     The queue is stalled once both this instant and its last `ACTIVITY` are old enough.
     """
-    if queue.paused or not health.ready or health.leased > health.expired_leases:
+    since = _claimable_since(tx, queue, health)
+    return None if since is None else max(since, _last_heartbeat(tx, queue, health))
+
+
+def _last_heartbeat(tx: Transaction, queue: QueueRow, health: HealthRow) -> int:
+    """Return the time of the last heartbeat of any lease, derived from the deadline that it set, or 0."""
+    deadline = tx.one("last_lease_deadline", queue=queue.queue).value if health.leased else None
+    return 0 if deadline is None else deadline - queue.heartbeat_seconds * queue.miss_limit * SECOND_US
+
+
+def _claimable_since(tx: Transaction, queue: QueueRow, health: HealthRow) -> int | None:
+    if queue.paused or not health.ready:
         return None
     if not queue.limited:
         return health.oldest_ready_at
@@ -55,7 +66,9 @@ def stalled_queues(tx: Transaction, queues: Iterable[QueueRow], health: Mapping[
     idle = [
         queue
         for queue in queues
-        if queue.name in health and (idle_since(tx, queue, health[queue.name]) or tx.now) <= since
+        if (row := health.get(queue.name)) is not None
+        and _last_heartbeat(tx, queue, row) <= since  # first, because it is the cheaper question
+        and (_claimable_since(tx, queue, row) or tx.now) <= since
     ]
     if not idle:
         return []

@@ -414,3 +414,8 @@ where e.type in (select value from json_each(:types)) and e.seq > coalesce((
 -- The usage of those of some resources (a JSON array of names) that no other transaction has locked. Here none has.
 select s.* from json_each(:resources) j
   cross join limit_states s on s.queue = :queue and s.resource = j.value and s.kind = '';
+
+-- name: last_lease_deadline
+-- row: Scalar
+-- The latest deadline among the leases of a queue, or null.
+select (select expires_at from leases where queue = :queue order by expires_at desc limit 1) as value;
