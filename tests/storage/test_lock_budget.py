@@ -2,24 +2,29 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 from alerts.receiver import Receiver
 from alerts.rules import written
+from lite.workshop import furnish, put
 from service.running import serving
 
 import tessera
+from benchmarks.schedules import define_copies
 from tessera.core.clock_and_chance import Runtime, real_runtime
 from tessera.core.errors import InvalidState, Unavailable
 from tessera.core.limits import LOST_RACES_MAX, SETTLES_PER_TURN_MAX
 from tessera.storage.port import Engine, LostRace, Overdue, Transaction
 from tessera.storage.postgres.engine import PostgresEngine
 from tessera.storage.sqlite.thread_engine import DirectEngine
-from tessera.testing import temporary_store
+from tessera.testing import World, temporary_store
 
 
 @pytest.fixture
@@ -28,6 +33,16 @@ def engine(dsn: str, store: tessera.Tessera) -> Iterator[Engine]:
     engine = PostgresEngine(dsn, real_runtime())
     yield engine
     engine.close()
+
+
+@pytest.fixture(params=["sqlite", "postgres"])
+def any_engine(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Engine]:
+    """An engine of each kind."""
+    if request.param == "postgres":
+        yield request.getfixturevalue("engine")
+    else:
+        with closing(DirectEngine(str(tmp_path / "store.db"), real_runtime())) as engine:
+            yield engine
 
 
 def enqueue(store: tessera.Tessera, count: int) -> list[str]:
@@ -72,10 +87,7 @@ def test_a_decision_based_on_unlocked_rows_is_discarded(
     assert engine.submit(report_state).result() == "cancelled meanwhile"
 
 
-@pytest.mark.parametrize("on_postgres", [False, True])
-def test_only_consecutive_lost_races_count(
-    request: pytest.FixtureRequest, tmp_path: Path, on_postgres: bool
-) -> None:
+def test_only_consecutive_lost_races_count(any_engine: Engine) -> None:
     """An operation of many transactions finishes although each of them loses a race first."""
     goal = SETTLES_PER_TURN_MAX * LOST_RACES_MAX * 2
     lost: set[int] = set()
@@ -95,15 +107,10 @@ def test_only_consecutive_lost_races_count(
     def never_wins(tx: Transaction, runtime: Runtime) -> None:
         raise LostRace("contention")
 
-    if on_postgres:
-        engine = request.getfixturevalue("engine")
-    else:
-        engine = DirectEngine(str(tmp_path / "store.db"), real_runtime())
-        request.addfinalizer(engine.close)
-    assert engine.submit(drain).result() == goal
+    assert any_engine.submit(drain).result() == goal
     assert len(lost) > LOST_RACES_MAX
     with pytest.raises(Unavailable, match="kept changing"):
-        engine.submit(never_wins).result()
+        any_engine.submit(never_wins).result()
 
 
 def test_a_service_on_postgres_closes_many_alerts_together(
@@ -158,3 +165,77 @@ def test_sqlite_does_not_mistake_search_index_writes_for_a_lost_race() -> None:
         target.import_lines(source.export())
         assert [lease.task_id for lease in target.claim_batch("q", "w", 5)] == ["x", "y"]
         assert target.get_record("s", "k").value == 1
+
+
+def test_skipped_queues_are_remembered_across_turns(any_engine: Engine) -> None:
+    """An operation finishes although more queues must be skipped than one turn can visit."""
+    queues = range(1, 3 * SETTLES_PER_TURN_MAX)
+    visited: list[int] = []
+
+    def skip(queue: int, tx: Transaction, runtime: Runtime) -> int:
+        assert queue not in visited
+        visited.append(queue)
+        tx.pass_over(queue)
+        return 0
+
+    def visit_all(tx: Transaction, runtime: Runtime) -> None:
+        for queue in queues:
+            if not tx.quiet(queue):
+                raise Overdue(partial(skip, queue))
+
+    any_engine.submit(visit_all).result()
+    assert visited == list(queues)
+
+
+def test_concurrent_definitions_do_not_compete_for_a_number(
+    store: tessera.Tessera, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Queues and the requirements of workspace tasks get consecutive numbers without a lost race."""
+    furnish(store)
+    put(store)
+    names = [f"name-{number}" for number in range(60)]
+    with caplog.at_level(logging.DEBUG, "tessera.storage"), ThreadPoolExecutor(20) as pool:
+        assert [queue.name for queue in pool.map(store.define_queue, names)] == names
+        assert len(set(pool.map(lambda name: put(store, required_capabilities=[name]), names))) == len(names)
+    assert [record.message for record in caplog.records if record.name == "tessera.storage"] == []
+
+
+def test_nodes_share_a_backlog_of_due_schedules(dsn: str, world: World) -> None:
+    """Three nodes reap concurrently. None gives up, and each schedule creates one task."""
+    with ExitStack() as stack:
+        nodes = [stack.enter_context(tessera.open(dsn, runtime=world.runtime())) for _ in range(3)]
+        nodes[0].define_queue("q")
+        names = [f"schedule-{number}" for number in range(1_200)]
+        define_copies(nodes[0], names, task={"queue": "q", "kind": "k", "brief": {}}, every_seconds=60)
+        world.pass_seconds(60)
+        with ThreadPoolExecutor(len(nodes)) as pool:
+            assert sum(pool.map(tessera.Tessera.reap, nodes)) == len(names)
+        assert nodes[0].counts(recount=True).queues["q"].ready == len(names)
+
+
+def test_requeues_of_a_parent_and_its_child_do_not_deadlock(
+    dsn: str, store: tessera.Tessera, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Each requeue names one task and then needs the other."""
+    store.define_queue("q", max_attempts=1)
+
+    def fail_next() -> None:
+        lease = store.claim("q", "w")
+        store.submit(lease.task_id, lease.fencing_token, None, lease.task_id, ok=False, error="failed")
+
+    families = []
+    for _ in range(5):
+        (parent,) = enqueue(store, 1)
+        families.append((parent, store.split(parent, store.claim("q", "w").fencing_token, [{"brief": {}}])))
+        fail_next()
+        fail_next()
+    with (
+        tessera.open(dsn) as other,
+        caplog.at_level(logging.DEBUG, "tessera.storage"),
+        ThreadPoolExecutor() as pool,
+    ):
+        for parent, children in families:
+            requeues = [pool.submit(store.requeue, parent), pool.submit(other.requeue_tasks, children)]
+            assert requeues[0].result() != parent
+            assert list(requeues[1].result().requeued) == children
+    assert [record.message for record in caplog.records if record.name == "tessera.storage"] == []

@@ -16,3 +16,7 @@ for no key update;
 -- name: topic_head
 -- All topics: a consensus time is given once, whatever the topic.
 select pg_advisory_xact_lock(1413829459, 4);
+
+-- name: next_requirement
+-- New requirements are numbered one at a time, so that concurrent definitions wait instead of colliding.
+select pg_advisory_xact_lock(1413829459, 8);

@@ -5,3 +5,7 @@
 -- name: job_named
 -- A job, whose status another one may end.
 select j.status from jobs j where j.job_id = :job_id for no key update;
+
+-- name: next_queue
+-- New queues are numbered one at a time, so that concurrent definitions wait instead of colliding.
+select pg_advisory_xact_lock(1413829459, 7);

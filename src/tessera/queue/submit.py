@@ -23,7 +23,7 @@ from tessera.queue import dependencies, event_log, failures, leases, removed_tas
 from tessera.queue.failures import Failure
 from tessera.queue.models import Receipt, Submit, SubmitBatch, Submitted
 from tessera.queue.rows import ResultRow, TaskRow
-from tessera.storage.port import Transaction
+from tessera.storage.port import Overdue, Settle, Transaction
 
 
 class Ending(Struct, frozen=True):
@@ -70,7 +70,15 @@ def submits(
 ) -> list[Receipt | TesseraError]:
     """Several callers' submits, in order, each standing alone: one that is refused leaves the others be."""
     endings = Endings(tx, asks)
-    outcomes = [refusal_or(_decide, tx, runtime, caller, ask, endings) for caller, ask in asks]
+    outcomes: list[Receipt | TesseraError] = []
+    lapsed: list[Settle] = []
+    for caller, ask in asks:
+        try:
+            outcomes.append(refusal_or(_decide, tx, runtime, caller, ask, endings))
+        except Overdue as overdue:  # collected, so that the batch is rerun once instead of once per lease
+            lapsed.append(overdue.settle)
+    if lapsed:
+        raise Overdue(*lapsed)
     ended = endings.ended
     waiters = dependencies.awaiting(tx, [one.after for one in ended if one.after.state in ENDED])
     runtime.reach("submit.read")

@@ -10,6 +10,7 @@ from tessera.storage.verb_jobs import Job
 ENDS = frozenset({"submit", "submit_batch"})  # what they name may end, and move what waits for it
 FAMILIES = frozenset({"cancel", "cancel_tasks"})  # what they name ends with everything below it
 HOLDING = frozenset({"heartbeat", "release", "park", "split", *ENDS})  # by the holder of a lease
+REQUEUING = frozenset({"requeue", "requeue_tasks"})  # they lock relatives that the request does not name
 CLAIMING = frozenset({"claim", "claim_batch"})
 
 
@@ -21,13 +22,14 @@ def name_of(job: Job) -> str:
 class Named:
     """The ids that some verbs name, each once, and the keys under which some claim."""
 
-    __slots__ = ("claim_keys", "ending", "families", "tasks")
+    __slots__ = ("claim_keys", "ending", "families", "requeues", "tasks")
 
     def __init__(self, jobs: Iterable[Job]) -> None:
         self.tasks: set[str] = set()
         self.ending: set[str] = set()
         self.families: set[str] = set()
         self.claim_keys: set[str] = set()
+        self.requeues = False
         for job in jobs:
             if job.args:
                 self._add(name_of(job), job.args[-1])
@@ -35,6 +37,8 @@ class Named:
     def _add(self, verb: str, ask: Any) -> None:
         if verb in CLAIMING and isinstance(key := getattr(ask, "idempotency_key", None), str):
             self.claim_keys.add(key)
+        if verb in REQUEUING:
+            self.requeues = True
         asks = [ask, *getattr(ask, "submits", ()), *getattr(ask, "tasks", ())]
         ids = {one.task_id for one in asks if isinstance(getattr(one, "task_id", None), str)}
         ids.update(getattr(ask, "task_ids", ()))

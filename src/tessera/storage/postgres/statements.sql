@@ -64,6 +64,11 @@ select t.serial as value from tasks t where t.serial = any (array(
 select count(pg_advisory_xact_lock(hashtextextended(k.key, 6072341834281181))) as value
 from (select value as key from json_array_elements_text(:keys::json) order by value) k;
 
+-- name: lock_requeues
+-- row: Text
+-- One requeue at a time. Two that start from different members of a family would lock its tasks in opposite orders.
+select pg_advisory_xact_lock(1413829459, 9)::text as value;
+
 -- name: keep_instant
 -- The instant of a transaction that leaves no line in the log.
 insert into meta (name, value) values ('last_instant', :at)

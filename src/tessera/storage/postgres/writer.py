@@ -121,6 +121,8 @@ class Writer(Batching):
         self.ask(self.prepared("begin"))
         named = Named(jobs)
         locking = []
+        if named.requeues:
+            self._ask("lock_requeues")
         if named.claim_keys:
             self._ask("lock_claim_keys", keys=json_text(sorted(named.claim_keys)))
         if named.families:
