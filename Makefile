@@ -114,6 +114,7 @@ bench: bench-peers tmux agent-programs  ## measure what docs/performance.md clai
 	$(BIN)/python -m benchmarks.admission
 	$(BIN)/python -m benchmarks.stalls
 	$(BIN)/python -m benchmarks.many_queues
+	$(BIN)/python -m benchmarks.schedules
 	$(BIN)/python -m benchmarks.blobs
 	$(BIN)/python -m benchmarks.store
 	$(BIN)/python -m benchmarks.lite
@@ -131,7 +132,7 @@ bench-postgres: .venv/dev .venv/bench  ## measure what docs/guides/postgres.md c
 	$(BIN)/python -m benchmarks.postgres
 
 soak: .venv/dev  ## the long form of the racing, dying and power-cut tests, and a year of work
-	TESSERA_LONG=1 $(BIN)/python -m pytest tests/model tests/race tests/cases tests/crash tests/powercut tests/messages tests/wake \
+	TESSERA_LONG=1 $(BIN)/python -m pytest tests/model tests/sizes tests/race tests/cases tests/crash tests/powercut tests/messages tests/wake \
 		tests/service/test_lifecycle.py tests/service/openapi tests/upkeep/test_deaths.py tests/swarm/test_kills.py
 	TESSERA_LONG=1 $(BIN)/python -m pytest tests/upkeep/test_year.py --capture=no
 

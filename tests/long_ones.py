@@ -5,6 +5,7 @@ alone with one at the end; within a file the order stays.
 from __future__ import annotations
 
 LONG_ONES = (
+    "sizes/test_sizes.py",
     "crash/test_crash.py", "verbs/test_every_verb.py", "upkeep/test_deaths.py",
     "agents/test_swarm.py", "agents/test_wakes_codex.py", "agents/test_wakes_claude.py", "test_pasted.py",
     "upkeep/test_year.py", "agents/test_live.py", "agents/test_costs.py", "swarm/test_kills.py",
