@@ -78,6 +78,14 @@ def test_nothing_overtakes_a_waiting_lock(scene: Scene, later: dict[str, list[st
     assert scene.claim_all() == ["later"]
 
 
+def test_a_batch_goes_by_priority_before_turns(scene: Scene) -> None:
+    """A group of a higher priority supplies all its tasks first."""
+    scene.put_all([scene.spec(f"low{n}", uses=[f"other{n}"]) for n in range(50)])
+    for name in ("high1", "high2"):
+        scene.put(name, uses=["a"], priority=9)
+    assert scene.claim(2) == ["high1", "high2"]
+
+
 def blocked_behind_wide(scene: Scene, **fields: object) -> None:
     """Let `narrow` wait behind `wide`, which waits for a lease."""
     scene.put("running", alone=["src/a"])
@@ -233,6 +241,8 @@ class RandomRun:
         names = self.scene.claim(self.random.choice([1, 1, 3]), kinds=kinds)
         for name in names:
             assert self.may_start(self.ready[name]), self.ready[name]
+            higher = [task for task in wanted if task.priority > self.ready[name].priority]
+            assert [task for task in higher if task.name in self.ready and self.may_start(task)] == []
             self.leased[name] = self.ready.pop(name)
         assert names or [task for task in wanted if self.may_start(task)] == []
         assert self.scene.held_back() == sum(not self.may_start(task) for task in self.ready.values())

@@ -111,6 +111,33 @@ def test_a_claim_finds_its_kind_behind_many_others(scene: Scene) -> None:
     assert scene.claim_all(kinds=["other"]) == ["last"]
 
 
+def test_a_held_task_keeps_its_priority(scene: Scene) -> None:
+    """It starts before a free task of a lower priority, although the groups ahead of it are still blocked."""
+    scene.put("holder", alone=["src"])
+    assert scene.claim() == ["holder"]
+    scene.put_all([scene.spec(f"m{n}", uses=["account", f"src/m{n}"], priority=1) for n in range(9)])
+    scene.put("high", uses=["src/high"], priority=1)
+    assert scene.claim() == []
+    scene.store.pause_starts(scene.queue, 60, resource="account")
+    scene.finish("holder")
+    scene.put("low")
+    assert scene.claim_all() == ["high", "low"]
+
+
+def test_groups_at_a_limit_start_when_a_reservation_ends(scene: Scene) -> None:
+    """They were closed for the limit, and the reservation was made and withdrawn while they were."""
+    unblock = at_a_limit(scene, 20)
+    scene.put("wide", alone=["account", "other"], priority=1)
+    scene.put("other", alone=["other"], priority=2)
+    assert scene.claim_all() == ["other"]
+    unblock()
+    assert scene.claim() == []
+    scene.store.cancel(scene.id("wide"), "not needed")
+    for _ in range(20):
+        (name,) = scene.claim()
+        scene.finish(name)
+
+
 @on_every_engine
 def test_claims_that_share_a_transaction(scene: Scene) -> None:
     """The first fills the account, which blocks hundreds of groups for the others."""

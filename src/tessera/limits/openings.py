@@ -15,7 +15,7 @@ from msgspec import Struct, structs
 
 from tessera.core.canonical_json import json_text
 from tessera.core.clock_and_chance import Runtime
-from tessera.core.limits import GROUPS_LOOKED_AT_AGAIN, GROUPS_LOOKED_AT_MORE, NEVER_US
+from tessera.core.limits import GROUPS_LOOKED_AT_AGAIN, GROUPS_LOOKED_AT_MORE, NEVER_US, PRIORITY_MAX
 from tessera.limits import reservations, resources
 from tessera.limits.capacity import QUEUE, Capacity, Hold, used_by
 from tessera.limits.reservations import LAST
@@ -101,13 +101,15 @@ def _start(tx: Transaction, queue: QueueRow, task: GroupedRow) -> Start | None:
 
 class Looked(Struct, frozen=True):
     """What a look has found: tasks in the order in which they go, how far it looked, and whether it has seen
-    every group. `cut` has a task of each group that may have more than were read.
+    every group. `cut` has a task of each group that may have more than were read, and `floor` is the
+    highest priority that other unread tasks may have.
     """
 
     tasks: list[TaskRow]
     depth: int
     whole: bool
     cut: Sequence[TaskRow] = ()
+    floor: int = -PRIORITY_MAX
 
 
 class Reopening(Struct, frozen=True):
@@ -161,20 +163,19 @@ class Openings:
             looked = self._looked.get(filters)
             if looked is None or looks:
                 depth = wanted + len(taken) if looked is None else 4 * looked.depth
-                looked = self._looked[filters] = self._look(filters, depth)
+                looked = self._looked[filters] = self._look(filters, depth, wanted + len(taken))
             found, whole = self._fitting(looked, limit, taken)
             looks += 1
             if len(found) == limit or whole or (found and looks == _LOOKS_MAX):
                 break
-        if not found:
-            self._look_at_more(filters)
+        self._look_at_more(filters, found[-1].priority if found else -PRIORITY_MAX - 1)
         return found
 
     def take(self, task: TaskRow) -> None:
         """A task is handed out."""
         self._start(task, self._capacity.usages)
         if task.uses is not None:
-            self._served.add(self._group_of[task.lane, task.priority, task.uses])
+            self._served.add(self._number(task))
             self._taken.append(task)
 
     def soonest(self) -> int | None:
@@ -251,9 +252,9 @@ class Openings:
                 usage.recheck_at(usage.opens_at(TOGETHER, self._tx.now))
                 yield from admitted
 
-    def _look(self, filters: Filters, depth: int) -> Looked:
+    def _look(self, filters: Filters, depth: int, needed: int) -> Looked:
         """Read the first `depth` tasks that use nothing, and the first task of as many groups that are not
-        blocked; of few groups more.
+        blocked. Of a group that may have to supply several tasks, read `needed`.
         """
         tx, queue = self._tx, self._queue.queue
         if self._capacity.opens_at([(TOGETHER, QUEUE)]):
@@ -266,19 +267,25 @@ class Openings:
         else:
             loose = tx.all("next_ready_in_lanes", lanes=lanes, limit=depth)
         groups = self._free_groups(lanes, depth)
-        each = 1 if len(groups) >= depth else depth
+        floors = [found[-1].priority for found in (loose, groups) if len(found) >= depth]
+        # If there are enough groups, those of the lowest priority take turns with one task each.
+        several = [one for one in groups if len(groups) < depth or one.priority > groups[-1].priority]
         grouped: list[TaskRow] = []
-        if groups:
-            grouped = tx.all(
-                "first_in_groups", groups=json_text([one.task_group for one in groups]), limit=each
-            )
-        numbers = [self._group_of[task.lane, task.priority, task.uses or ""] for task in grouped]
-        read = Counter(numbers)
-        cut = [
-            task for number, task in dict(zip(numbers, grouped, strict=True)).items() if read[number] == each
-        ]
-        whole = len(loose) < depth and len(groups) < depth
-        return Looked(_merged(loose, self._in_turns(grouped)), depth, whole, cut)
+        cut: list[TaskRow] = []
+        for some, each in ((several, needed), (groups[len(several) :], 1)):
+            if some:
+                numbers = json_text([one.task_group for one in some])
+                tasks: list[TaskRow] = tx.all("first_in_groups", groups=numbers, limit=each)
+                read = Counter(map(self._number, tasks))
+                last = {self._number(task): task for task in tasks}
+                cut += [task for number, task in last.items() if read[number] == each]
+                grouped += tasks
+        ordered = _merged(loose, self._in_turns(grouped))
+        return Looked(ordered, depth, not floors, cut, max(floors, default=-PRIORITY_MAX))
+
+    def _number(self, task: TaskRow) -> int:
+        """Return the number of a task's group."""
+        return self._group_of[task.lane, task.priority, task.uses or ""]
 
     def _free_groups(self, lanes: str, wanted: int) -> list[GroupRow]:
         """Return the first `wanted` open groups whose first task may start."""
@@ -343,7 +350,8 @@ class Openings:
         for hold in self._with_room(name, usage):
             if hold.key in first:
                 rank = self._capacity.reservations.first(hold.mark, name)
-                if first[hold.key] <= rank:
+                # A reservation's end reopens only lines, so other groups must be reopened to join one.
+                if hold.key == name or first[hold.key] <= rank:
                     yield Reopening(self._queue.queue, hold.key, rank, lanes)
 
     def _matching(self, kinds: str | None, effects: str | None) -> str:
@@ -371,6 +379,9 @@ class Openings:
             if len(found) == limit:
                 break
             if task.serial not in taken and self._may_start(task, tried):
+                higher = (one for one in looked.cut if one.priority > task.priority)
+                if task.priority < looked.floor or any(self._may_start(one, tried) for one in higher):
+                    return found, False  # an unread task may have a higher priority
                 self._start(task, tried)
                 found.append(task)
         if self._capacity.opens_at([(TOGETHER, QUEUE)], tried):
@@ -398,26 +409,27 @@ class Openings:
         places: Counter[int] = Counter()
         ordered = []
         for task in tasks:
-            number = self._group_of[task.lane, task.priority, task.uses or ""]
+            number = self._number(task)
             ordered.append(((-task.priority, places[number], self._groups[number].turn, number), task))
             places[number] += 1
         return [task for _, task in sorted(ordered, key=lambda one: one[0])]
 
-    def _look_at_more(self, filters: Filters) -> None:
-        """Reopen held groups that this claim could draw from and whose resource has room, then run the claim
-        again. The number doubles with each round, so the total work stays linear.
+    def _look_at_more(self, filters: Filters, above: int) -> None:
+        """Reopen held groups above a priority that this claim could draw from and whose resource has room,
+        then run the claim again. The number doubles with each round, so the total work stays linear.
         """
         tx, capacity = self._tx, self._capacity
         if capacity.opens_at([(TOGETHER, QUEUE)]):
             return
         usages = {
             row.resource: capacity.usages.get(("", row.resource)) or usage_of(tx, capacity.rules, row)
-            for row in tx.all("resources_with_more", queue=self._queue.queue)
+            for row in tx.all("resources_with_more", queue=self._queue.queue, above=above)
         }
         if not usages:
             return
         lanes, _ = self._lanes(filters)
-        first = self._held(usages, lanes)
+        bound = reservations.priority_rank(above)
+        first = {key: rank for key, rank in self._held(usages, lanes).items() if rank < bound}
         admitted = [
             one for name, usage in usages.items() for one in self._admitted(name, usage, first, lanes)
         ]

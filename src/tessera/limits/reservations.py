@@ -63,7 +63,12 @@ class _Lines(Struct, frozen=True):
 
 def rank(task: TaskRow) -> str:
     """Return a text that sorts tasks by priority, age and id. SQL statements build the same text."""
-    return f"{PRIORITY_MAX - task.priority:04}{task.created_at:020}{task.task_id}"
+    return f"{priority_rank(task.priority)}{task.created_at:020}{task.task_id}"
+
+
+def priority_rank(priority: int) -> str:
+    """Return the beginning of the ranks of a priority, which sorts after all ranks of higher priorities."""
+    return f"{PRIORITY_MAX - priority:04}"
 
 
 def in_parts(items: Sequence[object]) -> Iterable[str]:

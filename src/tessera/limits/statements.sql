@@ -71,19 +71,25 @@ where queue = :queue and resource = :resource and kind = '';
 
 -- name: resources_with_more
 -- row: LimitStateRow
--- Resources for which groups are held that nobody has looked at since something of them became free.
-select * from limit_states indexed by limit_states_more where queue = :queue and more = 1 order by resource;
+-- Resources that may have room, and that hold a group above a priority.
+select * from limit_states s indexed by limit_states_more
+where queue = :queue and more = 1 and (
+  select max((
+    select g.priority from task_groups g where g.queue = s.queue and g.held = s.resource || k.column1 and g.held > ''
+    order by g.priority desc limit 1))
+  from (values (''), ('*!'), ('*/'), ('*+'), ('*~')) k) > :above
+order by resource;
 
 -- name: held_in_lanes
 -- row: NamedRank
 -- The rank of the first group that is held under each of some keys (a JSON array), in some lanes (a JSON array; null: any).
--- It is null if there is no such group, and '' for a key without a line.
+-- It is null if there is no such group. For a key without a line it is only the part for the priority.
 select k.value as name, case when instr(k.value, '*') then (
     select g.rank from task_groups g where g.queue = :queue and g.held = k.value and g.held > '' and g.rank is not null
       and (:lanes is null or g.lane in (select value from json_each(:lanes))) order by g.rank limit 1)
   else (
-    select '' from task_groups g where g.queue = :queue and g.held = k.value and g.held > ''
-      and (:lanes is null or g.lane in (select value from json_each(:lanes))) limit 1) end as rank
+    select printf('%04d', 1000 - g.priority) from task_groups g where g.queue = :queue and g.held = k.value and g.held > ''
+      and (:lanes is null or g.lane in (select value from json_each(:lanes))) order by g.priority desc, g.turn limit 1) end as rank
 from json_each(:keys) k;
 
 -- name: look_again

@@ -50,7 +50,7 @@ select k.value as name, case when strpos(k.value, '*') > 0 then (
       and (cast(:lanes as text) is null or g.lane in (select json_array_elements_text(cast(:lanes as json))::bigint))
     order by g.rank limit 1)
   else (
-    select '' from task_groups g where g.queue = :queue and g.held = k.value and g.held > ''
+    select lpad((1000 - g.priority)::text, 4, '0') from task_groups g where g.queue = :queue and g.held = k.value and g.held > ''
       and (cast(:lanes as text) is null or g.lane in (select json_array_elements_text(cast(:lanes as json))::bigint))
     order by g.priority desc, g.turn limit 1) end as rank
 from json_array_elements_text(cast(:keys as json)) k (value);
@@ -363,8 +363,14 @@ where t.state = 0 and t.due is null and t.uses is not null and (
 
 -- name: resources_with_more
 -- row: LimitStateRow
--- Resources that may hold groups which can start now.
-select * from limit_states where queue = :queue and more = 1 order by resource;
+-- Resources that may have room, and that hold a group above a priority.
+select * from limit_states s
+where queue = :queue and more = 1 and (
+  select max((
+    select g.priority from task_groups g where g.queue = s.queue and g.held = s.resource || k.column1 and g.held > ''
+    order by g.priority desc limit 1))
+  from (values (''), ('*!'), ('*/'), ('*+'), ('*~')) k) > :above
+order by resource;
 
 -- name: queues_active
 -- row: Scalar
