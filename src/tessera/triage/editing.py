@@ -51,6 +51,7 @@ class Kept(Struct, frozen=True):
     priority: int
     not_before: int | None
     cancel_at: int | None
+    attempts: int
     with_brief: int
 
 
@@ -163,9 +164,10 @@ def _restored(
             why = "it was edited again since, or this is undone" if one else "that change has not edited it"
             passed_over[row.task_id] = why
             continue
+        claimed_since = one.attempts not in (None, row.attempts)  # then a backoff or release set its start
         after = transitions.edited(
-            row, tx.now, queue=one.queue, priority=one.priority, not_before=one.not_before,
-            cancel_at=one.cancel_at,
+            row, tx.now, queue=one.queue, priority=one.priority,
+            not_before=row.not_before if claimed_since else one.not_before, cancel_at=one.cancel_at,
         )  # fmt: skip
         sha256 = None if one.brief is None else one.sha256
         edits.append(Edit(row, after, sha256, one.brief, one.title))
@@ -202,7 +204,7 @@ def _write(tx: Transaction, edit: Edit, change_id: str, key_id: str | None, move
     before, after = edit.before, edit.after
     kept = Kept(
         change_id, before.serial, key_id, tx.now, before.queue, before.priority, before.not_before,
-        before.cancel_at, int(edit.brief is not None),
+        before.cancel_at, before.attempts, int(edit.brief is not None),
     )  # fmt: skip
     tx.save("keep_edit", kept)
     if edit.brief is not None:

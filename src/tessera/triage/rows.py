@@ -48,6 +48,7 @@ class EditRow(Row, frozen=True):
     sha256: str
     brief: str | None
     title: str | None
+    attempts: int | None
     edited_since: int
 
 

@@ -73,21 +73,25 @@ where e.seq >= :first and e.seq < :until and e.data like :pattern order by e.seq
 
 -- name: keep_edit
 -- What a change takes away from a task.
-insert into task_edits (change_id, serial, key_id, edited_at, queue, priority, not_before, cancel_at, sha256, brief, title)
-select :change_id, b.serial, :key_id, :now, :queue, :priority, :not_before, :cancel_at, b.sha256,
+insert into task_edits (
+  change_id, serial, key_id, edited_at, queue, priority, not_before, cancel_at, attempts, sha256, brief, title)
+select :change_id, b.serial, :key_id, :now, :queue, :priority, :not_before, :cancel_at, :attempts, b.sha256,
   case when :with_brief = 1 then b.brief end, case when :with_brief = 1 then b.title end
 from briefs b where b.serial = :serial;
 
 -- name: edits_of_change
 -- row: EditRow
 -- What a change has taken away from some tasks: a JSON array of serials. Later edits do not count if a task is again as
--- the first of them found it, and has the title that the first with a brief found.
-select e.serial, e.queue, e.priority, e.not_before, e.cancel_at, e.sha256, e.brief, e.title,
+-- the first of them found it, and has the title that the first with a brief found. Start times count only since the last claim.
+select e.serial, e.queue, e.priority, e.not_before, e.cancel_at, e.sha256, e.brief, e.title, e.attempts,
   (select count(*) from task_edits l join tasks t on t.serial = l.serial join briefs b on b.serial = l.serial
    where l.serial = e.serial and (
      l.edit = (select min(n.edit) from task_edits n where n.serial = e.serial and n.edit > e.edit)
-       and (l.queue, l.priority, l.not_before, l.cancel_at, l.sha256)
-         is distinct from (t.queue, t.priority, t.not_before, t.cancel_at, b.sha256)
+       and (l.queue, l.priority, l.cancel_at, l.sha256) is distinct from (t.queue, t.priority, t.cancel_at, b.sha256)
+     or l.edit = (
+         select min(n.edit) from task_edits n
+         where n.serial = e.serial and n.edit > e.edit and coalesce(n.attempts, t.attempts) = t.attempts)
+       and l.not_before is distinct from t.not_before
      or l.edit = (
          select min(n.edit) from task_edits n where n.serial = e.serial and n.edit > e.edit and n.brief is not null)
        and l.title is distinct from b.title

@@ -59,13 +59,16 @@ from json_array_elements_text(cast(:serials as json)) j (value)
 -- name: edits_of_change
 -- row: EditRow
 -- What a change has taken away from some tasks: a JSON array of serials. Later edits do not count if a task is again as
--- the first of them found it, and has the title that the first with a brief found.
-select e.serial, e.queue, e.priority, e.not_before, e.cancel_at, e.sha256, e.brief, e.title,
+-- the first of them found it, and has the title that the first with a brief found. Start times count only since the last claim.
+select e.serial, e.queue, e.priority, e.not_before, e.cancel_at, e.sha256, e.brief, e.title, e.attempts,
   (select count(*) from task_edits l join tasks t on t.serial = l.serial join briefs b on b.serial = l.serial
    where l.serial = e.serial and (
      l.edit = (select min(n.edit) from task_edits n where n.serial = e.serial and n.edit > e.edit)
-       and (l.queue, l.priority, l.not_before, l.cancel_at, l.sha256)
-         is distinct from (t.queue, t.priority, t.not_before, t.cancel_at, b.sha256)
+       and (l.queue, l.priority, l.cancel_at, l.sha256) is distinct from (t.queue, t.priority, t.cancel_at, b.sha256)
+     or l.edit = (
+         select min(n.edit) from task_edits n
+         where n.serial = e.serial and n.edit > e.edit and coalesce(n.attempts, t.attempts) = t.attempts)
+       and l.not_before is distinct from t.not_before
      or l.edit = (
          select min(n.edit) from task_edits n where n.serial = e.serial and n.edit > e.edit and n.brief is not null)
        and l.title is distinct from b.title
