@@ -229,3 +229,16 @@ def test_a_lineage_has_one_unfinished_task(bench: Bench) -> None:
     assert bench.task(third).requeued_from == second
     assert bench.counts(queue) == {"ready": 1, "dead": 2}
     audit(bench)
+
+
+def test_a_new_dependent_of_an_old_id_waits_for_the_successor(bench: Bench) -> None:
+    """The old id stays usable in `depends_on`."""
+    queue = bench.queue(max_attempts=1)
+    dead = bench.enqueue(queue, kind="a")
+    kill(bench, queue, "a")
+    successor = bench.client.requeue(dead)
+
+    dependent = bench.task(bench.enqueue(queue, depends_on=[dead]))
+
+    assert (dependent.state, dependent.depends_on) == ("waiting", [successor])
+    audit(bench)

@@ -79,4 +79,6 @@ def test_a_key_that_was_left_in_another_queue_keeps_no_task_from_a_requeue(bench
     lease = bench.claim("other")
     bench.enqueue("other", unique_key="u")
     bench.fail(lease)
-    assert bench.state(bench.store.requeue(moved)) == "ready"
+    bench.ok(bench.claim("other"))
+    successor = bench.store.requeue(moved)
+    assert (bench.state(successor), bench.enqueue("other", unique_key="u")) == ("ready", successor)
