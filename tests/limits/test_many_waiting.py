@@ -6,6 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import psycopg
 import pytest
 from limits.scene import Scene, on_every_engine
 
@@ -177,3 +178,16 @@ def test_later_claims_cost_the_same_at_any_size(tmp_path: Path, shape: Shape) ->
     """Only the first claim pays for the blocked groups."""
     few = steps_of_a_cycle(tmp_path / "few.db", shape, 100)
     assert steps_of_a_cycle(tmp_path / "many.db", shape, 500) <= 1.02 * few
+
+
+def test_a_claim_does_not_wait_for_further_resources(dsn: str, world: World) -> None:
+    """It holds the row of the first group's resource by then, so waiting for another could deadlock."""
+    with tessera.open(dsn, runtime=world.runtime()) as store, psycopg.connect(dsn) as other:
+        scene = Scene("postgres", store, world, "q")
+        store.pause_starts("q", 60, resource="paused")
+        for name in ("paused", "busy", "free"):
+            scene.put(name, uses=[name])
+        other.execute("select from limit_states where resource = 'busy' for update")
+        assert scene.claim() == ["free"]
+        other.rollback()
+        assert scene.claim_all() == ["busy"]

@@ -1,4 +1,4 @@
-"""The migration that adds lock requests brings the tasks of an older store under the new rules."""
+"""Locks and reservations survive an upgrade, a backup and an export."""
 
 from __future__ import annotations
 
@@ -7,9 +7,11 @@ from pathlib import Path
 import apsw
 import psycopg
 import pytest
+from click.testing import CliRunner
 from limits.scene import Scene
 
 import tessera
+from tessera.cli.main import main
 from tessera.core.canonical_json import json_text
 from tessera.limits import resources
 from tessera.storage.sqlite.migrate import MIGRATIONS
@@ -62,3 +64,27 @@ def test_stored_tasks_follow_the_new_rules(
         assert scene.claim_all() == ["odd"]
         scene.finish("reader")
         assert scene.claim_all() == ["wide"]
+
+
+@pytest.mark.parametrize("way", ["backup", "export"])
+def test_a_copy_of_a_store_keeps_reservations(way: str, tmp_path: Path) -> None:
+    """The wide task, which waits for an account, still keeps the narrow one out."""
+    source, file, target = (str(tmp_path / name) for name in ("source.db", "copy", "target.db"))
+    with tessera.open(source) as store:
+        scene = Scene("sqlite", store, World(), "q")
+        store.define_limit("q", resource="account", at_once=1)
+        scene.put("first", uses=["account"], priority=2)
+        scene.put("wide", alone=["src"], uses=["account"], priority=1)
+        scene.put("narrow", uses=["src/b"])
+    commands = {
+        "backup": [["backup", file, "--store", source], ["restore", file, "--store", target]],
+        "export": [["export", "--output", file, "--store", source], ["import", file, "--store", target]],
+    }
+    for command in commands[way]:
+        result = CliRunner().invoke(main, command)
+        assert result.exit_code == 0, result.output
+    with tessera.open(target) as scene.store:
+        assert scene.claim_all() == ["first"]
+        scene.finish("first")
+        assert scene.claim_all() == ["wide"]
+        assert scene.store.verify().findings == []
