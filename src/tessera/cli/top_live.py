@@ -163,7 +163,10 @@ class LiveView:
         task_id = self._line.task_id
         done = self._store.requeue_tasks([task_id])
         reasons = "".join(done.passed_over.values())
-        self._said = reasons or f"Requeued {task_id}. Undo: tessera tasks undo {done.change_id}"
+        warning = next(iter((done.warnings or {}).values()), "")
+        self._said = (
+            reasons or f"Requeued {task_id}. Undo: tessera tasks undo {done.change_id} {warning}".strip()
+        )
         self._look()
 
     def _pause(self) -> None:

@@ -14,7 +14,7 @@ from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidRequest, NotFound, TesseraError
 from tessera.core.limits import DETAIL_CHARS_MAX, SECOND_US
 from tessera.core.names import EFFECT_RANK
-from tessera.core.states import ENDED
+from tessera.core.states import ENDED, FAILED
 from tessera.core.trace_context import well_formed
 from tessera.handover import titles
 from tessera.limits import resources, task_groups
@@ -93,6 +93,9 @@ class _Known:
         self.tasks = tasks.named(tx, named) if named else {}
         # An id stays taken when its task is removed: what has run under it does not run twice.
         self.removed = removed_tasks.named(tx, named - self.tasks.keys()) if named else {}
+        # A task that was requeued is replaced by its successor, as a dependency only.
+        failed = [task for task in self.tasks.values() if task.state in FAILED]
+        self.replaced = tasks.replacements(tx, failed) if failed else {}
         self.holders = unique_tasks.holders(tx, unique) if unique else {}
         self.added: dict[tuple[int, str], NewTask] = {}  # by queue and unique key
         self.queues: dict[tuple[str, str, str], QueueRow] = {}  # by the queue, kind and effect class allowed
@@ -100,6 +103,10 @@ class _Known:
     def named(self, task_id: str) -> NamedTask | None:
         """The task that has an id, or had it until it was removed."""
         return self.tasks.get(task_id) or self.removed.get(task_id)
+
+    def dependency(self, task_id: str) -> NamedTask | None:
+        """The task to wait for when a spec depends on an id."""
+        return self.replaced.get(task_id) or self.tasks.get(task_id)
 
     def add(self, task: NewTask, queue_name: str) -> None:
         """Later tasks of the batch may name this one."""
@@ -224,7 +231,7 @@ def _dependencies(caller: Caller, spec: TaskSpec, there: _Known) -> tuple[tuple[
     outputs.
     """
     named = spec.depends_on
-    known = {one: task for one in named if (task := there.tasks.get(one)) and task.workspace_id is None}
+    known = {one: task for one in named if (task := there.dependency(one)) and task.workspace_id is None}
     if not all(grants.sees_queue(caller, task.queue_name) for task in known.values()):
         raise Forbidden("depends_on: the key does not cover the queue of every dependency")
     for place, one in enumerate(named):
