@@ -205,15 +205,18 @@ def test_an_export_lists_what_no_export_contains(cli, store, enqueue) -> None:
     store.issue_key()
     store.set_retention("tasks", "q", 30)
     store.publish_feed("news", 1)
-    listed = "keys (1), leases (1), retention periods (1), feeds (1), blobs"
-    assert f"{listed} (2). Use `tessera backup`" in cli("export").stderr
-    assert f"{listed} (1). Use `tessera backup`" in cli("export", "--blobs").stderr
+    listed = "keys (1), leases (1), retention periods (1)"
+    assert f"{listed}. Use `tessera backup`" in cli("export").stderr
+    assert f"{listed}, blobs (2). Use" in cli("export", "--no-blobs").stderr
+    assert f"{listed}, feeds (1), blobs (2). Use" in cli("export", "q").stderr
+    assert f"{listed}, feeds (1), blobs (1). Use" in cli("export", "q", "--blobs").stderr
 
 
 def test_whatever_is_left_out_gives_exit_code_1(cli, store, enqueue, tmp_path) -> None:
     """The export is still written, and its import fails as well, so that a pipeline does."""
     enqueue()
     store.define_workspace("ws_acme", "Acme")
+    assert "left out: workspaces: " in cli("export", code=1).stderr
     store.define_role("ws_acme", "role_a", "A")
     store.define_queue("theirs")
     store.assign_queue("ws_acme", "theirs")

@@ -119,7 +119,8 @@ def test_an_export_imports_completely(released: Path, store: Tessera) -> None:
     lines = released_lines(released)
     assert store.import_lines(lines).passed_over == {}
     exported = list(store.export(blobs=True))
-    for then, now in zip(lines[1:-1], exported[1:-1], strict=True):
+    before, after = (sorted(some[1:-1], key=lambda one: one["type"] == "blob") for some in (lines, exported))
+    for then, now in zip(before, after, strict=True):
         if then["type"] == "queue":
             now["instructions"] = [{"kind": one["kind"], "text": one["text"]} for one in now["instructions"]]
         assert {name: now[name] for name in then} == then

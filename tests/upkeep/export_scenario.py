@@ -10,6 +10,7 @@ from typing import Any
 import raw_sql
 
 from tessera import Tessera
+from tessera.core.limits import CHUNK_BYTES_MAX
 from tessera.models import Lease, Receipt
 from tessera.testing import World
 
@@ -21,7 +22,8 @@ CARRIED = (
     "queues", "counts", "tasks", "briefs", "task_deps", "task_inputs", "park_schemas", "task_keys",
     "unique_keys", "missing_inputs", "task_edits", "results", "jobs", "notes", "questions", "progress",
     "instructions", "limits", "limit_states", "schedules", "records", "record_heads", "nouns", "reflexes",
-    "removed_tasks", "removed_keys", "removed_costs",
+    "removed_tasks", "removed_keys", "removed_costs", "feeds", "feed_items", "buckets", "objects",
+    "object_heads", "blobs", "chunks",
 )  # fmt: skip
 REBUILT = (
     "migrations", "meta", "lanes", "task_groups", "lock_requests", "receipt_nodes", "retention_progress",
@@ -38,10 +40,6 @@ OMITTED = {
         "workspaces", "roles", "agents", "requirements", "claims", "claim_requests", "usage_events", "topics",
         "topic_messages",
     ],
-    "feeds": ["feeds", "feed_items"],
-    "buckets": ["buckets"],
-    "objects": ["objects", "object_heads"],
-    "blobs": ["blobs", "chunks"],
 }  # fmt: skip
 
 _LOCAL = {"revision", "result", "job", "note", "question", "edit"}  # numbers that mean nothing elsewhere
@@ -49,6 +47,9 @@ _NAMES = {
     "serial": "select serial, task_id from tasks",
     "queue": "select queue, name from queues",
     "lane": "select lane, name || '/' || kind || '/' || effect from lanes join queues using (queue)",
+    "feed": "select feed, name from feeds",
+    "bucket": "select bucket, name from buckets",
+    "upload": "select upload, sha256 from blobs where upload is not null",
     "noun": "select noun, place || '/' || key from nouns",
     "leaf": "select leaf, hex(task) || '/' || fencing_token || '/' || state from removed_tasks",
 }
@@ -56,6 +57,8 @@ _NAMED_LIKE = dict.fromkeys(("parent", "requeued_from", "dependency", "dependent
 _QUERIES = {
     "limit_states": "select queue, resource, kind, paused_until, reason from limit_states where reason > ''",
     "queues": "select * from queues where workspace_id is null",
+    "blobs": "select sha256, size, upload, stands_alone from blobs",  # no operation shows `created_at`
+    "chunks": "select * from chunks where upload not in (select upload from uploads)",
 }
 
 
@@ -92,7 +95,7 @@ class Scenario:
         self.store = self.store.as_key(key.key)
         for name in ("removed", "emptied", "work", "flow", "idle"):
             self.store.define_queue(name, max_attempts=1, backoff_base_seconds=0)
-        for part in (self._retention, self._tasks, self._lineage, self._settings):
+        for part in (self._retention, self._tasks, self._lineage, self._settings, self._files):
             part()
         return self
 
@@ -133,12 +136,16 @@ class Scenario:
         self.submit(self.lease("orphan", "work", depends_on=["gone"]), error="lost")  # the newest task stays
         for version in range(4):
             store.put_record("facts", "trimmed", {"n": version}, version or None)
+            store.put_object("kits", "trimmed", b"draft %d" % version, expected_version=version or None)
+            store.publish_feed("trimmed", version)
         self.world.pass_seconds(2 * DAY)
         for what, name in (
             ("tasks", "removed"),
             ("tasks", "work"),
             ("outputs", "emptied"),
             ("records", "facts"),
+            ("objects", "kits"),
+            ("items", "trimmed"),
         ):
             store.set_retention(what, name, 1)
         store.remove_expired()
@@ -216,3 +223,19 @@ class Scenario:
         store.define_schedule("news", task=task, cron="0 3 * * *", timezone="Europe/Berlin", overlap="skip")
         store.define_schedule("tick", task=task, every_seconds=60, paused=True)
         store.run_schedule("news")
+
+    def _files(self) -> None:
+        store = self.store
+        store.define_bucket("docs", "Manuals")
+        store.define_bucket("empty")
+        store.define_bucket("kits", "A built-in bucket with another description")
+        for version, data in enumerate((b"# Draft", b"", b"# Lighthouse\nHow to polish the lens.")):
+            self.world.pass_seconds(1)
+            store.put_object(
+                "docs", "guide", data, expected_version=version or None, content_type="text/markdown"
+            )
+            store.publish_feed("news", {"version": version} if version else None)
+        store.put_object("kits", "trimmed", b"# Draft", expected_version=4)
+        store.publish_feed("trimmed", "naïve " * 3_000)
+        store.put_blob(b"# Draft")
+        store.put_blob(b"\xff" * (CHUNK_BYTES_MAX + 1))

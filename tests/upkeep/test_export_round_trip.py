@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args, get_type_hints
 
 import pytest
 import raw_sql
@@ -25,6 +25,7 @@ from tessera.storage.transfer_tables import tables
 from tessera.testing import DEATH, World, serving
 from tessera.testing_postgres import database
 from tessera.upkeep import import_finish, import_lines
+from tessera.upkeep.models import ExportEntries
 from tessera.upkeep.rows import NotExported
 from upkeep.export_scenario import CARRIED, DAY, OMITTED, REBUILT, Scenario, tables_of
 
@@ -39,9 +40,9 @@ class Original:
     tables: dict[str, list[dict[str, Any]]]
     lines: Lines
 
-    def world(self) -> World:
-        """Return a clock at the time of the export, whose ids do not collide with the scenario's."""
-        return World(now_us=self.scenario.world.now_us, _numbers=itertools.count(1_000))
+    def world(self, run: int = 0) -> World:
+        """Return a clock at the time of the export. Its ids differ from the scenario's and other runs'."""
+        return World(now_us=self.scenario.world.now_us, _numbers=itertools.count(1_000 * (run + 1)))
 
 
 @pytest.fixture(scope="module")
@@ -55,7 +56,7 @@ def original(tmp_path_factory: pytest.TempPathFactory) -> Original:
 
 @pytest.fixture(scope="module")
 def d1_urls() -> Iterator[Iterator[str]]:
-    with Databases(2) as databases:
+    with Databases(3) as databases:
         yield iter(databases.urls)
 
 
@@ -84,7 +85,7 @@ def test_every_table_is_carried_rebuilt_or_reported() -> None:
     """A new table needs a decision. The user is told about each omitted one."""
     omitted = [table for group in OMITTED.values() for table in group]
     assert sorted([*CARRIED, *REBUILT, *omitted]) == sorted(table.name for table in tables())
-    assert tuple(OMITTED) == NotExported.__struct_fields__
+    assert (*OMITTED, "feeds", "buckets", "objects", "blobs") == NotExported.__struct_fields__
 
 
 def test_the_scenario_uses_every_column(original: Original) -> None:
@@ -97,7 +98,7 @@ def test_the_scenario_uses_every_column(original: Original) -> None:
         if not any(row[column] for row in rows)
     }
     assert unused == {
-        "queues.workspace_id", "tasks.requirement", "counts.leased", "nouns.in_bucket",  # omitted on purpose
+        "queues.workspace_id", "tasks.requirement", "counts.leased",  # omitted on purpose
         "queues.backoff_base_seconds", "counts.cancelled",
     }  # fmt: skip
 
@@ -154,6 +155,9 @@ def continues(copy: Scenario) -> None:
     assert store.edit_tasks(["edited"], undo=copy.ids["edit"]).edited == ["edited"]
     assert store.task("edited").brief == {"n": 1}
     assert store.put_record("facts", "trimmed", {}, 5).version == 6
+    assert store.put_object("kits", "trimmed", b"next", expected_version=5).version == 6
+    assert store.publish_feed("trimmed", None).cursor == 6
+    assert [hit.ref for hit in store.search_nouns("polish the lens")] == ["docs/guide"]
     store.set_retention("tasks", "emptied", 0)
     assert store.remove_expired() == 2
     assert store.submit("hollow", 1, None, "hollow-key").replayed
@@ -167,7 +171,19 @@ def test_through_the_http_client(original: Original, tmp_path: Path) -> None:
     with serving(path) as service, tessera.Client(service.url, key) as client:
         assert client.import_lines(original.lines).passed_over == {}
         replays(client, original.scenario)
-        timeless = ("result", "removed", "cost", "record", "note", "edit", "queue")
+        timeless = (
+            "result",
+            "removed",
+            "cost",
+            "record",
+            "note",
+            "edit",
+            "queue",
+            "item",
+            "bucket",
+            "blob",
+            "object",
+        )
         mine, theirs = (
             [one for one in lines if one["type"] in timeless] for lines in (client.export(), original.lines)
         )
@@ -196,7 +212,7 @@ def killed(url: str, original: Original, point: str, nth: int) -> bool:
             os._exit(DEATH)
 
     def run() -> None:
-        with tessera.open(url, runtime=replace(original.world().runtime(), reach=reach)) as store:
+        with tessera.open(url, runtime=replace(original.world(nth).runtime(), reach=reach)) as store:
             reached.clear()
             store.import_lines(original.lines)
 
@@ -267,6 +283,9 @@ def test_many_rows_of_each_kind(
     store.requeue("fails")
     for first in range(0, 300, 100):
         store.put_records([dict(store="s", key=f"k{n}", value=n) for n in range(first, first + 100)])
+    for number in range(300):
+        store.publish_feed(f"feed-{max(number, 240)}", number)
+        store.put_object("kits", f"k{min(number, 60)}", b"same", expected_version=max(number - 60, 0) or None)
     store.set_retention("tasks", "old", 0)
     assert store.remove_expired() == 300
     lines = list(store.export())
@@ -277,9 +296,25 @@ def test_many_rows_of_each_kind(
         assert copy.verify().findings == []
 
 
-@pytest.mark.parametrize(
-    "what", ["queues", "pauses", "tasks", "removed", "costs", "notes", "records", "schedules"]
-)
+@pytest.mark.parametrize("engine", ["sqlite", "postgres", "d1"])
+def test_cursors_that_jumped_at_a_restore(new_url: Callable[[str], str], engine: str) -> None:
+    """A reader that holds any cursor of the old store misses nothing in the new one."""
+    path = new_url("sqlite")
+    with tessera.open(path) as source:
+        for feed in ("idle", "busy"):
+            source.publish_feed(feed, 1)
+    epoch = tessera.new_epoch(path).epoch
+    with tessera.open(path) as source, tessera.open(new_url(engine)) as copy:
+        for feed in ("busy", "new"):
+            source.publish_feed(feed, 2)
+            assert copy.import_lines(source.export()).passed_over == {}
+        assert (copy.feeds(), body(copy.export())) == (source.feeds(), body(source.export()))
+        assert copy.verify().findings == []
+        assert copy.publish_feed("idle", 2).cursor == epoch + 1
+        assert copy.verify().findings == []
+
+
+@pytest.mark.parametrize("what", get_args(get_type_hints(ExportEntries)["what"]))
 def test_pages_of_one_entry(original: Original, what: str, tmp_path: Path) -> None:
     with tessera.open(str(tmp_path / "copy.db"), runtime=original.world().runtime()) as store:
         store.import_lines(original.lines)
@@ -301,6 +336,7 @@ def test_extreme_documents(store: Tessera, world: World, tmp_path: Path) -> None
         store.claim("q", "w")
         store.submit(task_id, 1, value, f"key-{number}")
         store.put_record("s", f"k{number}", value)
+        store.publish_feed("f", value)
     with tessera.open(str(tmp_path / "copy.db"), runtime=world.runtime()) as copy:
         assert copy.import_lines(store.export()).passed_over == {}
         assert body(copy.export()) == body(store.export())

@@ -1,7 +1,8 @@
-"""`tessera export` and `tessera import`: queues, tasks and records as lines of JSON."""
+"""`tessera export` and `tessera import`: a store, or some of its queues, as lines of JSON."""
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, BinaryIO
 
@@ -15,6 +16,7 @@ from tessera.core.canonical_json import strict_json
 from tessera.core.text_decoding import TextReader
 
 if TYPE_CHECKING:
+    from tessera.core.progress import Tell
     from tessera.library import Tessera
 
 
@@ -24,13 +26,18 @@ if TYPE_CHECKING:
               help="Where to write. Default: standard output.")  # fmt: skip
 @click.option("--records/--no-records", default=None,
               help="Include records, or not. Default: only if no queue is named.")  # fmt: skip
-@click.option("--blobs", is_flag=True, help="With the blobs that tasks and records refer to.")
+@click.option("--blobs/--no-blobs", default=None,
+              help="Include all blobs and objects, or not. With named queues, only the blobs that tasks and "
+                   "records refer to. Default: only if no queue is named.")  # fmt: skip
 @options.takes_store
-def export(store: Tessera, queues: tuple[str, ...], target: str, records: bool | None, blobs: bool) -> None:
+def export(
+    store: Tessera, queues: tuple[str, ...], target: str, records: bool | None, blobs: bool | None
+) -> None:
     """Write queues with their tasks, and records, as lines of JSON.
 
-    Others may work meanwhile. `tessera import` reads the lines into another store. Exits 1 if something
-    was left out. Data that no export contains, such as keys, is listed on standard error.
+    Without QUEUE, this includes records, feeds, buckets, objects and blobs. Others may work meanwhile.
+    `tessera import` reads the lines into another store. Exits 1 if something was left out. Data that was
+    not asked for or that no export contains, such as keys, is listed on standard error.
 
     \b
     Example:
@@ -65,16 +72,19 @@ def import_(store: Tessera, say: Any, file: BinaryIO) -> None:
       tessera import store.jsonl --store new.db
     """
     with progress() as tell:
-        imported = store.import_lines(_lines(file), tell=lambda lines: tell("lines", lines, lines))
+        imported = store.import_lines(_lines(file, tell))
     say(imported)
     if imported.passed_over:
         raise click.exceptions.Exit(1)
 
 
-def _lines(file: BinaryIO) -> Iterator[dict[str, Any]]:
+def _lines(file: BinaryIO, tell: Tell) -> Iterator[dict[str, Any]]:
     """Parse each line. A blank one becomes an empty object, so that errors have the right line number."""
     try:
-        for number, line in enumerate(TextReader(file).lines(), 1):
+        size = _size(file)
+        reader = TextReader(file)
+        for number, line in enumerate(reader.lines(), 1):
+            tell(f"line {number:,}", reader.bytes_read, max(size, reader.bytes_read))
             try:
                 yield msgspec.json.decode(line.strip() or "{}", type=dict[str, Any])
             except RecursionError as error:
@@ -83,3 +93,11 @@ def _lines(file: BinaryIO) -> Iterator[dict[str, Any]]:
                 raise click.ClickException(f"line {number} is not a JSON object: {error}") from error
     except ValueError as error:
         raise click.ClickException(f"cannot read the export: {error}") from error
+
+
+def _size(file: BinaryIO) -> int:
+    """Return the size of a file, or 0 if it is a pipe."""
+    try:
+        return os.fstat(file.fileno()).st_size
+    except OSError:
+        return 0

@@ -694,11 +694,13 @@ class AsyncVerbs:
         """
         return await self._call("poll_feed", feed=feed, after=after, limit=limit, wait=wait_seconds)
 
-    async def put_blob(self, data: bytes | BinaryIO) -> str:
+    async def put_blob(self, data: bytes | BinaryIO, *, for_object: bool = False) -> str:
         """Store up to 16 MiB, given as bytes or as a file open for reading, and return their SHA-256. The
-        same bytes again change nothing.
+        same bytes again change nothing. An import sets `for_object` for the bytes of an object, so that
+        retention removes them with the last version that has them.
         """
-        blob: models.Blob = await self._put("put_blob", data)
+        newer = {"for_object": True} if for_object else {}
+        blob: models.Blob = await self._put("put_blob", data, **newer)
         return blob.sha256
 
     async def get_blob(self, sha256: str, start: int | None = None, stop: int | None = None) -> bytes:
@@ -1247,7 +1249,7 @@ class AsyncVerbs:
         """A page of `tasks` with all that belongs to them, of `notes` about queues or of `records`, as JSON
         values. Pass `next` as `after` for the page that follows. `export` gives all of it. Format 1 omits
         what its readers would reject; format 2 is complete, and also has `queues`, `removed`, `costs`,
-        `pauses` and `schedules`.
+        `pauses`, `schedules`, `feeds`, `buckets`, `objects` and `blobs`.
         """
         names = None if queues is None else ",".join(queues)
         newer = {} if format == 1 else {"format": format}

@@ -9,7 +9,7 @@ from tessera.access.grants import Caller
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import CHUNK_BYTES_MAX, SECOND_US, UPLOAD_SECONDS
 from tessera.files import byte_ranges, stored_blobs
-from tessera.files.models import OCTETS, Blob, BlobRef, Content, GetBlob
+from tessera.files.models import OCTETS, Blob, BlobRef, Content, GetBlob, PutBlob
 from tessera.files.rows import BlobRow, UploadRow
 from tessera.files.stored_blobs import Staged
 from tessera.storage.port import Transaction
@@ -21,6 +21,13 @@ class Chunk(Struct, frozen=True):
     upload: str | None
     number: int
     bytes: bytes
+
+
+class StagedBlob(Struct, frozen=True):
+    """A blob to publish, and its staged bytes."""
+
+    blob: PutBlob
+    staged: Staged
 
 
 class Standing(Struct, frozen=True):
@@ -56,15 +63,15 @@ def stage_chunk(tx: Transaction, runtime: Runtime, caller: Caller, ask: Chunk) -
     return upload
 
 
-def publish_blob(tx: Transaction, runtime: Runtime, caller: Caller, ask: Staged) -> Blob:
+def publish_blob(tx: Transaction, runtime: Runtime, caller: Caller, ask: StagedBlob) -> Blob:
     """Let staged bytes be a blob, all at once."""
     grants.holds_store(caller)
-    what = stored_blobs.publication(tx, ask)
+    what = stored_blobs.publication(tx, ask.staged)
     runtime.reach("publish_blob.read")
 
-    stored_blobs.publish(tx, caller, what, stands_alone=True)
+    stored_blobs.publish(tx, caller, what, stands_alone=not ask.blob.for_object)
     runtime.reach("publish_blob.written")
-    return Blob(sha256=ask.sha256, size=ask.size)
+    return Blob(sha256=ask.staged.sha256, size=ask.staged.size)
 
 
 def discard_upload(tx: Transaction, runtime: Runtime, caller: Caller, upload: str) -> None:

@@ -15,7 +15,11 @@ OCTETS = names.OCTETS
 
 
 class PutBlob(Model, frozen=True):
-    """Bytes to store under their hash; they travel beside this request."""
+    """Bytes to store under their hash; they travel beside this request. `for_object` marks the bytes of an
+    object that is being imported: retention removes them with the last version that has them.
+    """
+
+    for_object: bool = False
 
 
 class BlobRef(Model, frozen=True):

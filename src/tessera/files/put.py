@@ -34,7 +34,7 @@ def put_blob(ask: PutBlob, sha256: str | None = None) -> Operation[Blob]:
     """Store up to 16 MiB under their SHA-256. The same bytes again change nothing, and replace those that
     were damaged on disk.
     """
-    blob: Blob = yield from _published(_PUBLISH_BLOB, lambda staged: staged, sha256)
+    blob: Blob = yield from _published(_PUBLISH_BLOB, lambda staged: blobs.StagedBlob(ask, staged), sha256)
     return blob
 
 

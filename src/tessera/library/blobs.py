@@ -20,11 +20,13 @@ class BlobVerbs:
 
     # Blobs
 
-    def put_blob(self, data: bytes | BinaryIO) -> str:
+    def put_blob(self, data: bytes | BinaryIO, *, for_object: bool = False) -> str:
         """Store up to 16 MiB, given as bytes or as a file open for reading, and return their SHA-256. The
-        same bytes again change nothing.
+        same bytes again change nothing. An import sets `for_object` for the bytes of an object, so that
+        retention removes them with the last version that has them.
         """
-        blob: models.Blob = self._put("put_blob", data)
+        newer = {"for_object": True} if for_object else {}  # an older service rejects the field
+        blob: models.Blob = self._put("put_blob", data, **newer)
         return blob.sha256
 
     def get_blob(self, sha256: str, start: int | None = None, stop: int | None = None) -> bytes:

@@ -20,7 +20,7 @@ class ExportVerbs:
         """A page of `tasks` with all that belongs to them, of `notes` about queues or of `records`, as JSON
         values. Pass `next` as `after` for the page that follows. `export` gives all of it. Format 1 omits
         what its readers would reject; format 2 is complete, and also has `queues`, `removed`, `costs`,
-        `pauses` and `schedules`.
+        `pauses`, `schedules`, `feeds`, `buckets`, `objects` and `blobs`.
         """
         names = None if queues is None else ",".join(queues)
         newer = {} if format == 1 else {"format": format}  # an older service rejects the field

@@ -52,20 +52,23 @@ class UpkeepVerbs:
         return self._keeper().backup(fsdecode(file), force=force, unsound=unsound, tell=tell)
 
     def export(
-        self, queues: Iterable[str] | None = None, *, records: bool | None = None, blobs: bool = False,
+        self, queues: Iterable[str] | None = None, *, records: bool | None = None, blobs: bool | None = None,
         tell: Tell = quietly,
     ) -> Iterator[dict[str, Any]]:  # fmt: skip
-        """The lines of an export, one JSON object after another: queues with their tasks, results, notes and
-        so on; all queues and all records, or some queues, and records only if `records` asks for them.
-        `blobs` adds the blobs that tasks and records refer to. Others may work meanwhile.
+        """Yield the lines of an export as dictionaries. Others may work meanwhile.
+
+        Without `queues`, export the whole store: queues with their tasks, records, feeds, buckets, objects
+        and blobs. `records=False` omits records, and `blobs=False` omits blobs and objects. With `queues`,
+        export only these: `records=True` adds all records, and `blobs=True` the blobs that are referred to.
 
         Check the last line: `left_out` names what could not be exported, and `not_exported` counts the data
-        that no export contains, such as keys.
+        that was not asked for or that no export contains, such as keys.
         """
         from tessera.upkeep.export_lines import exported
 
-        return exported(self, queues, records=queues is None if records is None else records, blobs=blobs,
-                        tell=tell)  # fmt: skip
+        is_whole = queues is None
+        return exported(self, queues, records=is_whole if records is None else records,
+                        blobs=is_whole if blobs is None else blobs, tell=tell)  # fmt: skip
 
     def import_lines(
         self, lines: Iterable[Mapping[str, Any]], *, tell: Callable[[int], None] = lambda lines: None

@@ -31,9 +31,19 @@ from tessera.core.models import (
     decode,
 )
 from tessera.core.names import SHA256_PATTERN
+from tessera.files.models import MediaType
 from tessera.schedules.models import Cron, Every, Missed, Overlap, Zone
 
 FORMAT: Final = 2
+# Every store starts with these buckets. An export has them only if their description was changed.
+BUILT_IN_BUCKETS: Final = {
+    "nouns": "What there is: facts, documents, summaries",
+    "verbs": "What can be done: scripts, prompts, procedures",
+    "kits": "What belongs together: tools and templates",
+    "cases": "What happened: examples and their outcomes",
+    "provisions": "What work starts from: inputs and settings",
+    "traces": "What work leaves behind: logs and transcripts",
+}
 
 Count = Annotated[int, Meta(ge=0, le=INTEGER_MAX)]
 Seconds = Annotated[float, Meta(ge=0, le=INTEGER_MAX // 1_000_000)]
@@ -273,9 +283,48 @@ class ScheduleEntry(Model, frozen=True, tag="schedule"):
     last_task_id: KnownId | None
 
 
+class ItemEntry(Model, frozen=True, tag="item"):
+    """An item of a feed."""
+
+    feed: Name
+    cursor: Version
+    payload: Document
+    published_at: str
+    follows: Count | UnsetType = UNSET  # after a gap: the cursor of the previous item, 0 if there is none
+
+
+class FeedHeadEntry(Model, frozen=True, tag="feed_head"):
+    """The cursor to which a restore has raised a feed's head. `follows` is the cursor of its last item."""
+
+    feed: Name
+    cursor: Version
+    follows: Version
+
+
+class BucketEntry(Model, frozen=True, tag="bucket"):
+    """A bucket. `created_at` is null for a built-in one."""
+
+    name: Name
+    description: str | None
+    created_at: str | None
+
+
+class ObjectEntry(Model, frozen=True, tag="object"):
+    """One version of an object. Its bytes are the blob `sha256`."""
+
+    bucket: Name
+    key: Key
+    version: Version
+    sha256: Sha256
+    content_type: MediaType
+    created_at: str
+    oldest: bool | UnsetType = UNSET  # retention removed the versions before this one
+
+
 TaskPart = ResultEntry | InputEntry | QuestionEntry | NoteEntry | JobEntry | EditEntry
 Setting = CostEntry | InstructionsEntry | PauseEntry | ScheduleEntry
-Entry = TaskEntry | TaskPart | RemovedEntry | RecordEntry | Setting
+Sequenced = ItemEntry | FeedHeadEntry | ObjectEntry
+Entry = TaskEntry | TaskPart | RemovedEntry | RecordEntry | Setting | BucketEntry | Sequenced
 
 _KINDS: Final[dict[str, type[Entry]]] = {kind.__struct_config__.tag: kind for kind in get_args(Entry)}
 
@@ -298,8 +347,15 @@ def read_entry(document: bytes) -> Entry:
     return entry
 
 
+def conflict_name(entry: Sequenced) -> str:
+    """Return the name under which `passed_over` and `conflicts` list a feed or an object."""
+    return f"object {entry.bucket}/{entry.key}" if isinstance(entry, ObjectEntry) else f"feed {entry.feed}"
+
+
 def references(entry: Entry) -> set[str]:
-    """Return the ids of the tasks that an entry names, or STORE/KEY for a record."""
+    """Return the ids of the tasks that an entry names, or the name of its record, feed or object."""
+    if isinstance(entry, Sequenced):
+        return {conflict_name(entry)}
     if isinstance(entry, RecordEntry):
         return {f"{entry.store}/{entry.key}"}
     named = [getattr(entry, "task_id", None)]

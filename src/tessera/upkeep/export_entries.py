@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable
 from itertools import groupby
 from typing import Final, cast
 
@@ -14,7 +14,7 @@ from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
 from tessera.core.clock_and_chance import Runtime
-from tessera.core.errors import InvalidRequest, NotFound
+from tessera.core.errors import InvalidRequest
 from tessera.core.limits import PAGE_BYTES_MAX, PAGE_MAX, TASKS_PER_EXPORT_READ
 from tessera.core.names import TOMBSTONES
 from tessera.core.states import STATES
@@ -23,8 +23,9 @@ from tessera.queue import define_queue, removed_tasks, tasks
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.schedules.models import Missed, Overlap
 from tessera.storage.port import Transaction
-from tessera.upkeep import export_tasks
+from tessera.upkeep import export_files, export_tasks
 from tessera.upkeep.entries import CostEntry, NoteEntry, PauseEntry, RecordEntry, ScheduleEntry
+from tessera.upkeep.export_files import Pages, cursor_number
 from tessera.upkeep.export_tasks import TaskPage, raw
 from tessera.upkeep.import_plan import HELD
 from tessera.upkeep.models import Exported, ExportEntries
@@ -33,9 +34,10 @@ from tessera.upkeep.rows import ExportedLeaf, ExportedRecord
 _encode = msgspec.json.Encoder().encode
 _ANY_STATE: Final = json_text(list(range(len(STATES))))
 _CURSORS_MAX: Final = 10_000  # ends a page on which most rows belong to other queues
-_NEED_STORE_SCOPE: Final = ("feeds", "buckets", "objects", "blobs")
-
-Pages = Iterator[tuple[str, Sequence[object]]]  # a cursor, and the entries that end there
+_NEED_STORE_SCOPE: Final[dict[str, Callable[[Transaction, str], Pages]]] = {
+    "feeds": export_files.feeds, "buckets": export_files.buckets, "objects": export_files.objects,
+    "blobs": export_files.blobs,
+}  # fmt: skip
 
 
 def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, ask: ExportEntries) -> Exported:
@@ -49,7 +51,7 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, ask: Expor
     reader = _Reader(tx, caller, ask)
     entries: list[Raw] = []
     size, after = 0, None
-    for cursors, (cursor, some) in enumerate(getattr(reader, ask.what)(), 1):
+    for cursors, (cursor, some) in enumerate(reader.pages(), 1):
         documents = [_encode(one) for one in some]
         entries += map(Raw, documents)
         size += sum(map(len, documents))
@@ -60,15 +62,25 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, ask: Expor
 
 
 class _Reader:
-    """Reads one part of an export. Each value of `what` is a method that yields cursors with entries."""
+    """Reads one part of an export. Its methods are named after the values of `what`."""
 
     def __init__(self, tx: Transaction, caller: Caller, ask: ExportEntries) -> None:
         self._tx, self._caller, self._ask = tx, caller, ask
-        self._asked = [] if ask.what == "records" else _queues(tx, caller, ask.queues)
+        self._asked = [] if ask.what in ("records", *_NEED_STORE_SCOPE) else _queues(tx, caller, ask.queues)
         self._names = {one.queue: one.name for one in self._asked if one.workspace_id is None}
         self._numbers = json_text(list(self._names))
         self.left_out: dict[str, str] = {}
         self.not_exported: dict[str, int] = {}
+
+    def pages(self) -> Pages:
+        """Yield cursors with entries. Feeds and files that the key may not read are reported as left out."""
+        what = self._ask.what
+        if what not in _NEED_STORE_SCOPE:
+            yield from getattr(self, what)()
+        elif "store" in self._caller.scopes:
+            yield from _NEED_STORE_SCOPE[what](self._tx, self._ask.after or "")
+        elif any(some for _, some in _NEED_STORE_SCOPE[what](self._tx, "")):
+            self.left_out[what] = "use a key with the store scope, or export the queues by name"
 
     def queues(self) -> Pages:
         """Queues with their settings, instructions and limits."""
@@ -95,6 +107,11 @@ class _Reader:
         counts = asdict(self._tx.one("not_exported", now=self._tx.now))
         hidden = () if "store" in self._caller.scopes else _NEED_STORE_SCOPE
         self.not_exported = {name: number for name, number in counts.items() if number and name not in hidden}
+        if self._ask.queues is None and (number := self.not_exported.pop("workspaces", 0)):
+            self.left_out["workspaces"] = (
+                f"an export cannot carry them ({number:,}): export the other queues by name, or use "
+                "`tessera backup`"
+            )
         for queue in self._asked:
             if queue.paused >= HELD:
                 self.left_out[f"queue {queue.name}"] = (
@@ -115,7 +132,11 @@ class _Reader:
         """
         tx, ask = self._tx, self._ask
         by_id = ask.format == 1
-        last = tasks.known(tx, self._caller, ask.after).serial if by_id and ask.after else _number(ask.after)
+        last = (
+            tasks.known(tx, self._caller, ask.after).serial
+            if by_id and ask.after
+            else cursor_number(ask.after)
+        )
         while True:
             rows: list[TaskRow] = tx.all(
                 "tasks_page_of", after=last, limit=TASKS_PER_EXPORT_READ, queues=self._numbers, kind=None,
@@ -130,7 +151,7 @@ class _Reader:
 
     def removed(self) -> Pages:
         """Tasks that retention removed, in the order of their removal."""
-        first = _number(self._ask.after)
+        first = cursor_number(self._ask.after)
         while True:
             leaves: list[ExportedLeaf] = self._tx.all("exported_leaves", first=first, limit=PAGE_MAX)
             if not leaves:
@@ -142,7 +163,7 @@ class _Reader:
 
     def costs(self) -> Pages:
         """The costs of removed tasks, day by day."""
-        first = _number(self._ask.after)
+        first = cursor_number(self._ask.after)
         while (last := self._tx.one("next_cost_day", first=first, limit=PAGE_MAX).value) is not None:
             rows = self._tx.all("exported_costs", first=first, last=last, queues=self._numbers)
             for day, some in groupby(rows, lambda row: row.day):
@@ -158,7 +179,7 @@ class _Reader:
 
     def notes(self) -> Pages:
         """The notes about queues themselves."""
-        after, limit = _number(self._ask.after), self._ask.limit
+        after, limit = cursor_number(self._ask.after), self._ask.limit
         while rows := self._tx.all("exported_queue_notes", queues=self._numbers, after=after, limit=limit):
             for row in rows:
                 note = NoteEntry(
@@ -175,7 +196,7 @@ class _Reader:
         if self._ask.after:
             store, _, rest = self._ask.after.partition("/")
             key, _, number = rest.rpartition("/")
-            version = _number(number)
+            version = cursor_number(number)
         while True:
             rows: list[ExportedRecord] = self._tx.all(
                 "exported_records", store=store, key=key, version=version, tombstones=TOMBSTONES, limit=8
@@ -191,7 +212,7 @@ class _Reader:
 
     def pauses(self) -> Pages:
         """Timed pauses that have not ended, queue by queue."""
-        numbers = [number for number in self._names if number > _number(self._ask.after)]
+        numbers = [number for number in self._names if number > cursor_number(self._ask.after)]
         rows = self._tx.all("exported_pauses", queues=json_text(numbers), now=self._tx.now)
         for queue, some in groupby(rows, lambda row: row.queue):
             name = self._names[queue]
@@ -224,11 +245,3 @@ def _queues(tx: Transaction, caller: Caller, names: str | None) -> list[QueueRow
     for one in found:
         grants.covers_queue(caller, one.name)
     return found
-
-
-def _number(cursor: str | None) -> int:
-    if not cursor:
-        return 0
-    if not (cursor.isascii() and cursor.isdigit() and len(cursor) < 19):
-        raise NotFound("after: no such place: give the next of a page")
-    return int(cursor)

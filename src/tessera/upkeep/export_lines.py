@@ -1,6 +1,6 @@
 """An export as lines of JSON: a header, the pages of `export_entries`, and an end.
 
-Only one page is in memory at a time. `docs/guides/export.md` describes the format.
+Only one page and one blob are in memory at a time. `docs/guides/export.md` describes the format.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any, Final
 from msgspec import structs
 
 from tessera.core.canonical_json import strict_json
-from tessera.core.errors import InvalidRequest, NotFound
+from tessera.core.errors import Forbidden, InvalidRequest, NotFound, Unavailable
 from tessera.core.names import VERSION
 from tessera.core.progress import Tell
 from tessera.upkeep.entries import FORMAT
@@ -22,7 +22,11 @@ from tessera.upkeep.models import Exported
 HEADER: Final = "tessera"
 # A task that retention removes during the export is still found among the removed ones, which follow the
 # tasks. Schedules come last, so that the importing store has their earlier tasks before it creates new ones.
-_PARTS: Final = ("queues", "pauses", "tasks", "removed", "costs", "notes", "records", "schedules")
+# Blobs follow all that can refer to them, so that those stored during the export are found.
+_WHOLE_STORE: Final = ("feeds", "buckets", "blobs", "objects")
+_PARTS: Final = (
+    "queues", "pauses", "tasks", "removed", "costs", "notes", "records", *_WHOLE_STORE, "schedules",
+)  # fmt: skip
 _HASH: Final = re.compile(rb"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
 _REMEMBERED: Final = (
     100_000  # hashes that were looked up; then it begins again, for a blob twice does no harm
@@ -39,31 +43,43 @@ def exported(
     if names is not None and (unknown := sorted({*names} - {queue.name for queue in store.queues()})):
         raise NotFound(f"no queue {unknown[0]}")
     if records:
-        store.export_entries("records", limit=1)  # a key that may not read them is refused before any line
+        try:
+            store.export_entries("records", limit=1)
+        except Forbidden as error:  # before any line
+            raise Forbidden(
+                "exporting records needs a key with the store scope: use one, or export the queues by name, "
+                "without records"
+            ) from error
     yield {
         "type": HEADER, "format": FORMAT, "version": VERSION, "exported_at": counts.as_of, "queues": names,
         "records": records, "blobs": blobs,
     }  # fmt: skip
-    total = sum(
+    tasks = sum(
         sum(structs.astuple(one)) for name, one in counts.queues.items() if not names or name in names
     )
+    wanted = dict.fromkeys(_WHOLE_STORE, names is None) | {"records": records}
+    if not blobs:
+        wanted |= {"blobs": False, "objects": False}
     left_out: dict[str, str] = {}
     not_exported: dict[str, int] = {}
-    seen: set[bytes] = set()
-    lines, done = 1, 0
-    for what in _PARTS:
-        if what == "records" and not records:
-            continue
+    reader = _BlobReader(store, left_out)
+    lines = 1
+    for what in (one for one in _PARTS if wanted.get(one, True)):
+        done, total = 0, tasks if what == "tasks" else not_exported.pop(what, 0)
         for page in _pages(store, what, names):
             left_out |= page.left_out
             not_exported |= page.not_exported
-            for blob in _blobs(store, page.entries, seen) if blobs and what != "removed" else ():
-                yield blob
+            if blobs and names is not None and what != "removed":
+                for blob in reader.referred_to(page.entries):
+                    yield blob
+                    lines += 1
+                    not_exported["blobs"] = not_exported.get("blobs", 0) - 1
+            for line in reader.with_bytes(page.entries):
+                yield line
                 lines += 1
-                not_exported["blobs"] = not_exported.get("blobs", 0) - 1
-            yield from page.entries
-            lines += len(page.entries)
-            done += sum(entry["type"] == "task" for entry in page.entries)
+                if total and _counts(what, line):
+                    done += 1
+                    tell(what, done, max(total, done))
             tell(what, done, max(total, done))
     not_exported = {name: number for name, number in not_exported.items() if number > 0}
     yield {"type": "end", "lines": lines + 1, "left_out": left_out, "not_exported": not_exported}
@@ -88,17 +104,50 @@ def _pages(store: Any, what: str, queues: list[str] | None) -> Iterator[Exported
             return
 
 
-def _blobs(store: Any, entries: list[Any], seen: set[bytes]) -> Iterator[dict[str, Any]]:
-    """The blobs that some entries name by their hash."""
-    if len(seen) > _REMEMBERED:
-        seen.clear()
-    for found in dict.fromkeys(_HASH.findall(strict_json(entries))):
-        digest = bytes.fromhex(found.decode())
-        if digest in seen:
-            continue
-        seen.add(digest)
+def _counts(what: str, line: dict[str, Any]) -> bool:
+    """Whether a line counts as progress: a task, a blob, or the first line of a feed or an object."""
+    if what == "feeds":
+        return bool(line.get("follows", line["cursor"] - 1) == 0)
+    if what == "objects":
+        return line.get("version") == 1 or "oldest" in line
+    return line["type"] in ("task", "bucket") or what == "blobs"
+
+
+class _BlobReader:
+    """Fetches blobs one at a time, and reports damaged ones in `left_out`."""
+
+    def __init__(self, store: Any, left_out: dict[str, str]) -> None:
+        self._store, self._left_out = store, left_out
+        self._seen: set[str] = set()
+
+    def referred_to(self, entries: list[Any]) -> Iterator[dict[str, Any]]:
+        """Yield the blobs that some entries name by their hash."""
+        for found in _HASH.findall(strict_json(entries)):
+            yield from self._line(found.decode())
+
+    def with_bytes(self, entries: list[Any]) -> Iterator[dict[str, Any]]:
+        """Yield some entries, with the data of each blob, and with a blob before each object."""
+        for entry in entries:
+            if entry["type"] == "blob":
+                yield from self._line(entry["sha256"])
+                continue
+            if entry["type"] == "object":
+                yield from self._line(entry["sha256"], for_object=True)
+            yield entry
+
+    def _line(self, sha256: str, **fields: bool) -> Iterator[dict[str, Any]]:
+        if sha256 in self._seen:
+            return
+        if len(self._seen) > _REMEMBERED:
+            self._seen.clear()
+        self._seen.add(sha256)
         try:
-            data = store.get_blob(found.decode())
-        except NotFound:
-            continue  # a hash of something else
-        yield {"type": "blob", "sha256": found.decode(), "data": base64.b64encode(data).decode()}
+            data = base64.b64encode(self._store.get_blob(sha256)).decode()
+        except NotFound:  # a hash of something else, unless retention has just removed an object's version
+            if fields:
+                self._left_out[f"blob {sha256}"] = "retention removed it during the export: export again"
+        except Unavailable as error:
+            self._store.blob_meta(sha256)  # raises if the store is unavailable, and not just this blob
+            self._left_out[f"blob {sha256}"] = error.detail
+        else:
+            yield {"type": "blob", "sha256": sha256, **fields, "data": data}

@@ -26,7 +26,9 @@ from tessera.queue import tasks
 from tessera.storage.port import Overdue, Transaction
 from tessera.upkeep import entries as kinds
 from tessera.upkeep.entries import Entry, RecordEntry, RemovedEntry, Setting, TaskEntry, read_entry
+from tessera.upkeep.import_feeds import Feeds
 from tessera.upkeep.import_finish import plan_finish
+from tessera.upkeep.import_objects import Objects
 from tessera.upkeep.import_plan import Conflict, LeftOut, Plan
 from tessera.upkeep.import_records import Records
 from tessera.upkeep.import_settings import Settings
@@ -70,6 +72,8 @@ class _Batch:
         self.parts = TaskParts(plan, self.tasks, entries)
         self._records = Records(plan, entries)
         self._settings = Settings(plan, entries)
+        self._feeds = Feeds(plan, entries)
+        self._objects = Objects(plan, entries)
         self.imported = self.known = 0
         for entry in entries:
             try:
@@ -77,7 +81,7 @@ class _Batch:
             except Unavailable:  # the database failed, which says nothing about the entry
                 raise
             except (LeftOut, TesseraError) as reason:
-                plan.passed_over[_name(entry)] = str(reason)
+                plan.passed_over.setdefault(_name(entry), str(reason))
                 if isinstance(reason, Conflict):
                     plan.conflicts |= (
                         {entry.task_id} if isinstance(entry, TaskEntry) else kinds.references(entry)
@@ -88,6 +92,8 @@ class _Batch:
         self.tasks.close()
         self._records.close()
         self._settings.close()
+        self._feeds.close()
+        self._objects.close()
 
     def _take(self, entry: Entry) -> bool:
         if isinstance(entry, TaskEntry):
@@ -96,6 +102,12 @@ class _Batch:
             return self.parts.take_removed(entry)
         if isinstance(entry, RecordEntry):
             return self._records.take(entry)
+        if isinstance(entry, kinds.ItemEntry | kinds.FeedHeadEntry):
+            return self._feeds.take(entry)
+        if isinstance(entry, kinds.BucketEntry):
+            return self._objects.take_bucket(entry)
+        if isinstance(entry, kinds.ObjectEntry):
+            return self._objects.take(entry)
         return self._settings.take(entry) if isinstance(entry, Setting) else self.parts.take(entry)
 
 
@@ -127,6 +139,10 @@ def _name(entry: Entry) -> str:
     match entry:
         case RecordEntry():
             return f"{entry.store}/{entry.key}/{entry.version}"
+        case kinds.ItemEntry() | kinds.FeedHeadEntry() | kinds.ObjectEntry():
+            return kinds.conflict_name(entry)
+        case kinds.BucketEntry():
+            return f"bucket {entry.name}"
         case kinds.InputEntry():
             return f"{entry.task_id} input {entry.park}"
         case kinds.EditEntry():

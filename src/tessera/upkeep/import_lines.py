@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import base64
 import binascii
+import hashlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, Final
@@ -14,7 +15,7 @@ from typing import Any, Final
 from msgspec.structs import asdict
 
 from tessera.core.canonical_json import strict_json
-from tessera.core.errors import InvalidRequest
+from tessera.core.errors import Forbidden, InvalidRequest
 from tessera.core.limits import BATCH_BYTES_MAX, IMPORTED_TOGETHER_MAX, INTEGER_MAX
 from tessera.core.models import decode
 from tessera.queue.models import DefineLimit, DefineQueue, QueueConfig
@@ -24,6 +25,8 @@ from tessera.upkeep.models import Imported
 
 Line = Mapping[str, Any]
 _NOT_SETTINGS: Final = ("type", "instructions", "limits")
+# Each feed, bucket and version of an object needs its own reads, which are round trips on D1.
+_LOOKUPS_PER_BATCH_MAX: Final = 50
 
 
 def imported(store: Any, lines: Iterable[Line], tell: Callable[[int], None]) -> Imported:
@@ -93,6 +96,7 @@ class _Import:
         self._queues: set[str] = set()  # those that the export names
         self._batch: list[tuple[int, Line, bytes]] = []
         self._size = 0
+        self._lookups: set[str | int] = set()
         self._conflicts: set[str] = set()
         self._imported = self._known = 0
         self._passed_over: dict[str, str] = {}
@@ -123,6 +127,10 @@ class _Import:
         self._size += len(document)
         if entry.get("type") == "task" and isinstance(queue := entry.get("queue"), str):
             self._queues.add(queue)
+        elif entry.get("type") in ("item", "feed_head", "bucket", "object"):
+            self._lookups.add(str(entry["feed"]) if "feed" in entry else number)
+            if len(self._lookups) >= _LOOKUPS_PER_BATCH_MAX:
+                self.send()
 
     def send(self) -> None:
         """Import the batch in one transaction."""
@@ -135,7 +143,7 @@ class _Import:
             self._references()  # raises the same error with its line number
             raise
         self._count(part)
-        self._batch, self._size = [], 0
+        self._batch, self._size, self._lookups = [], 0, set()
 
     def finish(self) -> Imported:
         """Complete the links between tasks, and let the queues give leases again."""
@@ -191,12 +199,18 @@ class _Import:
                 self._passed_over[f"limit {name}"] = "the store has a different limit, which stays"
 
     def _blob(self, line: Line) -> None:
+        if "all blobs" in self._passed_over:
+            return
         try:
             data = base64.b64decode(str(line.get("data")), validate=True)
         except (binascii.Error, ValueError) as error:
             raise InvalidRequest("the blob's data is not base64") from error
-        if self._store.put_blob(data) != line.get("sha256"):
+        if hashlib.sha256(data).hexdigest() != line.get("sha256"):
             raise InvalidRequest("the blob's data does not match its hash")
+        try:
+            self._store.put_blob(data, for_object=line.get("for_object") is True)
+        except Forbidden as error:
+            self._passed_over["all blobs"] = error.detail
 
 
 def _objects(line: Line, field: str) -> list[Line]:

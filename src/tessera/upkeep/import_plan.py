@@ -20,6 +20,7 @@ from tessera.core.models import NULL
 from tessera.core.timestamps import instant_us
 from tessera.queue import removed_tasks, tasks
 from tessera.queue.rows import QueueRow
+from tessera.retention.sweeps import START
 from tessera.storage.port import Transaction
 
 HELD: Final = 2  # added to a queue's `paused` until the import into it has finished
@@ -30,7 +31,8 @@ _STATEMENTS: Final = (
     "import_task_key", "hold_unique_key", "import_progress", "import_park_schema", "import_result",
     "import_input", "import_question", "import_note", "import_job", "import_edit", "insert_record",
     "insert_record_head", "move_record_head", "put_retention_progress", "keep_removed_cost",
-    "insert_instructions", "save_schedule",
+    "insert_instructions", "save_schedule", "import_feed", "add_feed_item", "set_meta", "add_bucket",
+    "describe_bucket", "import_object", "import_object_head", "import_bucket_totals",
 )  # fmt: skip
 
 
@@ -67,6 +69,7 @@ class Plan:
         self._rows: dict[str, list[Any]] = {name: [] for name in _STATEMENTS}
         self._relatives: dict[str, Relatives] = {}
         self._incomplete: dict[str, int] = {}
+        self._removed: dict[tuple[str, str], int] = {}
         self._steps: list[Callable[[], object]] = []
 
     @property
@@ -123,9 +126,19 @@ class Plan:
         """Record that a task lacks an input, so that a requeue is refused."""
         self._incomplete[task_id] = queue
 
+    def count_removed(self, what: str, name: str, versions: int) -> None:
+        """Record versions that retention removed before the export, so that `verify` does not miss them."""
+        if versions:
+            self._removed[what, name] = self._removed.get((what, name), 0) + versions
+
     def write(self) -> None:
         """Write the rows of each statement together, then run the steps."""
         self._rows["import_relatives"] = list(self._relatives.values())
+        for (what, name), number in self._removed.items():
+            self.add(
+                "put_retention_progress", what=what, name=name, place=START, look_at=0, begun_at=0,
+                removed=number,
+            )  # fmt: skip
         for statement, rows in self._rows.items():
             if rows:
                 self.tx.save_all(statement, rows)

@@ -14,7 +14,6 @@ from tessera.core.names import TOMBSTONES
 from tessera.recall import index
 from tessera.records import versions
 from tessera.records.rows import RecordRow
-from tessera.retention.sweeps import START
 from tessera.upkeep.entries import Entry, RecordEntry
 from tessera.upkeep.import_plan import Conflict, LeftOut, Plan, instant
 from tessera.upkeep.rows import StoredVersion
@@ -33,7 +32,6 @@ class Records:
         )
         self._stored = {(one.store, one.key, one.version): (one.created_at, one.size) for one in stored}
         self._latest: dict[tuple[str, str], RecordRow] = {}
-        self._removed: dict[str, int] = {}  # versions that retention removed before the export, by store
 
     def take(self, entry: RecordEntry) -> bool:
         """Plan the import of a version. Return False if the store has it already, or has removed it."""
@@ -53,8 +51,8 @@ class Records:
             return False
         if head and (row.version != head + 1 or entry.oldest):
             raise LeftOut("the store has an earlier version, and the export has none that continues it")
-        if not head and row.version > 1:
-            self._removed[row.store] = self._removed.get(row.store, 0) + row.version - 1
+        if not head:
+            self._plan.count_removed("records", row.store, row.version - 1)
         self._plan.add("insert_record", **asdict(row))
         self._latest[name] = row
         self._stored[*name, row.version] = identity
@@ -69,14 +67,6 @@ class Records:
             else:
                 plan.add("move_record_head", store=store, key=key, version=row.version, read_version=read)
             plan.then(partial(index.keep_record, plan.tx, row))
-        for (
-            store,
-            number,
-        ) in self._removed.items():  # by this, `verify` knows why the first versions are absent
-            plan.add(
-                "put_retention_progress", what="records", name=store, place=START, look_at=0, begun_at=0,
-                removed=number,
-            )  # fmt: skip
 
 
 def add_tombstone(plan: Plan, task_id: str, value: str, created_at: int, words: str) -> None:

@@ -128,10 +128,14 @@ class Diagnosis(Answer, frozen=True):
 class ExportEntries(Model, frozen=True):
     """What to export: tasks with all that belongs to them, or notes about queues, both of some queues or of
     all, or records. Format 2 adds fields and entries to these, and also has `queues`, `removed` tasks, their
-    `costs`, `pauses` and `schedules`. `after` is the `next` of the page before.
+    `costs`, `pauses` and `schedules`, and the store's `feeds`, `buckets`, `objects` and `blobs` (hashes only:
+    use `get_blob`). `after` is the `next` of the page before.
     """
 
-    what: Literal["tasks", "notes", "records", "queues", "removed", "costs", "pauses", "schedules"] = "tasks"
+    what: Literal[
+        "tasks", "notes", "records", "queues", "removed", "costs", "pauses", "schedules", "feeds", "buckets",
+        "objects", "blobs",
+    ] = "tasks"  # fmt: skip
     queues: Annotated[str, Meta(max_length=6_500)] | None = None  # names with commas between; null: all
     limit: Limit = limits.PAGE_MAX
     after: Annotated[str, Meta(max_length=400)] | None = None
@@ -142,7 +146,7 @@ class Exported(Answer, frozen=True):
     """A page of entries, each with a `type`; `next` is the cursor of the next page, null at the end.
 
     In format 2, `left_out` names what could not be exported and why, and the first page of `queues` counts in
-    `not_exported` the data that no export contains.
+    `not_exported` the data that an export of some queues omits.
     """
 
     entries: list[Document]
@@ -166,7 +170,7 @@ class ImportEntries(Model, frozen=True):
 class Imported(Answer, frozen=True):
     """How many entries were imported, how many were there already, and why others were passed over.
 
-    `conflicts` lists the task ids and records (STORE/KEY) that belong to something else in this store.
+    `conflicts` lists the tasks, records, feeds and objects whose names belong to something else here.
     """
 
     imported: int

@@ -272,7 +272,7 @@ class ExportedPause(Row, frozen=True):
 
 
 class NotExported(Row, frozen=True):
-    """Counts of the data that no export contains."""
+    """Counts of the data that an export of some queues omits."""
 
     events: int
     keys: int
@@ -315,3 +315,35 @@ class PendingLink(Row, frozen=True):
     other_created_at: int
     is_child: int
     is_counted: int
+
+
+class ExportedItem(Row, frozen=True):
+    """An item of a feed, with the feed's name and head."""
+
+    feed: int
+    name: str
+    head: int
+    cursor: int
+    payload: str | None
+    published_at: int
+    is_last: int
+
+
+class ExportedObject(Row, frozen=True):
+    """A version of an object, with the name of its bucket."""
+
+    bucket: int
+    name: str
+    key: str
+    version: int
+    sha256: str
+    content_type: str
+    created_at: int
+
+
+class StoredItem(Row, frozen=True):
+    """What identifies an item of a feed."""
+
+    cursor: int
+    published_at: int
+    size: int

@@ -357,8 +357,8 @@ where m.running_hash is null or m.running_hash <> t.running_hash
 
 -- name: feeds_wrong
 -- row: Wrong
--- Feeds whose cursors leave one out where no restore let them jump, or whose head is not the last; items that are
--- no JSON, or of no feed.
+-- Feeds whose cursors have a gap that no restore or import explains, or whose head is not the last; items that are
+-- not JSON, or of no feed.
 with item (feed, cursor, before, payload) as (
   select feed, cursor, coalesce(lag(cursor) over (partition by feed order by cursor), case when exists (
     select 1 from retention_progress where what = 'items' and removed > 0) then cursor - 1 else 0 end), payload
@@ -370,12 +370,14 @@ select 'feed ' || coalesce(f.name, cast(i.feed as text)) || ' item ' || i.cursor
   else 'follows item ' || i.before || ': those between are missing' end as says
 from item i left join feeds f on f.feed = i.feed
 where f.name is null or not json_valid(i.payload)
-   or (i.cursor <> i.before + 1 and i.cursor - 1 not in (select epoch from jump))
+   or (i.cursor <> i.before + 1 and i.cursor - 1 not in (select epoch from jump)
+       and not exists (select 1 from meta m where m.name = 'feed_gap ' || f.name || '/' || (i.cursor - 1)))
 union all
 select 'feed ' || name, 'has its head at ' || head || ', its last item is ' || last
 from (select f.name, f.head, coalesce((select max(cursor) from feed_items i where i.feed = f.feed), 0) as last
       from feeds f) h
-where head <> last and not (head > last and head in (select epoch from jump));
+where head <> last and not (head > last and (head in (select epoch from jump)
+  or exists (select 1 from meta m where m.name = 'feed_gap ' || h.name || '/' || h.head)));
 
 -- name: nouns_wrong
 -- row: Wrong
@@ -578,7 +580,7 @@ order by queue, resource, kind;
 
 -- name: not_exported
 -- row: NotExported
--- Counts of the data that no export contains. Built-in buckets exist in every store, and have no time of creation.
+-- Counts of the data that an export of some queues omits. Built-in buckets exist in every store, and have no time of creation.
 select (select count(*) from events) as events,
   (select count(*) from keys where revoked_at is null and expires_at > :now) as keys,
   (select count(*) from leases) as leases, (select count(*) from retention_terms) as retention_periods,
@@ -688,3 +690,48 @@ from json_each(:queues) j cross join lanes l on l.queue = j.value cross join tas
   left join leases h on h.serial = t.serial
 where (t.wait_reason = 0 and t.pending_children = 0) or (t.wait_reason = 1 and t.pending_deps = 0)
 order by t.serial limit :limit;
+
+-- name: exported_items
+-- row: ExportedItem
+-- A page of the items of all feeds. `payload` is null if it is larger than some bytes.
+select i.feed, f.name, f.head, i.cursor, case when octet_length(i.payload) <= :bytes then i.payload end as payload,
+  i.published_at,
+  case when i.cursor = (select max(n.cursor) from feed_items n where n.feed = i.feed) then 1 else 0 end as is_last
+from feed_items i cross join feeds f on f.feed = i.feed
+where (i.feed, i.cursor) > (:feed, :cursor) order by i.feed, i.cursor limit :limit;
+
+-- name: exported_objects
+-- row: ExportedObject
+-- A page of all versions of all objects.
+select o.bucket, b.name, o.key, o.version, o.sha256, o.content_type, o.created_at
+from objects o cross join buckets b on b.bucket = o.bucket
+where (o.bucket, o.key, o.version) > (:bucket, :key, :version) order by o.bucket, o.key, o.version limit :limit;
+
+-- name: stored_items
+-- row: StoredItem
+-- A feed's last item, and those with some cursors: a JSON array.
+select i.cursor, i.published_at, octet_length(i.payload) as size from feed_items i
+where i.feed = :feed and i.cursor in (
+  select value from json_each(:cursors) union all select max(n.cursor) from feed_items n where n.feed = :feed)
+order by i.cursor;
+
+-- name: import_feed
+-- Create a feed, or move its head unless that has changed since it was read.
+insert into feeds (name, head, updated_at) values (:name, :head, :updated_at)
+on conflict (name) do update set head = excluded.head, updated_at = excluded.updated_at where feeds.head = :read_head;
+
+-- name: import_object
+-- A version of an object. The bucket is given by name, because it may be new in this transaction.
+insert into objects (bucket, key, version, sha256, size, content_type, created_at)
+values ((select b.bucket from buckets b where b.name = :bucket), :key, :version, :sha256, :size, :content_type,
+        :created_at);
+
+-- name: import_object_head
+-- Create an object's head, or move it unless it has changed since it was read.
+insert into object_heads (bucket, key, version)
+values ((select b.bucket from buckets b where b.name = :bucket), :key, :version)
+on conflict (bucket, key) do update set version = excluded.version where object_heads.version = :read_version;
+
+-- name: import_bucket_totals
+-- Add to the totals of a bucket that is given by name.
+update buckets set objects = objects + :objects, bytes = bytes + :bytes where name = :bucket;

@@ -425,3 +425,12 @@ order by t.serial limit :limit;
 insert into results (idempotency_key, serial, fencing_token, worker, ok, output, error, sha256, submitted_at, state)
 values (:idempotency_key, (select serial from tasks where task_id = :task_id), :fencing_token, :worker, :ok, :output,
         :error, :sha256, :submitted_at, :state);
+
+-- name: stored_items
+-- row: StoredItem
+-- A feed's last item, and those with some cursors: a JSON array.
+select i.cursor, i.published_at, octet_length(i.payload) as size from feed_items i
+where i.feed = :feed and i.cursor = any (array(
+  select j.value::bigint from json_array_elements_text(cast(:cursors as json)) j (value)
+  union all select max(n.cursor) from feed_items n where n.feed = :feed))
+order by i.cursor;

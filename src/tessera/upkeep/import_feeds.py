@@ -1,0 +1,103 @@
+"""Import the items of feeds under their cursors.
+
+An item is only appended to the item that it followed in the export, so two feeds of one name are never mixed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from functools import partial
+
+from msgspec import UNSET
+
+from tessera.access import grants
+from tessera.core.canonical_json import canonical, json_text
+from tessera.core.limits import PAYLOAD_BYTES_MAX
+from tessera.records.rows import FeedRow
+from tessera.upkeep.entries import Entry, FeedHeadEntry, ItemEntry, conflict_name
+from tessera.upkeep.import_plan import Conflict, LeftOut, Plan, instant
+
+
+@dataclass(slots=True)
+class _Feed:
+    """A feed as it will be after the entries so far."""
+
+    read_head: int = 0
+    head: int = 0
+    last: int = 0  # the cursor of its last item
+    updated_at: int = 0
+    items: dict[int, tuple[int, int]] = field(default_factory=dict)  # time and size, by cursor
+
+
+class Feeds:
+    """The feeds of a batch, and the items of them that the store already has."""
+
+    def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
+        self._plan = plan
+        cursors: dict[str, list[int]] = {}
+        for entry in entries:
+            if isinstance(entry, ItemEntry | FeedHeadEntry):
+                cursors.setdefault(entry.feed, []).append(entry.cursor)
+        self._feeds = {name: self._read(name, cursors[name]) for name in cursors}
+
+    def _read(self, name: str, cursors: list[int]) -> _Feed:
+        row: FeedRow | None = self._plan.tx.one("feed_named", name=name)
+        if row is None:
+            return _Feed()
+        stored = self._plan.tx.all("stored_items", feed=row.feed, cursors=json_text(cursors))
+        items = {one.cursor: (one.published_at, one.size) for one in stored}
+        return _Feed(row.head, row.head, max(items, default=0), row.updated_at, items)
+
+    def take(self, entry: ItemEntry | FeedHeadEntry) -> bool:
+        """Plan the import of an item, or of a jump of the head. Return False if the store has it already."""
+        grants.holds_store(self._plan.caller)
+        feed = self._feeds[entry.feed]
+        if conflict_name(entry) in self._plan.conflicts:
+            raise _conflict()
+        if isinstance(entry, FeedHeadEntry):
+            if feed.head >= entry.cursor:
+                return False
+            if not feed.last:
+                raise LeftOut("none of its items were imported")
+            self._advance(entry, entry.cursor)
+            return True
+        payload = canonical(entry.payload, "payload", PAYLOAD_BYTES_MAX)
+        identity = instant(entry.published_at, "published_at"), len(payload.encode())
+        if feed.items.get(entry.cursor, identity) != identity:
+            raise _conflict()
+        if entry.cursor in feed.items:
+            return False
+        if entry.cursor <= feed.head:
+            raise LeftOut("the store's feed is already past some of the export's items, and lacks them")
+        self._advance(entry, entry.cursor - 1)
+        self._plan.add(
+            "add_feed_item", name=entry.feed, cursor=entry.cursor, payload=payload, now=identity[0]
+        )
+        feed.last, feed.updated_at, feed.items[entry.cursor] = entry.cursor, identity[0], identity
+        return True
+
+    def _advance(self, entry: ItemEntry | FeedHeadEntry, unused_up_to: int) -> None:
+        """Move the head to an entry's cursor. A gap is recorded, so that `verify` accepts it."""
+        feed = self._feeds[entry.feed]
+        if (entry.cursor - 1 if entry.follows is UNSET else entry.follows) not in (feed.last, feed.head):
+            raise Conflict("the export's next item does not continue the store's feed")
+        if unused_up_to > feed.head:
+            self._plan.add("set_meta", name=f"feed_gap {entry.feed}/{unused_up_to}", value=1)
+        feed.head = entry.cursor
+
+    def close(self) -> None:
+        """Plan the new heads, and wake the readers that wait for items."""
+        plan = self._plan
+        for name, feed in self._feeds.items():
+            if feed.head != feed.read_head:
+                plan.add(
+                    "import_feed", name=name, head=feed.head, updated_at=feed.updated_at,
+                    read_head=feed.read_head,
+                )  # fmt: skip
+                data = json_text({"feed": name, "cursor": feed.last})
+                plan.then(partial(plan.tx.event, "feed_published", key_id=plan.caller.key_id, data=data))
+
+
+def _conflict() -> Conflict:
+    return Conflict("the store's feed of this name has different items")

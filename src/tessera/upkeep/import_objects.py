@@ -1,0 +1,126 @@
+"""Import buckets and versions of objects. The bytes of a version must already be stored as a blob."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from functools import partial
+
+from msgspec.structs import asdict, replace
+
+from tessera.access import grants
+from tessera.core.canonical_json import json_text
+from tessera.core.limits import DESCRIPTION_BYTES_MAX
+from tessera.core.text_sizes import refuse_longer
+from tessera.files.rows import BlobRow, BucketRow, ObjectRow
+from tessera.files.stored_blobs import Publication, Staged
+from tessera.recall import index
+from tessera.upkeep.entries import BUILT_IN_BUCKETS, BucketEntry, Entry, ObjectEntry, conflict_name
+from tessera.upkeep.import_plan import Conflict, LeftOut, Plan, instant, instant_or_none
+
+Name = tuple[str, str]  # bucket and key
+
+
+class Objects:
+    """The buckets and objects of a batch, and what the store already has of them."""
+
+    def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
+        self._plan, tx = plan, plan.tx
+        objects = [one for one in entries if isinstance(one, ObjectEntry)]
+        names = {one.bucket for one in objects} | {
+            one.name for one in entries if isinstance(one, BucketEntry)
+        }
+        self._buckets: dict[str, BucketRow] = {
+            name: row for name in sorted(names) if (row := tx.one("bucket_named", name=name))
+        }
+        self._read: dict[Name, ObjectRow] = {
+            (name, key): row
+            for name, key in sorted({(one.bucket, one.key) for one in objects if one.bucket in self._buckets})
+            if (row := tx.one("object_head", bucket=self._buckets[name].bucket, key=key))
+        }
+        self._new: dict[Name, dict[int, ObjectRow]] = {}
+        self._blobs: dict[str, BlobRow | None] = {
+            sha256: tx.one("blob_named", sha256=sha256) for sha256 in sorted({one.sha256 for one in objects})
+        }
+
+    def take_bucket(self, entry: BucketEntry) -> bool:
+        """Plan the import of a bucket. Return False if the store has it already."""
+        plan, name, description = self._plan, entry.name, entry.description
+        grants.holds_store(plan.caller)
+        refuse_longer(description, "description", DESCRIPTION_BYTES_MAX)
+        stored = self._buckets.get(name)
+        if stored is None:
+            created_at = instant_or_none(entry.created_at, "created_at") or plan.tx.now
+            plan.add("add_bucket", name=name, description=description, now=created_at)
+            stored = BucketRow(0, name, description, 0, 0, created_at)
+        elif stored.description == description:
+            return False
+        elif stored.description == BUILT_IN_BUCKETS.get(name) and stored.bucket:
+            plan.add("describe_bucket", bucket=stored.bucket, description=description)
+        else:
+            raise LeftOut("the store has a different description, which stays")
+        self._buckets[name] = replace(stored, description=description)
+        data = json_text({"bucket": name})
+        plan.then(partial(plan.tx.event, "bucket_defined", key_id=plan.caller.key_id, data=data))
+        return True
+
+    def take(self, entry: ObjectEntry) -> bool:
+        """Plan the import of a version. Return False if the store has it already."""
+        plan, name = self._plan, (entry.bucket, entry.key)
+        grants.holds_store(plan.caller)
+        if entry.bucket not in self._buckets:
+            raise LeftOut(f"no bucket {entry.bucket}: define it first")
+        if (blob := self._blobs[entry.sha256]) is None:
+            raise LeftOut(
+                f"the bytes of version {entry.version} are missing: store blob {entry.sha256} first"
+            )
+        created_at = instant(entry.created_at, "created_at")
+        row = ObjectRow(entry.key, entry.version, blob.sha256, blob.size, entry.content_type, created_at)
+        head = self._head(name)
+        stored = self._version(name, row.version) if row.version <= head else None
+        if conflict_name(entry) in plan.conflicts or stored not in (None, row):
+            raise Conflict("another object has this key")
+        if stored is not None:
+            return False
+        if row.version <= head:
+            raise LeftOut("the store's object is already past some of the export's versions, and lacks them")
+        if head and (row.version != head + 1 or entry.oldest):
+            raise Conflict("the export's next version does not continue the store's object")
+        self._new.setdefault(name, {})[row.version] = row
+        plan.add("import_object", bucket=entry.bucket, **asdict(row))
+        return True
+
+    def _head(self, name: Name) -> int:
+        if name in self._new:
+            return max(self._new[name])
+        return self._read[name].version if name in self._read else 0
+
+    def _version(self, name: Name, version: int) -> ObjectRow | None:
+        for row in (self._new.get(name, {}).get(version), self._read.get(name)):
+            if row is not None and row.version == version:
+                return row
+        bucket = self._buckets[name[0]].bucket
+        stored: ObjectRow | None = self._plan.tx.one(
+            "object_version", bucket=bucket, key=name[1], version=version
+        )
+        return stored
+
+    def close(self) -> None:
+        """Plan the new heads, their entries in the search index, and the totals of the buckets."""
+        plan = self._plan
+        objects: Counter[str] = Counter()
+        sizes: Counter[str] = Counter()
+        for (bucket, key), versions in self._new.items():
+            read, row = self._read.get((bucket, key)), versions[max(versions)]
+            plan.add(
+                "import_object_head", bucket=bucket, key=key, version=row.version,
+                read_version=read.version if read else 0,
+            )  # fmt: skip
+            objects[bucket] += read is None
+            sizes[bucket] += row.size - (read.size if read else 0)
+            if read is None:
+                plan.count_removed("objects", bucket, min(versions) - 1)
+            stored = Publication(Staged(row.sha256, row.size), self._blobs[row.sha256])
+            plan.then(partial(index.keep_object, plan.tx, bucket, row, index.beginning(plan.tx, stored)))
+        for bucket in sorted(objects):
+            plan.add("import_bucket_totals", bucket=bucket, objects=objects[bucket], bytes=sizes[bucket])
