@@ -174,6 +174,7 @@ class Scenario:
         store.enqueue(queue="work", kind="k", brief={}, task_id="heir", unique_key="once", unique_seconds=9)
         lease = self.lease("parked", "work")
         store.park("parked", lease.fencing_token, "How many?", DAY, input_schema={"type": "integer"})
+        store.edit_tasks(["parked"], priority=2)
         self.submit(self.lease("dismissed", "work"), error="a bug")
         store.dismiss_tasks(["dismissed"])
         times = dict(priority=1, delay_seconds=DAY, cancel_after_seconds=2 * DAY)

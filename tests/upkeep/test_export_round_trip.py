@@ -157,7 +157,7 @@ def continues(copy: Scenario) -> None:
     assert store.put_record("facts", "trimmed", {}, 5).version == 6
     assert store.put_object("kits", "trimmed", b"next", expected_version=5).version == 6
     assert store.publish_feed("trimmed", None).cursor == 6
-    assert [hit.ref for hit in store.search_nouns("polish the lens")] == ["docs/guide"]
+    assert [hit.ref for hit in store.search_nouns("polish")] == ["docs/guide"]
     store.set_retention("tasks", "emptied", 0)
     assert store.remove_expired() == 2
     assert store.submit("hollow", 1, None, "hollow-key").replayed

@@ -202,6 +202,7 @@ class EditEntry(Model, frozen=True, tag="edit"):
     sha256: Sha256
     brief: Document  # null unless the edit changed the brief or the title
     title: str | None
+    attempts: Count | None = None
 
 
 class RemovedReceipt(Model, frozen=True):

@@ -165,7 +165,7 @@ class TaskPage:
                 task_id, number, one.change_id, one.key_id, rfc3339(one.edited_at),
                 self._tx.one("queue_numbered", queue=one.queue).name, one.priority,
                 rfc3339_or_none(one.not_before), rfc3339_or_none(one.cancel_at), one.sha256, raw(one.brief),
-                one.title,
+                one.title, one.attempts,
             )  # fmt: skip
 
     def _result(self, task_id: str, one: ExportedResult) -> ResultEntry | None:

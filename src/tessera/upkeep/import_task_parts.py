@@ -256,7 +256,7 @@ class TaskParts:
             edited_at=instant(entry.edited_at, "edited_at"), queue=self._plan.queue(entry.queue).queue,
             priority=entry.priority, not_before=instant_or_none(entry.not_before, "not_before"),
             cancel_at=instant_or_none(entry.cancel_at, "cancel_at"), sha256=entry.sha256, brief=brief,
-            title=entry.title,
+            title=entry.title, attempts=entry.attempts,
         )  # fmt: skip
         self._edits[task_id] += 1
         self._changes.add((task_id, entry.change_id))

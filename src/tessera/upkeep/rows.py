@@ -232,6 +232,7 @@ class ExportedEdit(Row, frozen=True):
     sha256: str
     brief: str | None
     title: str | None
+    attempts: int | None
 
 
 class ExportedLeaf(Row, frozen=True):

@@ -537,7 +537,7 @@ select n.serial, n.role, n.other, n.task_id, n.queue, n.created_at from (
 -- row: ExportedEdit
 -- The edits of some tasks (a JSON array of serials), in order.
 select e.serial, e.change_id, e.key_id, e.edited_at, e.queue, e.priority, e.not_before, e.cancel_at, e.sha256, e.brief,
-  e.title
+  e.title, e.attempts
 from json_each(:serials) j cross join task_edits e on e.serial = j.value order by e.serial, e.edit;
 
 -- name: exported_leaves
@@ -678,9 +678,10 @@ values ((select serial from tasks where task_id = :task_id), :fencing_token, :li
 
 -- name: import_edit
 -- The values that a task had before an edit.
-insert into task_edits (change_id, serial, key_id, edited_at, queue, priority, not_before, cancel_at, sha256, brief, title)
+insert into task_edits (
+  change_id, serial, key_id, edited_at, queue, priority, not_before, cancel_at, sha256, brief, title, attempts)
 values (:change_id, (select serial from tasks where task_id = :task_id), :key_id, :edited_at, :queue, :priority,
-        :not_before, :cancel_at, :sha256, :brief, :title);
+        :not_before, :cancel_at, :sha256, :brief, :title, :attempts);
 
 -- name: waiting_for_nothing
 -- row: TaskRow

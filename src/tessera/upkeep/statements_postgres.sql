@@ -325,7 +325,7 @@ select n.serial, n.role, n.other, n.task_id, n.queue, n.created_at from (
 -- row: ExportedEdit
 -- The edits of some tasks (a JSON array of serials), in order.
 select e.serial, e.change_id, e.key_id, e.edited_at, e.queue, e.priority, e.not_before, e.cancel_at, e.sha256, e.brief,
-  e.title
+  e.title, e.attempts
 from json_array_elements_text(cast(:serials as json)) j (value)
   join task_edits e on e.serial = j.value::bigint order by e.serial, e.edit;
 
