@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 def export(
     store: Tessera, queues: tuple[str, ...], target: str, records: bool | None, blobs: bool | None
 ) -> None:
-    """Write queues with their tasks, and records, as lines of JSON.
+    """Write the store, or some of its queues, as lines of JSON.
 
     Without QUEUE, this includes records, feeds, buckets, objects and blobs. Others may work meanwhile.
     `tessera import` reads the lines into another store. Exits 1 if something was left out. Data that was

@@ -83,7 +83,7 @@ COMMANDS: Final[dict[str, dict[str, tuple[str, str]]]] = {
     },
     "Upkeep": {
         "verify": ("upkeep", "Compute again what the store claims about itself."),
-        "export": ("export_store", "Write queues with their tasks, and records, as lines of JSON."),
+        "export": ("export_store", "Write the store, or some of its queues, as lines of JSON."),
         "import": ("export_store", "Read what `export` has written."),
         "backup": ("upkeep", "Copy the store to a file, as of one instant, while others work."),
         "restore": ("upkeep", "Make the store of a backup."),

@@ -122,14 +122,20 @@ class TextReader:
 
     def lines(self) -> Iterator[str]:
         """The lines with their own ends."""
-        rest = ""
+        rest, length = "", 0
+        begun: list[str] = []  # the pieces of a long line, joined once so that the cost stays linear
         while piece := self.read():
             *whole, rest = io.StringIO(rest + piece, newline="").readlines()  # the last may go on
-            yield from whole
-            if len(rest) > _LINE_CHARS_MAX:
+            if whole:
+                whole[0], begun, length = "".join([*begun, whole[0]]), [], 0
+                yield from whole
+            if not rest.endswith(("\r", "\n")):
+                begun.append(rest)
+                rest, length = "", length + len(rest)
+            if length > _LINE_CHARS_MAX:
                 raise TooLong(f"more than {_LINE_CHARS_MAX:,} characters in line {self._line}")
-        if rest:
-            yield rest
+        if last := "".join([*begun, rest]):
+            yield last
 
     def _decoded(self, data: bytes) -> str:
         self.bytes_read += len(data)
