@@ -8,8 +8,8 @@ from collections import Counter, defaultdict
 from typing import Any
 
 import raw_sql
-from model.checks import BESIDE, STORY
-from model.things import receipt_hash
+from model.event_rules import INFORMATIONAL, TRANSITIONS
+from model.spec.entities import receipt_hash
 from raw_sql import Raw
 from raw_sql import dicts as rows
 
@@ -118,9 +118,9 @@ def _log(connection: Raw, tasks: dict[int, Row]) -> dict[str, Counter[str]]:
     met: dict[str, Counter[str]] = defaultdict(Counter)
     for one in events:
         task_id, event = one["task_id"], EVENT_TYPES[one["type"]]
-        if task_id is None or event in BESIDE:
+        if task_id is None or event in INFORMATIONAL:
             continue
-        before, after = STORY[event]
+        before, after = TRANSITIONS[event]
         assert before & may_be[task_id], f"{task_id}: {event} after {may_be[task_id]}"
         may_be[task_id] = after
         met[task_id][event] += 1

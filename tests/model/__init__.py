@@ -1,5 +1,1 @@
-"""A model of the queue, and the machine that plays it against a store."""
-
-import pytest
-
-pytest.register_assert_rewrite("model.checks", "model.stage")
+"""Stateful property tests: random operations run on a store and on an independent model of it."""

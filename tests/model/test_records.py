@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
 import tessera
-from model.things import wire_time
+from model.spec.entities import wire_time
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.names import EVENT_TYPES

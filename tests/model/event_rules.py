@@ -1,0 +1,29 @@
+"""The state transition that each task event stands for (conformance/spec.md §8)."""
+
+# event -> (the task's possible states before it, its possible states after it)
+TRANSITIONS = {
+    "enqueued": ({"nothing"}, {"ready", "waiting"}),
+    "requeued": ({"nothing"}, {"ready", "waiting"}),
+    "imported": ({"nothing"}, {"ready", "waiting", "done", "dead", "cancelled"}),
+    "claimed": ({"ready"}, {"leased"}),
+    "heartbeat": ({"leased"}, {"leased"}),
+    "renewed": ({"leased"}, {"leased"}),
+    "submitted": ({"leased"}, {"done", "failing"}),
+    "lease_lapsed": ({"leased"}, {"failing"}),
+    "retry_scheduled": ({"failing", "leased"}, {"ready"}),  # leased: its model job was cancelled
+    "dead_lettered": ({"failing", "leased", "ready"}, {"dead"}),  # ready: its brief is damaged
+    "released": ({"leased"}, {"ready"}),
+    "split": ({"leased"}, {"waiting"}),
+    "parked": ({"leased"}, {"waiting"}),
+    "parent_ready": ({"waiting"}, {"ready"}),
+    "dependencies_met": ({"waiting"}, {"ready"}),
+    "resumed": ({"waiting"}, {"ready", "waiting"}),  # waiting: a child or dependency was requeued meanwhile
+    "park_expired": ({"waiting"}, {"ready", "waiting"}),
+    "cancelled": ({"ready", "leased", "waiting"}, {"cancelled"}),
+}
+
+# Task events that do not change the task's state.
+INFORMATIONAL = (
+    "job_registered", "job_updated", "jobs_cancel_requested", "dismissed", "edited", "noted",
+    "asked", "answered",
+)  # fmt: skip
