@@ -28,6 +28,7 @@ _LASTING: Final = frozenset({"chunk"})
 # Frequent statements that return one row, of at most 2 MB. A few of them need no size check.
 _ONE_ROW: Final = frozenset({"task_named", "task_numbered", "brief_of", "result_keyed", "chunk"})
 _UNCHECKED_READS_MAX: Final = 4
+_TIMES_MIN_US: Final = 10**15  # September 2001; smaller parameters are counts or row numbers
 _PREFETCHED_READS_MAX: Final = 2_000
 _NONE_HELD: Final = "select 0 as value"  # a statement that asks nothing
 
@@ -137,12 +138,12 @@ class Reads:
 
     def _as_asked_earlier(self, read: Read) -> Read:
         """Return the earlier attempt's read that differs from this one only by the time since, if any."""
-        if self._earlier is None:
+        if self._earlier is None or not self._now:
             return read
         passed = self._now - self._earlier._now
         for old in self._earlier.used:
             if old.name == read.name and all(
-                new == was or (isinstance(was, int) and new == was + passed)
+                new == was or (isinstance(was, int) and was > _TIMES_MIN_US and new == was + passed)
                 for new, was in zip(read.values, old.values, strict=True)
             ):
                 return old

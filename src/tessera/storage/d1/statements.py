@@ -217,13 +217,13 @@ class Prepared:
 
     def is_now(self, limit: int = -1, offset: int = 0) -> str:
         """Return an expression for the sorted fingerprints of some rows as one text, or null without rows."""
-        told = " || ',' || ".join(
+        fingerprint = " || ',' || ".join(
             _FINGERPRINT[self._compared_as[field]].format(field) for field in self.telling
         )
-        rows = f"select {told} as told from ({self.text})"
+        rows = f"select {fingerprint} as fingerprint from ({self.text})"
         if (limit, offset) != (-1, 0):
-            rows += f" order by told limit {limit} offset {offset}"
-        return f"(select group_concat(told, ';' order by told) from ({rows}))"
+            rows += f" order by fingerprint limit {limit} offset {offset}"
+        return f"(select group_concat(fingerprint, ';' order by fingerprint) from ({rows}))"
 
     def each_is_now(self) -> str:
         """Return a condition that compares many reads. Its parameter is a JSON array with one array per read:
