@@ -31,15 +31,12 @@ MODELLED = {*OPERATIONS, "import_entries"}
 # Situations in which features meet. Each name is counted by a `model.reach` call.
 WORKFLOW = (
     "a requeued task receives dependency outputs",
-    "a requeued task receives resume inputs",
     "a requeued parent receives its children",
     "a requeued child replaces a failed one",
     "a requeued dependency replaces a failed one",
     "a parent receives a requeued child",
     "a parent and its child are requeued together",
-    "a downstream failure is requeued",
     "a requeued task regains a key that another task had",
-    "a requeued task holds its unique key",
     "a cancellation is undone",
     "a lock holds a task back",
     "a reservation holds a task back",
@@ -58,6 +55,9 @@ WORKFLOW = (
 )
 # Further situations that the larger run on SQLite must reach.
 OTHER = (
+    "a requeued task receives resume inputs",
+    "a downstream failure is requeued",
+    "a requeued task holds its unique key",
     "a lease expires",
     "a park times out",
     "a deadline cancels a task",

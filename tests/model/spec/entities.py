@@ -168,6 +168,7 @@ class Task:
     cancel_reason: str | None = None
     former_queues: set[str] = field(default_factory=set)
     edits: list[Edit] = field(default_factory=list)
+    scheduled: bool = False  # a schedule created it, or the task that it continues
     dismissed: bool = False
     damaged: bool = False  # the stored brief does not match its hash
     lost: set[str] = field(default_factory=set)  # "child", "dependency": retention removed one

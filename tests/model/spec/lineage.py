@@ -149,6 +149,7 @@ def _successor(model: Model, source: Task, task_id: str) -> Task:
     task = model.create(
         "requeued", task_id, requeued_from=source, **{name: getattr(source, name) for name in copied}
     )
+    task.scheduled = source.scheduled
     if source.state == "cancelled":
         task.not_before = source.not_before
         task.cancel_at = source.cancel_at if source.cancel_at and source.cancel_at > model.now else None

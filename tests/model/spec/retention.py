@@ -35,7 +35,8 @@ def reap(model: Model) -> object:
         process_slots(model, queue)
     _apply_removals(model)
     model.reaped_at = model.now
-    return ANY if has_deadlines or model.schedules or model.retention or model.pauses else expired
+    has_other_work = has_deadlines or model.schedules or model.retention or model.pauses or model.limits
+    return ANY if has_other_work else expired
 
 
 @operation
@@ -124,9 +125,12 @@ def _remove_tasks(model: Model) -> None:
         task.dependencies = [one for one in task.dependencies if one not in gone]
         while task.requeued_from in gone:
             task.requeued_from = task.requeued_from.requeued_from
-    first: dict[int, int] = {}
-    for task in model.tasks.values():  # a lineage now starts with its oldest remaining task
-        task.lineage = first.setdefault(task.lineage, task.serial)
+    oldest: dict[int, Task] = {}
+    for task in model.tasks.values():  # a lineage stays connected, and starts with its oldest remaining task
+        first = oldest.setdefault(task.lineage, task)
+        task.lineage = first.serial
+        if task is not first:
+            task.requeued_from = task.requeued_from or first
     _count_kept(model, needed)
 
 

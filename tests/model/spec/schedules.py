@@ -55,7 +55,8 @@ def process_slots(model: Model, queue: str) -> None:
         for slot in slots[-1:] if schedule.overlap in ("skip", "cancel") else slots:
             task_id = f"{name}:{wire_time(slot)[:19]}Z"
             if task_id not in model.tasks and task_id not in model.removed:
-                _run(model, schedule, task_id)
+                # A task that holds the unique key counts as the slot's task.
+                schedule.last_task_id = _run(model, schedule, task_id)
         schedule.next_slot = _slot_after(schedule, wall)
 
 
@@ -74,7 +75,8 @@ def _run(model: Model, schedule: Schedule, task_id: str) -> str:
             model.unblock()
         elif schedule.overlap == "wait":
             spec["depends_on"] = [previous.task_id]
-    schedule.last_task_id = add_task(model, spec, task_id).task_id
+    add_task(model, spec, task_id).scheduled = True
+    schedule.last_task_id = task_id
     return task_id
 
 
@@ -84,7 +86,11 @@ def _unfinished(model: Model, task: Task | None) -> Task | None:
         task = model.current(task)
         if not task.ended:
             return task
-        task = task.dependencies[0] if task.state == "cancelled" and task.dependencies else None
+        task = (
+            task.dependencies[0]
+            if task.state == "cancelled" and task.scheduled and task.dependencies
+            else None
+        )
     return None
 
 

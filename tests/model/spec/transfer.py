@@ -29,6 +29,9 @@ def imported(model: Model) -> None:
     model.notes.sort(key=lambda note: note.task.serial if note.task else model.serial + 1)
     model.questions.sort(key=lambda question: question.task.serial)
     model.jobs = dict(sorted(model.jobs.items(), key=lambda item: item[1].task.serial))
+    model.results = {
+        result.key: result for task in (*model.removed.values(), *tasks) for result in task.results
+    }
     model.instructions = {name: value for name, value in model.instructions.items() if value[1]}
     model.first_token = 0
     model.starts = []
