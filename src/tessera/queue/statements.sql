@@ -49,7 +49,7 @@ update leases set expires_at = :expires_at where serial = :serial and fencing_to
 -- A new lease in the place of one that is still the task's own.
 update leases set fencing_token = :fencing_token, expires_at = :expires_at, hard_expires_at = :hard_expires_at,
   renewed_from = fencing_token
-where serial = :serial and fencing_token = :fencing_token - 1;
+where serial = :serial and fencing_token + 1 = :fencing_token;
 
 -- name: lease_renewed_from
 -- row: Scalar
