@@ -24,7 +24,7 @@ from tessera.testing import World
 LONG = os.environ.get("TESSERA_LONG") == "1"
 TASKS_A_DAY = int(os.environ.get("TESSERA_TASKS_A_DAY", "100000")) if LONG else 1_000
 DAYS, DAYS_KEPT = 365, 30
-BYTES_A_TASK = 150
+BYTES_A_TASK = 170
 
 
 def test_a_year_of_work(tmp_path: Path) -> None:
