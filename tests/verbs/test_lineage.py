@@ -366,3 +366,16 @@ def test_warnings_name_what_still_misses_a_result(bench):
     bench.enqueue("r", task_id="total", depends_on=["part"])
     undone = bench.store.undo_change(bench.store.cancel_tasks(["part"], "by mistake").change_id)
     assert "total is already ready" in undone.warnings["total"]
+
+
+def test_notes_on_a_cancelled_rerun_reach_the_next_one(bench):
+    dead = bench.dead()
+    bench.store.requeue(dead)
+    bench.ok(bench.claim())
+    rerun = bench.store.requeue(dead)
+    bench.store.note("use the new model", rerun)
+    bench.store.cancel(rerun, "not yet")
+
+    assert [one.text for one in bench.store.handover(bench.store.requeue(dead)).notes] == [
+        "use the new model"
+    ]

@@ -12,6 +12,7 @@ from tessera.core.models import NULL
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.handover.models import Handover, Instructions, Note, Progress, Question
 from tessera.handover.rows import InstructionsRow, NoteRow, ProgressRow, QuestionRow, ShownRow, TitleRow
+from tessera.lineage import lineages
 from tessera.queue.overdue import TIMED_OUT
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Transaction
@@ -20,8 +21,9 @@ from tessera.storage.port import Transaction
 def of_task(tx: Transaction, queue: QueueRow, task: TaskRow, instructions: list[Instructions]) -> Handover:
     """What is passed on with a task, and these instructions."""
     told: ProgressRow | None = tx.one("progress_of", serial=task.serial)
-    notes = tx.all("newest_notes", serial=task.serial, queue=queue.queue, limit=NOTES_WITH_LEASE_MAX)
-    numbers = tx.all("question_numbers_of_task", serial=task.serial, limit=QUESTIONS_WITH_LEASE_MAX)
+    serials = json_text(lineages.history(tx, task))
+    notes = tx.all("newest_notes", serials=serials, queue=queue.queue, limit=NOTES_WITH_LEASE_MAX)
+    numbers = tx.all("question_numbers_of_task", serials=serials, limit=QUESTIONS_WITH_LEASE_MAX)
     return Handover(
         title=title_of(tx, task),
         instructions=instructions,

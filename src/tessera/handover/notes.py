@@ -53,8 +53,7 @@ def notes_on_queue(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskIn
     """The newest notes on a queue itself, oldest first, as its page shows them."""
     queue = tasks.queue_known(tx, caller, ask.queue)
     grants.covers_queue(caller, queue.name)
-    no_task = 0
-    rows = tx.all("newest_notes", serial=no_task, queue=queue.queue, limit=NOTES_SHOWN_MAX)
+    rows = tx.all("newest_notes", serials="[]", queue=queue.queue, limit=NOTES_SHOWN_MAX)
     return [handover.note(row) for row in rows]
 
 

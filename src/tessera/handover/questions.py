@@ -46,7 +46,9 @@ def ask(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskQuestion) -> 
         schema = canonical(ask.answer_schema, "answer_schema", INPUT_SCHEMA_BYTES_MAX)
         input_schema.refuse_bad_schema(schema, "answer_schema")
     task, queue = leases.held(tx, caller, ask.task_id, ask.fencing_token)
-    newest = tx.all("question_numbers_of_task", serial=task.serial, limit=QUESTIONS_WITH_LEASE_MAX)
+    newest = tx.all(
+        "question_numbers_of_task", serials=json_text([task.serial]), limit=QUESTIONS_WITH_LEASE_MAX
+    )
     for known in handover.question_rows(tx, [row.value for row in newest]):
         if (known.text, known.fencing_token, known.answered_at) == (ask.question, ask.fencing_token, None):
             return handover.question(known)

@@ -36,16 +36,12 @@ order by n.note limit :limit;
 
 -- name: newest_notes
 -- row: NoteRow
--- The newest notes about a task, about the dead ones whose work it goes on with, and about its queue, oldest first.
-with recursive line (serial) as (
-  select serial from tasks where serial = :serial
-  union all
-  select t.requeued_from from line l cross join tasks t on t.serial = l.serial where t.requeued_from is not null
-)
+-- The newest notes about some tasks (a JSON array of serials) and about a queue, oldest first.
 select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at
 from (
   select note from (
-    select note from notes where serial in (select serial from line) order by note desc limit :limit) own
+    select note from notes where serial in (select value from json_each(:serials))
+    order by note desc limit :limit) own
   union all
   select note from (select note from notes where queue = :queue and serial is null order by note desc limit :limit) its
 ) x cross join notes n on n.note = x.note cross join queues q on q.queue = n.queue left join tasks t on t.serial = n.serial
@@ -63,13 +59,9 @@ select question as value from questions where question_id = :question_id;
 
 -- name: question_numbers_of_task
 -- row: Scalar
--- The newest questions about a task and about the dead ones whose work it goes on with.
-with recursive line (serial) as (
-  select serial from tasks where serial = :serial
-  union all
-  select t.requeued_from from line l cross join tasks t on t.serial = l.serial where t.requeued_from is not null
-)
-select question as value from questions where serial in (select serial from line) order by question desc limit :limit;
+-- The newest questions about some tasks: a JSON array of serials.
+select question as value from questions where serial in (select value from json_each(:serials))
+    order by question desc limit :limit;
 
 -- name: question_numbers_page
 -- row: Scalar

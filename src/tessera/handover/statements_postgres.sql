@@ -14,17 +14,25 @@ from json_array_elements_text(cast(:queues as json)) u (value)
   join queues q on q.queue = n.queue left join tasks t on t.serial = n.serial
 order by n.note limit :limit;
 
+-- name: newest_notes
+-- row: NoteRow
+-- The newest notes about some tasks (a JSON array of serials) and about a queue, oldest first.
+select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at
+from (
+  select note from (
+    select note from notes where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))
+    order by note desc limit :limit) own
+  union all
+  select note from (select note from notes where queue = :queue and serial is null order by note desc limit :limit) its
+) x join notes n on n.note = x.note join queues q on q.queue = n.queue left join tasks t on t.serial = n.serial
+order by n.note;
+
 -- name: question_numbers_of_task
 -- row: Scalar
--- The newest questions about a task and about the dead ones whose work it goes on with.
-with recursive line (serial) as (
-  select serial from tasks where serial = :serial
-  union all
-  select t.requeued_from from line l join tasks t on t.serial = l.serial where t.requeued_from is not null
-)
+-- The newest questions about some tasks: a JSON array of serials.
 select q.question as value
-from line l join lateral (
-  select question from questions where serial = l.serial order by question desc limit :limit) q on true
+from json_array_elements_text(cast(:serials as json)) j (value) join lateral (
+  select question from questions where serial = j.value::bigint order by question desc limit :limit) q on true
 order by q.question desc limit :limit;
 
 -- name: question_numbers_page_of

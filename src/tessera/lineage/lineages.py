@@ -117,3 +117,10 @@ def current(tx: Transaction, task: TaskRow) -> TaskRow:
         return task
     serial = Lineages(tx, [task.serial]).current(task.serial)
     return task if serial == task.serial else tx.one("task_numbered", serial=serial)
+
+
+def history(tx: Transaction, task: TaskRow) -> list[int]:
+    """Return the serials of a task and of the earlier tasks of its lineage."""
+    if task.requeued_from is None:
+        return [task.serial]
+    return [serial for serial in Lineages(tx, [task.serial]).serials(task.serial) if serial <= task.serial]
