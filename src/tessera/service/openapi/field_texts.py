@@ -225,6 +225,9 @@ FIELDS: Final[dict[str, Word]] = {
     "failed_prerequisites": Word(
         {}, "In a preview: the tasks to requeue, each with its failed children and dependencies."
     ),
+    "for_object": Word(
+        False, "The bytes belong to an imported object, and retention may remove them with it."
+    ),
     "from_scratch": Word(False, "Do not inherit children, resume inputs or the checkpoint."),
     "preview": Word(False, "Change nothing; only report which tasks should be requeued first."),
     "unstarted": Word(False, "Pass over tasks that somebody has ever claimed."),
