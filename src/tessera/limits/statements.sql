@@ -89,7 +89,7 @@ select k.value as name, case when instr(k.value, '*') then (
       and (:lanes is null or g.lane in (select value from json_each(:lanes))) order by g.rank limit 1)
   else (
     select printf('%04d', 1000 - g.priority) from task_groups g where g.queue = :queue and g.held = k.value and g.held > ''
-      and (:lanes is null or g.lane in (select value from json_each(:lanes))) order by g.priority desc, g.turn limit 1) end as rank
+      and (:lanes is null or g.lane in (select value from json_each(:lanes))) order by g.priority desc, g.turn, g.task_group limit 1) end as rank
 from json_each(:keys) k;
 
 -- name: look_again
@@ -97,7 +97,7 @@ from json_each(:keys) k;
 update task_groups set held = null where task_group in (
   select task_group from (
     select task_group from task_groups where queue = :queue and held = :resource and held > ''
-    order by priority desc, turn limit :limit)
+    order by priority desc, turn, task_group limit :limit)
   union all
   select g.task_group from limit_states s cross join (values ('*!'), ('*/'), ('*+'), ('*~')) k
     cross join task_groups g on g.task_group in (
@@ -110,7 +110,7 @@ update task_groups set held = null where task_group in (
 update task_groups set held = null where task_group in (
   select task_group from task_groups g where queue = :queue and held = :key and held > ''
     and (:lanes is null or g.lane in (select value from json_each(:lanes)))
-  order by priority desc, turn limit :limit);
+  order by priority desc, turn, task_group limit :limit);
 
 -- name: reopen_line
 -- Reopen the first groups of a line, up to a rank, in some lanes (a JSON array; null: any).

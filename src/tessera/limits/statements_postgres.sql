@@ -52,14 +52,14 @@ select k.value as name, case when strpos(k.value, '*') > 0 then (
   else (
     select lpad((1000 - g.priority)::text, 4, '0') from task_groups g where g.queue = :queue and g.held = k.value and g.held > ''
       and (cast(:lanes as text) is null or g.lane in (select json_array_elements_text(cast(:lanes as json))::bigint))
-    order by g.priority desc, g.turn limit 1) end as rank
+    order by g.priority desc, g.turn, g.task_group limit 1) end as rank
 from json_array_elements_text(cast(:keys as json)) k (value);
 
 -- name: look_again
 -- Reopen the first groups that a resource holds, and the first of each of its lines. A locked group is being examined.
 update task_groups set held = null where task_group = any (array(
   select task_group from task_groups where queue = :queue and held = :resource and held > ''
-  order by priority desc, turn limit :limit for no key update skip locked) || array(
+  order by priority desc, turn, task_group limit :limit for no key update skip locked) || array(
   select g.task_group from limit_states s join (values ('*!'), ('*/'), ('*+'), ('*~')) k (mark) on true
     join lateral (
       select task_group from task_groups
@@ -72,7 +72,7 @@ update task_groups set held = null where task_group = any (array(
 update task_groups set held = null where task_group = any (array(
   select task_group from task_groups g where queue = :queue and held = :key and held > ''
     and (cast(:lanes as text) is null or g.lane in (select json_array_elements_text(cast(:lanes as json))::bigint))
-  order by priority desc, turn limit :limit for no key update skip locked));
+  order by priority desc, turn, task_group limit :limit for no key update skip locked));
 
 -- name: reopen_line
 -- Reopen the first groups of a line, up to a rank, in some lanes.

@@ -45,3 +45,7 @@ where left(u.value, 1) = '/' group by t.queue, u.value
 on conflict (queue, resource, kind) do update set inside = excluded.inside;
 
 update task_groups set held = null where held > '' and queue in (select queue from queues where limited = 3);
+
+-- Groups of one batch have the same turn, and are reopened in the order of their numbers.
+drop index task_groups_held;
+create index task_groups_held on task_groups (queue, held, priority desc, turn, task_group) where held > '';
