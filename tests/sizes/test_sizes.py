@@ -24,7 +24,7 @@ RUNS = [
 ]
 
 
-@pytest.mark.parametrize(("url", "case", "size"), RUNS, indirect=["url"])
+@pytest.mark.parametrize(("url", "case", "size"), RUNS, indirect=["url"], scope="module")
 def test_size(scene: Scene, case: Case, size: int) -> None:
     """An operation works at every size within its limits, and names the problem outside them."""
     if case.accepts(size):

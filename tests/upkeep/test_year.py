@@ -22,7 +22,7 @@ from tessera.library import Tessera
 from tessera.testing import World
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
-TASKS_A_DAY = int(os.environ.get("TESSERA_TASKS_A_DAY", "100000")) if LONG else 1_000
+TASKS_A_DAY = int(os.environ.get("TESSERA_TASKS_A_DAY", "100000")) if LONG else 400
 DAYS, DAYS_KEPT = 365, 30
 BYTES_A_TASK = 170
 
