@@ -133,7 +133,7 @@ def test_what_is_no_character_set_is_passed_over(charset: str) -> None:
 def test_what_cannot_be_seen_is_not_told() -> None:
     """Control and direction characters leave no trace in title or lines."""
     told = of_bytes("a\x1b[2Jb\u202ec\ud7ff\u2066d\nx\u0085y\x7fz".encode())
-    assert told == Told("a [2Jb c\ud7ff d", "x\ny z")
+    assert told == Told("ab c\ud7ff d", "x\ny z")
 
 
 @given(st.binary(max_size=400) | st.text(max_size=200).map(lambda text: text.encode(errors="ignore")))
@@ -175,4 +175,4 @@ def test_nothing_unseen_is_taken_for_printable() -> None:
     """A line that is printable is spared the pattern, so the pattern may find nothing in one."""
     unseen = [char for char in map(chr, range(0x110000)) if plain_text._UNSEEN.match(char)]
     assert "\ufffd" in unseen
-    assert {plain_text.line(f"a{char}b") for char in unseen} == {"a b"}
+    assert {plain_text.line(f"a{char}é") for char in unseen} == {"a é"}  # ESC b would be a whole sequence

@@ -23,11 +23,12 @@ def test_a_size_is_its_bytes(text: str, size: int) -> None:
         refuse_longer(text or "x", "field", max(size - 1, 0))
 
 
-# The diagram of the specification, and one row more: a ready task whose brief is damaged dies.
+# The diagram of the specification, and two more rows: a ready task whose brief is damaged dies, and a
+# resumed task keeps waiting for a requeued child or dependency.
 DIAGRAM = {
     (None, "ready"), (None, "waiting"), ("ready", "leased"), ("leased", "done"), ("leased", "ready"),
     ("leased", "dead"), ("leased", "waiting"), ("waiting", "ready"), ("ready", "cancelled"),
-    ("leased", "cancelled"), ("waiting", "cancelled"), ("ready", "dead"),
+    ("leased", "cancelled"), ("waiting", "cancelled"), ("ready", "dead"), ("waiting", "waiting"),
 }  # fmt: skip
 
 
@@ -48,12 +49,14 @@ def test_what_has_ended_has_ended() -> None:
 
 
 def test_every_transition_has_its_events() -> None:
-    """Each change of state is announced by known events, and only a new task may begin ready or waiting."""
+    """Each change of state has known events, and only a new or resumed task may be ready or waiting."""
     announced = list(itertools.chain.from_iterable(TASK.values()))
     assert all(TASK.values())
     assert set(announced) <= set(EVENT_TYPES)
     by_event = {event: {end for (_, end), events in TASK.items() if event in events} for event in announced}
-    assert {event for event, ends in by_event.items() if len(ends) > 1} == {"enqueued", "requeued"}
+    assert {event for event, ends in by_event.items() if len(ends) > 1} == {
+        "enqueued", "requeued", "resumed", "park_expired",
+    }  # fmt: skip
 
 
 def test_what_is_stored_by_position_keeps_it() -> None:

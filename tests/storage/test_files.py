@@ -60,15 +60,25 @@ def test_a_schema_without_its_version_is_refused(tmp_path: Path) -> None:
         migrate.schema([], tmp_path / "schema.sql")
 
 
+# The only tables that a migration may update, each with an upgrade test of its own: 20 fills a new column,
+# and 23 adds derived marks for locks.
+UPDATED = {20: {"jobs"}, 23: {"queues", "tasks", "task_groups"}}
+
+
 def test_migrations_only_add() -> None:
-    """No migration takes anything away or rewrites what is there; but an index may be made anew."""
+    """No migration removes data, or rewrites any that is not listed above. It may drop what it creates."""
     for version, _, text in migrate.migrations():
-        for index in re.findall(r"^drop index (\w+);$", text, re.MULTILINE):
-            assert f"create index {index} on " in text, version
-            text = text.replace(f"drop index {index};", "")
-        verbs = {line.split()[0].lower() for line in text.splitlines() if line and line[0].isalpha()}
-        assert verbs <= {"create", "alter", "insert"}, version
-        assert "drop" not in text.lower().split(), version
+        sql = re.sub(r"--.*", "", text)
+        for statement in filter(None, map(str.split, sql.split(";"))):
+            verb, name = statement[:2]
+            if verb == "drop":
+                assert f"create {name} {statement[2]} " in sql, version
+                assert name == "index" or sql.index(f"create table {statement[2]} ") < sql.index("drop table")
+            elif verb == "update":
+                assert name in UPDATED.get(version, ()), version
+            else:
+                assert verb in {"create", "alter", "insert"}, version
+                assert "drop" not in statement, version
 
 
 def test_an_older_store_is_migrated_when_opened(tmp_path: Path, world: World) -> None:
