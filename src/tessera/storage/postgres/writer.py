@@ -63,7 +63,8 @@ class Writer(Batching):
         try:
             self._carry_out(jobs)
             if self._has_written() and not self.database.disk.expects(self._opening):
-                self._undo()
+                if self._undo():
+                    raise Lost
                 self.database.disk.confirm(self._linked(), self._patience(jobs))
                 self._carry_out(jobs)
             self._commit()
