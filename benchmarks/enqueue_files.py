@@ -62,9 +62,11 @@ def run(folder: Path, name: str, lines: int, place: str) -> Measured:
             env["TESSERA_KEY"] = key
         start = time.perf_counter()
         process = subprocess.Popen(
-            [TESSERA, "enqueue-batch", str(folder / name)], env=env, stdout=subprocess.DEVNULL,
+            [TESSERA, "enqueue-batch", str(folder / name)],
+            env=env,
+            stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
-        )  # fmt: skip
+        )
         _, status, usage = os.wait4(process.pid, 0)
         seconds = time.perf_counter() - start
         process.returncode = os.waitstatus_to_exitcode(status)

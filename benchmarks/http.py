@@ -133,9 +133,15 @@ def shares() -> dict[str, float]:
         [(b"idempotency-key", b"k" * 36), (b"content-type", b"application/json")]
     )
     receipt = row.answer(
-        task_id="t" * 34, fencing_token=1, ok=True, sha256="0" * 64, idempotency_key="k" * 36,
-        submitted_at="2026-11-30T09:00:00.000000Z", replayed=False, state="done",
-    )  # fmt: skip
+        task_id="t" * 34,
+        fencing_token=1,
+        ok=True,
+        sha256="0" * 64,
+        idempotency_key="k" * 36,
+        submitted_at="2026-11-30T09:00:00.000000Z",
+        replayed=False,
+        state="done",
+    )
     return {
         "decoding": micros(lambda: request_parsing.ask_of_body(row, {}, b"", headers, body)),
         "encoding": micros(lambda: answers.answered(row, receipt)),
@@ -229,15 +235,23 @@ def main(rounds: int) -> None:
         say(f", {name} {part:.1f}")
     say("\n")
     for label, ratio, goal in (
-        ("claim and submit / in process", table["claim and submit, verbs/s"] / table["in process, verbs/s"],
-         "at least 0.4"),
+        (
+            "claim and submit / in process",
+            table["claim and submit, verbs/s"] / table["in process, verbs/s"],
+            "at least 0.4",
+        ),
         ("CPU beyond an empty answer / in process", (whole - empty) / verb, "at most 2"),
-        ("heartbeat p99 / claim p50",
-         table["heartbeats beside claims, p99 ms"] / table["claims beside heartbeats, p50 ms"],
-         "at most 0.5"),
-        ("batches of 100 / single requests",
-         table["batches of 100, verbs/s"] / table["claim and submit, verbs/s"], "no goal"),
-    ):  # fmt: skip
+        (
+            "heartbeat p99 / claim p50",
+            table["heartbeats beside claims, p99 ms"] / table["claims beside heartbeats, p50 ms"],
+            "at most 0.5",
+        ),
+        (
+            "batches of 100 / single requests",
+            table["batches of 100, verbs/s"] / table["claim and submit, verbs/s"],
+            "no goal",
+        ),
+    ):
         say(f"\n{label:45} {ratio:6.2f}   ({goal})")
     say("\n")
 

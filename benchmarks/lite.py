@@ -41,10 +41,18 @@ def topic_of(rows: int) -> list[TopicMessage]:
     for number in range(1, rows + 1):
         now_us = BEGIN_US + number * 1_000
         content = claim_message(
-            names, claim_id=f"clm_{number:032x}", workspace_id="ws_a", queue_id="q", role_id="role_a",
-            task_id=f"t_{number // 2}", agent_id=f"agt_{number % 2}", fencing_token=1, lease_seconds=600,
-            idempotency_key=f"k{number}", created_at=rfc3339(now_us),
-        )  # fmt: skip
+            names,
+            claim_id=f"clm_{number:032x}",
+            workspace_id="ws_a",
+            queue_id="q",
+            role_id="role_a",
+            task_id=f"t_{number // 2}",
+            agent_id=f"agt_{number % 2}",
+            fencing_token=1,
+            lease_seconds=600,
+            idempotency_key=f"k{number}",
+            created_at=rfc3339(now_us),
+        )
         previous = running_hash(previous, entity(PAYER), entity(TOPIC), now_us * 1_000, number, content)
         made.append(TopicMessage(timestamp(now_us * 1_000), content, PAYER, previous, 3, number, TOPIC))
     return made

@@ -90,17 +90,21 @@ def claiming(claims: int, rounds: int) -> None:
         fill(path, max(1_000, 2 * claims * rounds // 1_000 * 1_000 + 1_000))
         for callers in (CALLERS, 1):
             rates = {
-                once: [asyncio.run(rate(path, once, claims // (1 if callers > 1 else 8), callers))
-                       for _ in range(rounds)]
+                once: [
+                    asyncio.run(rate(path, once, claims // (1 if callers > 1 else 8), callers))
+                    for _ in range(rounds)
+                ]
                 for once in (plain, lite)
-            }  # fmt: skip
+            }
             (of_plain, us_plain), (of_lite, us_lite) = (
                 (statistics.median(took) for took in zip(*rates[once], strict=True)) for once in (plain, lite)
             )
             bound = "   (bound: at least 0.15)" if callers > 1 else ""
             print(f"plain claims, {callers:2} callers   {of_plain:>10,.0f} claims/s   {us_plain:>6,.0f} us")
-            print(f"claim-next,   {callers:2} callers   {of_lite:>10,.0f} claims/s   {us_lite:>6,.0f} us   "
-                  f"{of_lite / of_plain:.2f} x{bound}")  # fmt: skip
+            print(
+                f"claim-next,   {callers:2} callers   {of_lite:>10,.0f} claims/s   {us_lite:>6,.0f} us   "
+                f"{of_lite / of_plain:.2f} x{bound}"
+            )
         verified(path)
 
 

@@ -48,14 +48,19 @@ def fill(dsn: str, tasks: int) -> None:
         store.define_queue("q", lease_seconds=3_600, heartbeat_seconds=600)
     with psycopg.connect(dsn, autocommit=True) as connection:
         for lane in range(1, 4):
-            connection.execute("insert into lanes (lane, queue, kind, effect) values (%s, 1, %s, 0)",
-                               (lane, f"k{lane}"))  # fmt: skip
+            connection.execute(
+                "insert into lanes (lane, queue, kind, effect) values (%s, 1, %s, 0)", (lane, f"k{lane}")
+            )
         at = time.time_ns() // 1_000 - 2 * tasks
         connection.execute(ADD, {"at": at, "tasks": tasks})
-        connection.execute("insert into briefs select serial, %s, %s from tasks",
-                           (briefs.digest(plain.BRIEF), plain.BRIEF))  # fmt: skip
-        connection.execute("insert into count_slots (queue, slot, ready) values (1, 0, %s) on conflict "
-                           "(queue, slot) do update set ready = excluded.ready", (tasks,))  # fmt: skip
+        connection.execute(
+            "insert into briefs select serial, %s, %s from tasks", (briefs.digest(plain.BRIEF), plain.BRIEF)
+        )
+        connection.execute(
+            "insert into count_slots (queue, slot, ready) values (1, 0, %s) on conflict "
+            "(queue, slot) do update set ready = excluded.ready",
+            (tasks,),
+        )
         connection.execute("vacuum analyze")
         connection.execute("checkpoint")
 
@@ -93,11 +98,15 @@ def batches(store: Tessera, end: float) -> int:
         leases = store.claim_batch("q", "w", BATCH)
         store.submit_batch(
             [
-                dict(task_id=lease.task_id, fencing_token=lease.fencing_token, output=output,
-                     idempotency_key=f"{lease.task_id}:{lease.fencing_token}")
+                dict(
+                    task_id=lease.task_id,
+                    fencing_token=lease.fencing_token,
+                    output=output,
+                    idempotency_key=f"{lease.task_id}:{lease.fencing_token}",
+                )
                 for lease in leases
             ]
-        )  # fmt: skip
+        )
         done += len(leases)
     return done
 
@@ -158,7 +167,7 @@ def side_by_side(dsn: str, rounds: int) -> None:
         ("batches by bare batches", "Tessera, batches of 100", "bare, batches of 100", "at least 0.3"),
         ("8 callers by procrastinate", "Tessera, 8 callers", "procrastinate, 8 workers", "above 1"),
         ("8 callers by pgqueuer", "Tessera, 8 callers", "pgqueuer, 8 workers", "above 1"),
-    ):  # fmt: skip
+    ):
         say(f"{label:34} {rate_of[above] / rate_of[below]:6.2f}   ({wanted})")
 
 
@@ -180,8 +189,10 @@ def claims(dsn: str, rounds: int) -> None:
             for store in stores:
                 store.close()
             costs = [median(one) * 1e6 for one in times]
-            say(f"claim, synchronous_commit {synced:3}: {costs[0]:7.0f} us at {DEPTHS[0]:,} ready, "
-                f"{costs[1]:7.0f} us at {DEPTHS[1]:,}: {costs[1] / costs[0]:.2f}  (at most 1.5)")  # fmt: skip
+            say(
+                f"claim, synchronous_commit {synced:3}: {costs[0]:7.0f} us at {DEPTHS[0]:,} ready, "
+                f"{costs[1]:7.0f} us at {DEPTHS[1]:,}: {costs[1] / costs[0]:.2f}  (at most 1.5)"
+            )
 
 
 def timed(store: Tessera, number: int) -> list[float]:
@@ -210,9 +221,11 @@ def snapshot(dsn: str) -> None:
                     reader.execute("select count(*) from tasks")
                 parts = [drained(store, SNAPSHOT_CLAIMS // 4) for _ in range(4)]
                 rates.append(SNAPSHOT_CLAIMS / sum(parts))
-                say(f"{SNAPSHOT_CLAIMS:,} claims, snapshot {'held' if is_held else 'not held'}: "
+                say(
+                    f"{SNAPSHOT_CLAIMS:,} claims, snapshot {'held' if is_held else 'not held'}: "
                     f"{rates[-1]:,.0f} claims/s; seconds of each quarter "
-                    + ", ".join(f"{part:.1f}" for part in parts))  # fmt: skip
+                    + ", ".join(f"{part:.1f}" for part in parts)
+                )
                 with psycopg.connect(own, autocommit=True) as connection:
                     connection.execute("select pg_stat_force_next_flush()")
                     for name, live, dead in connection.execute(DEAD).fetchall():
@@ -256,8 +269,9 @@ def main(rounds: int, only: str | None) -> None:
     }
     with server() as dsn:
         with psycopg.connect(dsn) as connection:
-            said = connection.execute("select version(), current_setting('fsync'), "
-                                      "current_setting('synchronous_commit')").fetchone()  # fmt: skip
+            said = connection.execute(
+                "select version(), current_setting('fsync'), current_setting('synchronous_commit')"
+            ).fetchone()
         assert said is not None
         say(f"{said[0].split(' on ')[0]}, fsync {said[1]}, synchronous_commit {said[2]}; medians of {rounds}")
         for name, act in acts.items():

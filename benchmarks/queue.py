@@ -95,9 +95,11 @@ async def pairs_of(engine: EngineOnLoop, callers: int, seconds: float, times: li
             middle = time.perf_counter()
             assert isinstance(lease, Lease)
             ask = Submit(
-                task_id=lease.task_id, fencing_token=lease.fencing_token, output=OUTPUT,
+                task_id=lease.task_id,
+                fencing_token=lease.fencing_token,
+                output=OUTPUT,
                 idempotency_key=f"{lease.task_id}:{lease.fencing_token}",
-            )  # fmt: skip
+            )
             await engine.submit(SUBMIT, OWNER, ask)
             times.append(middle - start)
             times.append(time.perf_counter() - middle)
@@ -121,10 +123,14 @@ def pair(store: tessera.Tessera) -> None:
 def batch(store: tessera.Tessera, size: int) -> int:
     """The same for so many tasks at once; how many there were."""
     asks = [
-        dict(task_id=lease.task_id, fencing_token=lease.fencing_token, output=VALUE,
-             idempotency_key=f"{lease.task_id}:{lease.fencing_token}")
+        dict(
+            task_id=lease.task_id,
+            fencing_token=lease.fencing_token,
+            output=VALUE,
+            idempotency_key=f"{lease.task_id}:{lease.fencing_token}",
+        )
         for lease in store.claim_batch("q", "w", size)
-    ]  # fmt: skip
+    ]
     store.submit_batch(asks)
     return len(asks)
 
@@ -259,11 +265,14 @@ def main(rounds: int) -> None:
         ("64 callers / plain loop", table.rate("loop, 64 callers") / base, "at least 2"),
         ("CPU of 64 callers / plain loop, synchronous off", cpu, "at most 4"),
         ("library, 1 caller / plain loop", table.rate("library, 1 caller") / base, "at least 0.4"),
-        ("library, 8 threads / plain loop, 8 threads",
-         table.rate("library, 8 threads") / table.rate("plain loop, 8 threads"), "at least 1.2"),
+        (
+            "library, 8 threads / plain loop, 8 threads",
+            table.rate("library, 8 threads") / table.rate("plain loop, 8 threads"),
+            "at least 1.2",
+        ),
         ("batches of 100 / plain batches", batch / table.rate("plain, batches of 100"), "at least 0.2"),
         ("batches of 100 / own 64 callers", batch / table.rate("loop, 64 callers"), "no goal"),
-    ):  # fmt: skip
+    ):
         sys.stdout.write(f"\n{label:50} {ratio:6.2f}   ({goal})")
     sys.stdout.write("\n")
 

@@ -15,8 +15,12 @@ from typing import Any
 def receipt(task_id: str, fencing_token: int, ok: bool, output: Any, error: str | None) -> str:
     """The hash that a submit of these five values must be answered with."""
     document = {
-        "task_id": task_id, "fencing_token": fencing_token, "ok": ok, "output": output, "error": error,
-    }  # fmt: skip
+        "task_id": task_id,
+        "fencing_token": fencing_token,
+        "ok": ok,
+        "output": output,
+        "error": error,
+    }
     return hashlib.sha256(canonical(document).encode()).hexdigest()
 
 

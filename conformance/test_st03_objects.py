@@ -74,8 +74,14 @@ def test_a_prefix_is_literal(bench: Bench) -> None:
     for key in reversed(keys):
         bench.client.put_object(where, key, b"")
     for prefix, expected in (
-        ("", keys), ("a_", ["a_b"]), ("A", ["A_b"]), ("a", keys[1:5]), ("%", []), ("_", []), ("c", []),
-    ):  # fmt: skip
+        ("", keys),
+        ("a_", ["a_b"]),
+        ("A", ["A_b"]),
+        ("a", keys[1:5]),
+        ("%", []),
+        ("_", []),
+        ("c", []),
+    ):
         assert [meta.key for meta in bench.client.list_objects(where, prefix).objects] == expected
     page = bench.client.list_objects(where, "a", limit=3)
     assert ([meta.key for meta in page.objects], page.next) == (keys[1:4], "a_b")

@@ -26,8 +26,13 @@ def test_a_lapsed_lease_returns_the_task_with_a_higher_token(bench: Bench) -> No
     assert bench.client.results(task_id) == []
     assert bench.ok(second).state == "done"
     assert bench.story(task_id) == [
-        "enqueued", "claimed", "lease_lapsed", "retry_scheduled", "claimed", "submitted",
-    ]  # fmt: skip
+        "enqueued",
+        "claimed",
+        "lease_lapsed",
+        "retry_scheduled",
+        "claimed",
+        "submitted",
+    ]
     assert bench.last(task_id, "lease_lapsed").worker == "first"
     audit(bench)
 

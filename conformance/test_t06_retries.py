@@ -31,13 +31,22 @@ def test_the_third_failure_is_the_last(bench: Bench) -> None:
     assert (view.state, view.attempts, view.failures, view.last_error) == ("dead", 3, 3, "third")
     assert bench.counts(queue) == {"dead": 1}
     assert bench.story(task_id) == [
-        "enqueued", "claimed", "submitted", "retry_scheduled", "claimed", "lease_lapsed", "retry_scheduled",
-        "claimed", "submitted", "dead_lettered",
-    ]  # fmt: skip
+        "enqueued",
+        "claimed",
+        "submitted",
+        "retry_scheduled",
+        "claimed",
+        "lease_lapsed",
+        "retry_scheduled",
+        "claimed",
+        "submitted",
+        "dead_lettered",
+    ]
     results = bench.client.results(task_id)
     assert [(result.ok, result.error, result.output) for result in results] == [
-        (False, "first", None), (False, "third", {"partial": [1]}),
-    ]  # fmt: skip
+        (False, "first", None),
+        (False, "third", {"partial": [1]}),
+    ]
     audit(bench)
 
 

@@ -204,10 +204,12 @@ def test_a_batch_of_tasks_is_all_or_nothing(bench: Bench) -> None:
 
     good = [spec(task_id=known), spec(task_id=fresh), spec(task_id=fresh), spec(depends_on=[fresh, known])]
     for code, fault in (
-        ("not_found", spec(queue=bench.name("q"))), ("not_found", spec(depends_on=[bench.name("nobody")])),
-        ("idempotency_conflict", spec(task_id=taken)), ("invalid_request", spec(brief=[])),
+        ("not_found", spec(queue=bench.name("q"))),
+        ("not_found", spec(depends_on=[bench.name("nobody")])),
+        ("idempotency_conflict", spec(task_id=taken)),
+        ("invalid_request", spec(brief=[])),
         ("invalid_request", spec(task_id=fresh, brief={"another": 1})),
-    ):  # fmt: skip
+    ):
         with bench.refused(code, known, taken):
             bench.client.enqueue_batch([*good, fault])
     for number in (0, 1_001):
@@ -234,14 +236,26 @@ def test_each_submit_of_a_batch_stands_alone(bench: Bench) -> None:
         return {**about, "idempotency_key": key, **fields}
 
     batch = [
-        submit(one, keys[0], output=1), submit(two, keys[0]), submit(two, keys[1], ok=False, error="no"),
-        submit(one, keys[0], output=2), submit(one, bench.name("k")), submit(three, keys[2], fencing_token=9),
-        submit(three, keys[2], output=3), {**submit(four, bench.name("k")), "task_id": bench.name("nobody")},
-    ]  # fmt: skip
+        submit(one, keys[0], output=1),
+        submit(two, keys[0]),
+        submit(two, keys[1], ok=False, error="no"),
+        submit(one, keys[0], output=2),
+        submit(one, bench.name("k")),
+        submit(three, keys[2], fencing_token=9),
+        submit(three, keys[2], output=3),
+        {**submit(four, bench.name("k")), "task_id": bench.name("nobody")},
+    ]
     results = bench.client.submit_batch(batch)
     assert [one.code if isinstance(one, TesseraError) else one.state for one in results] == [
-        "done", "idempotency_conflict", "dead", "done", "stale_lease", "stale_lease", "done", "not_found",
-    ]  # fmt: skip
+        "done",
+        "idempotency_conflict",
+        "dead",
+        "done",
+        "stale_lease",
+        "stale_lease",
+        "done",
+        "not_found",
+    ]
     stored = {n: results[n] for n in (0, 2, 6)}
     assert results[3] == replace(stored[0], replayed=True)
     again = bench.client.submit_batch([batch[n] for n in stored])

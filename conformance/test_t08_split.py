@@ -53,17 +53,27 @@ def test_children_inherit_what_they_do_not_name(bench: Bench) -> None:
     bench.enqueue(queue, kind="whole", priority=7, effect_class="write-internal")
     chosen = bench.name("child")
     named = {
-        "brief": {"n": 2}, "queue": elsewhere, "kind": "part", "priority": -7, "effect_class": "read",
+        "brief": {"n": 2},
+        "queue": elsewhere,
+        "kind": "part",
+        "priority": -7,
+        "effect_class": "read",
         "task_id": chosen,
-    }  # fmt: skip
+    }
     parent, children = split(bench, queue, {"brief": {"n": 1}}, named)
     first, second = (bench.task(task_id) for task_id in children)
     assert (first.queue, first.kind, first.priority, first.effect_class) == (
-        queue, "whole", 7, "write-internal",
-    )  # fmt: skip
+        queue,
+        "whole",
+        7,
+        "write-internal",
+    )
     assert (second.queue, second.kind, second.priority, second.effect_class) == (
-        elsewhere, "part", -7, "read",
-    )  # fmt: skip
+        elsewhere,
+        "part",
+        -7,
+        "read",
+    )
     assert second.task_id == chosen
     assert [(child.parent_id, child.depth) for child in (first, second)] == [(parent, 1)] * 2
     audit(bench)
@@ -74,9 +84,13 @@ def test_children_end_as_they_like_and_all_count(bench: Bench) -> None:
     queue, fragile = bench.queue(), bench.queue(max_attempts=1, **SHORT)
     bench.enqueue(queue)
     parent, children = split(
-        bench, queue, {"brief": {}}, {"brief": {}, "queue": fragile}, {"brief": {}},
+        bench,
+        queue,
+        {"brief": {}},
         {"brief": {}, "queue": fragile},
-    )  # fmt: skip
+        {"brief": {}},
+        {"brief": {}, "queue": fragile},
+    )
     bench.ok(bench.claim(queue), [1])
     bench.fail(bench.claim(fragile), output={"not": "shown"})
     bench.client.cancel(children[2], "superfluous")
@@ -86,8 +100,11 @@ def test_children_end_as_they_like_and_all_count(bench: Bench) -> None:
     bench.client.reap()
     merge = bench.claim(queue)
     assert [(child.state, child.output) for child in merge.children] == [
-        ("done", [1]), ("dead", None), ("cancelled", None), ("dead", None),
-    ]  # fmt: skip
+        ("done", [1]),
+        ("dead", None),
+        ("cancelled", None),
+        ("dead", None),
+    ]
     assert [child.output_sha256 is None for child in merge.children] == [False, True, True, True]
     assert bench.story(parent).count("parent_ready") == 1
     audit(bench)

@@ -23,9 +23,17 @@ class Mill:
         self.silent = bench.queue(**SHORT, max_attempts=2)
         self.expected = {name: Counter[str]() for name in bench.queues}
         self.outcomes = (
-            self.done, self.failed, self.died, self.parked, self.resumed, self.split, self.released,
-            self.cancelled_ready, self.cancelled_leased, self.dependent,
-        )  # fmt: skip
+            self.done,
+            self.failed,
+            self.died,
+            self.parked,
+            self.resumed,
+            self.split,
+            self.released,
+            self.cancelled_ready,
+            self.cancelled_leased,
+            self.dependent,
+        )
 
     def done(self) -> None:
         self.bench.enqueue(self.sturdy, priority=1)

@@ -46,8 +46,13 @@ def test_health_reports_how_deep_each_queue_is(bench: Bench) -> None:
     assert (health.ready, health.leased, health.waiting) == (2, 1, 1)
     assert (health.done, health.dead, health.cancelled) == (1, 1, 1)
     assert bench.counts(queue) == {
-        "ready": 2, "leased": 1, "waiting": 1, "done": 1, "dead": 1, "cancelled": 1,
-    }  # fmt: skip
+        "ready": 2,
+        "leased": 1,
+        "waiting": 1,
+        "done": 1,
+        "dead": 1,
+        "cancelled": 1,
+    }
     audit(bench)
 
 

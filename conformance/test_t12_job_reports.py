@@ -60,9 +60,10 @@ def test_a_job_needs_the_live_lease(bench: Bench) -> None:
     task_id, token = lease.task_id, lease.fencing_token
     ready = bench.enqueue(queue)
     for code, which in (
-        ("stale_lease", (task_id, token + 1)), ("stale_lease", (ready, 1)),
+        ("stale_lease", (task_id, token + 1)),
+        ("stale_lease", (ready, 1)),
         ("not_found", (bench.name("nobody"), 1)),
-    ):  # fmt: skip
+    ):
         with bench.refused(code, task_id, ready):
             register(bench, bench.client, *which)()
     bench.ok(lease)
@@ -113,9 +114,10 @@ def test_a_job_may_be_noted_again(bench: Bench) -> None:
     assert bench.story(task_id).count("job_registered") == 1
     other, _ = leased(bench, queue)
     for differing in (
-        (task_id, token, job.job_id, "other"), (task_id, token + 1, job.job_id, "muse"),
+        (task_id, token, job.job_id, "other"),
+        (task_id, token + 1, job.job_id, "muse"),
         (other.task_id, other.fencing_token, job.job_id, "muse"),
-    ):  # fmt: skip
+    ):
         with bench.refused("idempotency_conflict", task_id, other.task_id):
             bench.client.register_job(*differing)
     assert bench.client.jobs(task_id).jobs == [done]
@@ -147,10 +149,17 @@ def test_what_a_job_is_and_has_used(bench: Bench) -> None:
             bench.client.register_job(lease.task_id, lease.fencing_token, bench.name("job"), model)
     fits = {"t": "x" * (64 * KIB - len('{"t":""}'))}
     reports: list[dict[str, Any]] = [
-        {"usage": []}, {"usage": "much"}, {"usage": {"t": fits["t"] + "x"}}, {"usage": {"n": 2**53}},
-        {"cost_usd": -0.01}, {"cost_usd": float("nan")}, {"cost_usd": float("inf")}, {"cost_usd": "1"},
-        {"status": "done"}, {"status": ""},
-    ]  # fmt: skip
+        {"usage": []},
+        {"usage": "much"},
+        {"usage": {"t": fits["t"] + "x"}},
+        {"usage": {"n": 2**53}},
+        {"cost_usd": -0.01},
+        {"cost_usd": float("nan")},
+        {"cost_usd": float("inf")},
+        {"cost_usd": "1"},
+        {"status": "done"},
+        {"status": ""},
+    ]
     for report in reports:
         with bench.refused("invalid_request", lease.task_id):
             bench.client.update_job(job.job_id, **report)

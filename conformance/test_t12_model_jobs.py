@@ -61,9 +61,14 @@ def test_a_cancelled_job_returns_its_task(bench: Bench) -> None:
     with bench.refused("stale_lease", lease.task_id):
         bench.client.submit(lease.task_id, lease.fencing_token, None, bench.name("k"))
     assert bench.story(lease.task_id) == [
-        "enqueued", "claimed", "job_registered", "job_registered", "job_updated", "retry_scheduled",
+        "enqueued",
+        "claimed",
+        "job_registered",
+        "job_registered",
+        "job_updated",
+        "retry_scheduled",
         "jobs_cancel_requested",
-    ]  # fmt: skip
+    ]
     assert bench.last(lease.task_id, "jobs_cancel_requested").data == {"jobs": 1}
     again = bench.claim(queue)
     assert (again.task_id, again.fencing_token) == (lease.task_id, lease.fencing_token + 1)
@@ -148,10 +153,11 @@ def test_a_lapse_asks_jobs_to_stop(bench: Bench, notice: str) -> None:
     bench.pass_seconds(PAST_SHORT)
     task_id, token = lease.task_id, lease.fencing_token
     notices: dict[str, Callable[[], object]] = {
-        "claim": lambda: None, "reap": lambda: bench.client.reap() and None,
+        "claim": lambda: None,
+        "reap": lambda: bench.client.reap() and None,
         "heartbeat": lambda: code_of(lambda: bench.client.heartbeat(task_id, token)),
         "job": lambda: code_of(lambda: bench.client.register_job(task_id, token, bench.name("job"), "muse")),
-    }  # fmt: skip
+    }
     assert notices[notice]() in (None, "stale_lease")
     bench.lengthen(queue)
     again = bench.claim(queue)
@@ -222,8 +228,11 @@ def test_a_cancelled_family_is_asked_to_stop(bench: Bench) -> None:
     bench.ok(held[finished])
     bench.client.cancel(root, "why")
     assert [statuses(bench, task_id) for task_id in (root, finished, busy, idle)] == [
-        ["cancel_requested"], ["queued"], ["cancel_requested"], [],
-    ]  # fmt: skip
+        ["cancel_requested"],
+        ["queued"],
+        ["cancel_requested"],
+        [],
+    ]
     line = bench.last(busy, "jobs_cancel_requested")
     assert (line.worker, line.fencing_token) == (held[busy].worker, held[busy].fencing_token)
     assert bench.client.update_job(own, "incomplete").status == "incomplete"

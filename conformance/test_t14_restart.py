@@ -16,11 +16,14 @@ TASKS = 24
 def seen(bench: Bench) -> list[Any]:
     """Everything that can be read of the bench's queues."""
     return [
-        (queue, bench.counts(queue), bench.tasks(queue), [
-            bench.client.results(task.task_id) for task in bench.tasks(queue)
-        ])
+        (
+            queue,
+            bench.counts(queue),
+            bench.tasks(queue),
+            [bench.client.results(task.task_id) for task in bench.tasks(queue)],
+        )
         for queue in bench.queues
-    ] + [bench.log()]  # fmt: skip
+    ] + [bench.log()]
 
 
 def test_a_restart_mid_run_loses_and_doubles_nothing(bench: Bench) -> None:

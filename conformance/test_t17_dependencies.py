@@ -24,8 +24,9 @@ def test_a_dependent_waits_for_every_dependency_and_carries_their_results(bench:
     assert (bench.state(dependent), bench.task(dependent).pending_deps) == ("ready", 0)
     lease = bench.claim(queue)
     assert [(one.task_id, one.state, one.output) for one in lease.dependencies] == [
-        (first, "done", {"from": "first"}), (second, "done", {"from": "second"}),
-    ]  # fmt: skip
+        (first, "done", {"from": "first"}),
+        (second, "done", {"from": "second"}),
+    ]
     for one in lease.dependencies:
         assert one.output_sha256 == receipt(one.task_id, 1, True, one.output, None)
     bench.ok(lease)
@@ -48,8 +49,10 @@ def test_dead_and_cancelled_dependencies_release_their_dependent(bench: Bench) -
     lease = bench.claim(queue)
     assert lease.task_id == dependent
     assert [(one.state, one.output, one.output_sha256) for one in lease.dependencies] == [
-        ("dead", None, None), ("dead", None, None), ("cancelled", None, None),
-    ]  # fmt: skip
+        ("dead", None, None),
+        ("dead", None, None),
+        ("cancelled", None, None),
+    ]
     assert bench.story(dependent).count("dependencies_met") == 1
     audit(bench)
 
@@ -113,8 +116,10 @@ def test_dependencies_that_have_ended_already_do_not_hold(bench: Bench) -> None:
     assert (bench.state(free), bench.task(free).pending_deps) == ("ready", 0)
     lease = bench.claim(queue)
     assert [(one.state, one.output) for one in lease.dependencies] == [
-        ("done", "there"), ("dead", None), ("cancelled", None),
-    ]  # fmt: skip
+        ("done", "there"),
+        ("dead", None),
+        ("cancelled", None),
+    ]
     audit(bench)
 
 

@@ -40,8 +40,9 @@ def test_children_run_in_waves(bench: Bench) -> None:
     assert sorted(wave(bench, queue)) == ["c", "d"]
     last = bench.claim(queue, kinds=["part"])
     assert [(one.task_id, one.output) for one in last.dependencies] == [
-        (children[2], {"did": "c"}), (children[3], {"did": "d"}),
-    ]  # fmt: skip
+        (children[2], {"did": "c"}),
+        (children[3], {"did": "d"}),
+    ]
     bench.idle(queue)
     bench.ok(last, {"did": "e"})
     merge = bench.claim(queue, kinds=["whole"])

@@ -132,9 +132,10 @@ def test_a_parked_task_wakes_when_its_time_is_up(bench: Bench, notice: str) -> N
     bench.idle(queue)
     bench.pass_until(resume_at)
     notices: dict[str, Callable[[], object]] = {
-        "claim": lambda: None, "reap": lambda: bench.client.reap(),
+        "claim": lambda: None,
+        "reap": lambda: bench.client.reap(),
         "resume": lambda: code_of(lambda: bench.client.resume(task_id, "too late")),
-    }  # fmt: skip
+    }
     assert notices[notice]() in (None, "invalid_state") or notice == "reap"
     lease = bench.claim(queue)
     assert (lease.task_id, lease.failures, lease.parks) == (task_id, 0, 1)

@@ -64,8 +64,15 @@ def test_how_long_a_task_stands_for_its_key(bench: Bench) -> None:
 def test_a_key_that_says_too_little_or_too_much(bench: Bench) -> None:
     """A time without a key, and one that would count from two instants, are refused."""
     queue = bench.queue()
-    for wrong in ({"unique_seconds": 5}, {"unique_until": "ended"}, {"unique_key": "a b"}, {
-        "unique_key": "a", "unique_until": "claimed", "unique_seconds": 5,
-    }):  # fmt: skip
+    for wrong in (
+        {"unique_seconds": 5},
+        {"unique_until": "ended"},
+        {"unique_key": "a b"},
+        {
+            "unique_key": "a",
+            "unique_until": "claimed",
+            "unique_seconds": 5,
+        },
+    ):
         assert code_of(lambda wrong=wrong: bench.enqueue(queue, **wrong)) == "invalid_request"
     assert bench.counts(queue) == {}

@@ -61,9 +61,14 @@ def test_a_schedule_is_changed_in_part_and_removed(bench: Bench) -> None:
     assert (changed.cron, changed.every_seconds, changed.missed) == ("30 2 * * *", None, "none")
     assert changed.task == {"queue": other, "kind": "work", "brief": {"do": "it"}}
     wrong = (
-        {"cron": "30 2 * *"}, {"cron": "61 * * * *"}, {"cron": "0 0 31 2 *"}, {"timezone": "Berlin"},
-        {"cron": "0 0 * * *", "every_seconds": 5}, {"task": {"task_id": "a"}}, {"task": {"priority": "high"}},
-    )  # fmt: skip
+        {"cron": "30 2 * *"},
+        {"cron": "61 * * * *"},
+        {"cron": "0 0 31 2 *"},
+        {"timezone": "Berlin"},
+        {"cron": "0 0 * * *", "every_seconds": 5},
+        {"task": {"task_id": "a"}},
+        {"task": {"priority": "high"}},
+    )
     for given in wrong:
         assert code_of(lambda given=given: bench.client.define_schedule(name, **given)) == "invalid_request"
     assert code_of(lambda: bench.client.define_schedule(name, task={"queue": bench.name()})) == "not_found"

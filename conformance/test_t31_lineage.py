@@ -172,8 +172,9 @@ def test_downstream_failures_are_requeued_on_request(bench: Bench) -> None:
 
     assert (answer.requeued.keys(), answer.passed_over) == ({cause, parent, report}, {})
     assert [bench.client.task(one, follow=True).task_id for one in (unrelated, dismissed)] == [
-        unrelated, dismissed,
-    ]  # fmt: skip
+        unrelated,
+        dismissed,
+    ]
     bench.idle(queue, kinds=["parent", "report"])
     finish(bench, queue, "a")
     lease = bench.claim(queue)

@@ -29,9 +29,13 @@ def serving(store: Path, log: Path | None = None) -> Iterator[str]:
     command = [sys.executable, "-m", "examples.serving", str(store.absolute())]
     with (log or store.with_suffix(".log")).open("ab") as file:
         process = subprocess.Popen(
-            command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=file,
+            command,
+            cwd=ROOT,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=file,
             start_new_session=True,  # so that Ctrl-C reaches the example alone, which ends this in order
-        )  # fmt: skip
+        )
     with process:
         try:
             assert process.stdout is not None

@@ -272,8 +272,12 @@ def test_raw_and_bytes_are_one() -> None:
 def test_a_receipt_tells_every_part_apart() -> None:
     """A receipt changes with each of the five values that it covers."""
     first: dict[str, Any] = {
-        "task_id": "t_1", "fencing_token": 1, "ok": True, "output": "null", "error": None,
-    }  # fmt: skip
+        "task_id": "t_1",
+        "fencing_token": 1,
+        "ok": True,
+        "output": "null",
+        "error": None,
+    }
     others = {"task_id": "t_2", "fencing_token": 2, "ok": False, "output": '"null"', "error": ""}
     hashes = {receipt_hash(**first)} | {
         receipt_hash(**{**first, name: other}) for name, other in others.items()
@@ -285,7 +289,11 @@ def test_a_receipt_tells_every_part_apart() -> None:
 def test_a_receipt_of_a_lone_surrogate_is_refused(field: str) -> None:
     """Text that is no Unicode has no receipt, and the refusal names the field."""
     outcome: dict[str, Any] = {
-        "task_id": "t_1", "fencing_token": 1, "ok": False, "output": "null", "error": None,
-    }  # fmt: skip
+        "task_id": "t_1",
+        "fencing_token": 1,
+        "ok": False,
+        "output": "null",
+        "error": None,
+    }
     with pytest.raises(InvalidRequest, match=f"^{field}: "):
         receipt_hash(**{**outcome, field: "x\ud800"})

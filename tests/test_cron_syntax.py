@@ -58,11 +58,13 @@ def test_errors_give_the_correction(store: tessera.Tessera, cron: str, message: 
 @pytest.mark.parametrize(
     ("largest", "too_large", "message"),
     [
-        ("*/60 * * * *", "*/90 * * * *", "--every 90m"), ("0 */24 * * *", "0 3,5-20/36 * * *", "--every 36h"),
-        ("0 0 */31 * *", "0 0 */45 * *", "--every 45d"), ("0 0 * * */7", "0 0 * * */14", "--every 14d"),
+        ("*/60 * * * *", "*/90 * * * *", "--every 90m"),
+        ("0 */24 * * *", "0 3,5-20/36 * * *", "--every 36h"),
+        ("0 0 */31 * *", "0 0 */45 * *", "--every 45d"),
+        ("0 0 * * */7", "0 0 * * */14", "--every 14d"),
         ("0 0 1 */12 *", "0 0 1 */18 *", "at most 12, not 18"),
     ],
-)  # fmt: skip
+)
 def test_a_step_must_fit_its_field(largest: str, too_large: str, message: str) -> None:
     reject_oversized_steps(largest)
     with pytest.raises(InvalidRequest, match=message):

@@ -111,10 +111,16 @@ def test_mail_shell_lines_run(tmp_path: Path) -> None:
     block = re.findall(r"(?:^    .*\n)+", guide, re.MULTILINE)[0]
     ran = subprocess.run(
         ["bash", "-euo", "pipefail", "-c", re.sub(r"^    ", "", block, flags=re.MULTILINE)],
-        env={**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
-             "TESSERA_CATALOG": str(tmp_path / "catalog")},
-        capture_output=True, text=True, timeout=60, check=False,
-    )  # fmt: skip
+        env={
+            **os.environ,
+            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+            "TESSERA_CATALOG": str(tmp_path / "catalog"),
+        },
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )
 
     assert ran.returncode == 0, ran.stderr
     assert "to dev4.reviewer  pull 7" in ran.stdout
@@ -127,7 +133,12 @@ def _run(page: Path, tmp_path: Path, env: dict[str, str]) -> None:
     assert blocks
     ran = subprocess.run(
         [sys.executable, "-W", "error", "-c", "\n".join(blocks)],
-        env=env, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False,
-    )  # fmt: skip
+        env=env,
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )
 
     assert (ran.returncode, ran.stderr) == (0, "")

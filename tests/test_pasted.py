@@ -106,9 +106,14 @@ def paste(script: str, folder: Path) -> str:
     env = {name: value for name, value in os.environ.items() if not name.startswith("TESSERA_")}
     env["PATH"] = f"{Path(sys.executable).parent}:{env['PATH']}"
     process = subprocess.Popen(
-        ["bash", "-c", PROLOGUE + script], cwd=folder, env=env,
-        stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, start_new_session=True,
-    )  # fmt: skip
+        ["bash", "-c", PROLOGUE + script],
+        cwd=folder,
+        env=env,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        start_new_session=True,
+    )
     try:
         said, errors = process.communicate(timeout=PATIENCE_SECONDS)
     finally:

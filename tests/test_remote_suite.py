@@ -18,8 +18,9 @@ import tessera
 ROOT = Path(__file__).parent.parent
 PATIENCE_SECONDS = 120
 EVERYTHING = {
-    "effect_classes": ["read", "write-internal", "write-repo", "public"], "scopes": ["admin", "store"]
-}  # fmt: skip
+    "effect_classes": ["read", "write-internal", "write-repo", "public"],
+    "scopes": ["admin", "store"],
+}
 # Stops what runs, starts it again, and notes its process: what an operator's own command would do.
 RESTART = """
 cd {folder}
@@ -31,8 +32,10 @@ fi
 echo $! > pid
 """
 # One for each of what the suite is told: the restart, the log, the key and the address.
-FILES = ["conformance/test_t14_restart.py::test_a_restart_mid_run_loses_and_doubles_nothing",
-         "conformance/service/test_t16_secrets.py"]  # fmt: skip
+FILES = [
+    "conformance/test_t14_restart.py::test_a_restart_mid_run_loses_and_doubles_nothing",
+    "conformance/service/test_t16_secrets.py",
+]
 
 
 @pytest.fixture
@@ -50,9 +53,12 @@ def remote(tmp_path: Path) -> Iterator[dict[str, str]]:
         url = f"http://127.0.0.1:{port}"
         _wait_for(url, key)
         yield {
-            "TESSERA_URL": url, "TESSERA_KEY": key, "TESSERA_RESTART_CMD": f"sh {restart}",
-            "TESSERA_LOG_PATH": str(tmp_path / "log"), "BACKEND": "http",
-        }  # fmt: skip
+            "TESSERA_URL": url,
+            "TESSERA_KEY": key,
+            "TESSERA_RESTART_CMD": f"sh {restart}",
+            "TESSERA_LOG_PATH": str(tmp_path / "log"),
+            "BACKEND": "http",
+        }
     finally:
         os.kill(int((tmp_path / "pid").read_text()), signal.SIGTERM)
 
@@ -63,9 +69,13 @@ def test_the_suite_judges_a_service_elsewhere(remote: dict[str, str]) -> None:
     """
     suite = subprocess.run(
         [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "-o", "addopts=", *FILES],
-        cwd=ROOT, env={**os.environ, **remote}, capture_output=True, text=True, timeout=PATIENCE_SECONDS,
+        cwd=ROOT,
+        env={**os.environ, **remote},
+        capture_output=True,
+        text=True,
+        timeout=PATIENCE_SECONDS,
         check=False,
-    )  # fmt: skip
+    )
     assert suite.returncode == 0, suite.stdout[-4_000:]
     assert " passed" in suite.stdout
     with tessera.Client(remote["TESSERA_URL"], remote["TESSERA_KEY"]) as client:

@@ -34,9 +34,11 @@ def test_a_client_lists_claims_and_submits(bench: Bench, revision: str) -> None:
         lease = claimed.structured_content["lease"]
         assert (lease["task_id"], lease["brief"], claimed.is_error) == (task_id, {"n": 1}, False)
         ended: dict[str, Any] = {
-            "task_id": task_id, "fencing_token": lease["fencing_token"], "output": {"n": 2},
+            "task_id": task_id,
+            "fencing_token": lease["fencing_token"],
+            "output": {"n": 2},
             "idempotency_key": bench.name(),
-        }  # fmt: skip
+        }
         first, again = [(await client.call_tool("submit", ended)).structured_content for _ in range(2)]
         assert (first["state"], first["replayed"]) == ("done", False)
         assert again == {**first, "replayed": True}

@@ -137,9 +137,12 @@ def _arguments(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser.add_argument("--out", type=Path, default=Path("demo"), help="folder for store and report (demo)")
     parser.add_argument("--packages", metavar="A,B,…", help=f"which to study ({len(PACKAGES)} of them)")
     parser.add_argument(
-        "--pace", type=float, default=0.7, metavar="SECONDS",
+        "--pace",
+        type=float,
+        default=0.7,
+        metavar="SECONDS",
         help="how long a worker reads a thousand lines, so that there is something to see (0.7)",
-    )  # fmt: skip
+    )
     asked = parser.parse_args(arguments)
     if not 1 <= asked.workers <= 32:
         parser.error("--workers: 1 to 32")

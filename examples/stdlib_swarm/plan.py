@@ -57,9 +57,14 @@ def set_up(owner: Tessera, plan: Plan) -> Keys:
     """Fill a new store. All tasks but those that workers make by splitting are known from the start."""
     # Three missed beats of a second: a dead worker's task is somebody else's soon enough to watch.
     owner.define_queue(
-        "study", heartbeat_seconds=1, miss_limit=3, lease_seconds=60, max_attempts=5, backoff_base_seconds=1,
+        "study",
+        heartbeat_seconds=1,
+        miss_limit=3,
+        lease_seconds=60,
+        max_attempts=5,
+        backoff_base_seconds=1,
         backoff_cap_seconds=4,
-    )  # fmt: skip
+    )
     owner.define_queue("report", heartbeat_seconds=5, lease_seconds=120)
     ids = [
         owner.enqueue(

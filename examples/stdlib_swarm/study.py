@@ -40,9 +40,17 @@ class Facts(TypedDict):
 def study(source: bytes, module: str, is_package: bool = False) -> Facts:
     """The facts of one module. A file that is no Python is a fact too, not a failure."""
     facts = Facts(
-        module=module, lines=len(source.splitlines()), functions=0, classes=0, public=0, documented=0,
-        longest=None, hardest=None, imports=[], problem=None,
-    )  # fmt: skip
+        module=module,
+        lines=len(source.splitlines()),
+        functions=0,
+        classes=0,
+        public=0,
+        documented=0,
+        longest=None,
+        hardest=None,
+        imports=[],
+        problem=None,
+    )
     try:
         tree = ast.parse(source)
     except (SyntaxError, ValueError, RecursionError) as error:

@@ -58,8 +58,17 @@ class Swarm:
         """Start one more worker and return its name."""
         self._started += 1
         name = f"worker-{self._started}"
-        command = [sys.executable, "-m", "examples.stdlib_swarm.worker", "--store", self._url,
-                   "--name", name, "--pace", str(self._pace)]  # fmt: skip
+        command = [
+            sys.executable,
+            "-m",
+            "examples.stdlib_swarm.worker",
+            "--store",
+            self._url,
+            "--name",
+            name,
+            "--pace",
+            str(self._pace),
+        ]
         with self._log_path.open("ab") as log:
             self._processes[name] = subprocess.Popen(
                 command,

@@ -45,19 +45,25 @@ def run(title: str, tests: tuple[str, ...], processes: int, path: str) -> list[O
         report = Path(folder, "report.xml")
         options = [f"--numprocesses={processes}", "--dist=loadfile", f"--junitxml={report}"]
         ran = subprocess.run(
-            [sys.executable, "-m", "pytest", *tests, *options], cwd=ROOT, env={**os.environ, "PATH": path},
-            text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False,
-        )  # fmt: skip
+            [sys.executable, "-m", "pytest", *tests, *options],
+            cwd=ROOT,
+            env={**os.environ, "PATH": path},
+            text=True,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            check=False,
+        )
         if not report.exists():
             raise click.ClickException(f"{title}: pytest did not run\n{ran.stdout}")
         cases = list(ElementTree.parse(report).iter("testcase"))
     outcomes = [
         Outcome(
-            f"{one.get('classname', '').rpartition('.')[2]} {one.get('name')}", float(one.get("time", 0)),
+            f"{one.get('classname', '').rpartition('.')[2]} {one.get('name')}",
+            float(one.get("time", 0)),
             one.find("failure") is not None or one.find("error") is not None,
         )
         for one in cases
-    ]  # fmt: skip
+    ]
     failed = sum(outcome.failed for outcome in outcomes)
     said = f"{title}: {len(outcomes) - failed} passed, {failed} failed"
     if ran.returncode:
@@ -105,8 +111,13 @@ def tmux(release: str) -> str:
 @click.command()
 @click.option("--times", default=50, show_default=True, help="How often each scene runs.")
 @click.option("--processes", default=3, show_default=True, help="How many files of tests run at a time.")
-@click.option("--tmux", "releases", default=" ".join(json.loads(PINS.read_text())["tmux"]), show_default=True,
-              help="The releases of tmux.")  # fmt: skip
+@click.option(
+    "--tmux",
+    "releases",
+    default=" ".join(json.loads(PINS.read_text())["tmux"]),
+    show_default=True,
+    help="The releases of tmux.",
+)
 @click.argument("tests", nargs=-1)
 def main(times: int, processes: int, releases: str, tests: tuple[str, ...]) -> None:
     """Run TESTS, the scenes if none are named. Exits 1 if anything has failed. Ctrl-C ends it with the table

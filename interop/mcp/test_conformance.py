@@ -45,9 +45,17 @@ def test_every_scenario_is_accounted_for(run: Run) -> None:
 def test_a_scenario_passes(run: Run, url: str, tmp_path: Path, revision: str, scenario: str) -> None:
     """Of what applies every check passes, and exactly those fail that cannot be met here."""
     ran = run(
-        SUITE, "server", "--url", url, "--scenario", scenario, "--spec-version", revision,
-        "-o", str(tmp_path),
-    )  # fmt: skip
+        SUITE,
+        "server",
+        "--url",
+        url,
+        "--scenario",
+        scenario,
+        "--spec-version",
+        revision,
+        "-o",
+        str(tmp_path),
+    )
     (results,) = tmp_path.rglob("checks.json")
     checks: list[dict[str, Any]] = json.loads(results.read_text())
     failed = {one["id"]: one.get("errorMessage") for one in checks if one["status"] == "FAILURE"}

@@ -16,9 +16,17 @@ INSPECTOR = "inspector/clients/launcher/build/index.js"
 def asked(run: Run, service: Running, method: str, *more: str, key: str | None = None) -> tuple[int, Any]:
     """What the inspector's exit code is, and what it prints."""
     ran = run(
-        INSPECTOR, "--cli", f"http://{HOST}:{service.port}/mcp", "--transport", "http",
-        "--header", f"Authorization: Bearer {key or service.admin}", "--method", method, *more,
-    )  # fmt: skip
+        INSPECTOR,
+        "--cli",
+        f"http://{HOST}:{service.port}/mcp",
+        "--transport",
+        "http",
+        "--header",
+        f"Authorization: Bearer {key or service.admin}",
+        "--method",
+        method,
+        *more,
+    )
     return ran.returncode, json.loads(ran.stdout) if ran.stdout.startswith("{") else ran.stderr
 
 

@@ -57,9 +57,14 @@ def open(url: Where | None = None, *, key: str | None = None, runtime: Runtime |
 
 
 def serve(
-    *, started: Callable[[str], None], tls: tuple[str, str] | None = None, insecure: bool = False,
-    runtime: Runtime | None = None, beside: Iterable[Callable[[], Iterable[Any]]] = (), **given: Any,
-) -> None:  # fmt: skip
+    *,
+    started: Callable[[str], None],
+    tls: tuple[str, str] | None = None,
+    insecure: bool = False,
+    runtime: Runtime | None = None,
+    beside: Iterable[Callable[[], Iterable[Any]]] = (),
+    **given: Any,
+) -> None:
     """Serve a store over HTTP until SIGTERM; `started` is called with the URL once it answers. Settings come
     from the environment; those `given` by name (not None) count more. `tls` names the files of a certificate
     and its key. Each of `beside` gives the `Gauge`s of something that runs beside the service. Refuses wrong
@@ -79,15 +84,27 @@ def serve(
 
         notifier = Notifier(read_rules(settings.alerts), real)
     lifecycle.serve(
-        opens, settings, real, started, tls=files, insecure=insecure, beside=beside, log=chosen(real),
+        opens,
+        settings,
+        real,
+        started,
+        tls=files,
+        insecure=insecure,
+        beside=beside,
+        log=chosen(real),
         notifier=notifier,
-    )  # fmt: skip
+    )
 
 
 def restore(
-    file: str | os.PathLike[str], url: Where | None = None, *, force: bool = False, unsound: bool = False,
-    tell: Tell = quietly, runtime: Runtime | None = None,
-) -> models.Restored:  # fmt: skip
+    file: str | os.PathLike[str],
+    url: Where | None = None,
+    *,
+    force: bool = False,
+    unsound: bool = False,
+    tell: Tell = quietly,
+    runtime: Runtime | None = None,
+) -> models.Restored:
     """Make a store of a backup. The backup's leases end, and every token, event number and result number from
     here on is above all that were handed out since. A store that exists is replaced only with `force`, one
     that is in use never; a backup with something wrong in it is taken only with `unsound`.
@@ -181,10 +198,14 @@ class DirectDoor:
     """The store in this process, for its owner or for the holder of a key."""
 
     def __init__(
-        self, engine: Engine, runtime: Runtime, keeper: Callable[[], Keeper] | None = None,
-        secret_sha256: str | None = None, log: OrderedLog | None = None,
+        self,
+        engine: Engine,
+        runtime: Runtime,
+        keeper: Callable[[], Keeper] | None = None,
+        secret_sha256: str | None = None,
+        log: OrderedLog | None = None,
         look_seconds: float = WAIT_LOOK_SECONDS,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._log = the_stores_own() if log is None else log
         self._look_seconds = look_seconds
         self._engine = engine
@@ -223,7 +244,7 @@ class DirectDoor:
         """The same store for the holder of a key."""
         return DirectDoor(
             self._engine, self._runtime, self._keeper, digest(secret), self._log, self._look_seconds
-        )  # fmt: skip
+        )
 
     def keeper(self) -> Keeper:
         """Who looks after the store as a whole, for its owner."""

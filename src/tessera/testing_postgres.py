@@ -32,8 +32,12 @@ from tessera.core.temporary_folders import Scratch, sweep
 START_SECONDS_MAX = 60
 _FOLDERS = "tessera-pg."  # how the names of clusters' folders begin
 # Where Debian, Red Hat and Homebrew put the programs of each version, none of them on everybody's PATH.
-_INSTALLED = ("usr/lib/postgresql/*/bin", "usr/pgsql-*/bin", "opt/homebrew/opt/postgresql*/bin",
-              "usr/local/opt/postgresql*/bin")  # fmt: skip
+_INSTALLED = (
+    "usr/lib/postgresql/*/bin",
+    "usr/pgsql-*/bin",
+    "opt/homebrew/opt/postgresql*/bin",
+    "usr/local/opt/postgresql*/bin",
+)
 _LOOK_SECONDS = 0.02  # between two looks whether it answers
 _ROOTS_STAND_IN = "nobody"  # PostgreSQL refuses to run as root
 SETTINGS: Mapping[str, str] = {"listen_addresses": "", "max_connections": "200", "shared_buffers": "64MB"}
@@ -101,9 +105,14 @@ class Server:
     def run(self, program: str, *arguments: str) -> None:
         """Run one of PostgreSQL's programs as the server's user. Raises if it fails, with what it said."""
         done = subprocess.run(  # noqa: S603 - a program of the installed package
-            [self.programs / program, *arguments], user=self.user, cwd=self.folder, capture_output=True,
-            text=True, check=False, env={**os.environ, "LC_ALL": "C"},
-        )  # fmt: skip
+            [self.programs / program, *arguments],
+            user=self.user,
+            cwd=self.folder,
+            capture_output=True,
+            text=True,
+            check=False,
+            env={**os.environ, "LC_ALL": "C"},
+        )
         if done.returncode:
             raise RuntimeError(f"{program} failed: {done.stdout}{done.stderr}")
 
@@ -112,15 +121,28 @@ class Server:
         if self.user is not None:
             shutil.chown(self.folder, self.user)
         if not (self.data / "PG_VERSION").exists():
-            self.run("initdb", "--no-sync", "--auth=trust", "--encoding=UTF8", "--locale=C",
-                     "--username=postgres", "-D", str(self.data))  # fmt: skip
+            self.run(
+                "initdb",
+                "--no-sync",
+                "--auth=trust",
+                "--encoding=UTF8",
+                "--locale=C",
+                "--username=postgres",
+                "-D",
+                str(self.data),
+            )
         options = [f"-c{name}={value}" for name, value in self.settings.items()]
         options.append(f"-cunix_socket_directories={self.folder}")
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(  # noqa: S603 - a program of the installed package
-                [self.programs / "postgres", "-D", self.data, *options], user=self.user, cwd=self.folder,
-                stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True,
-            )  # fmt: skip
+                [self.programs / "postgres", "-D", self.data, *options],
+                user=self.user,
+                cwd=self.folder,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
         self._watcher = subprocess.Popen(  # noqa: S603 - a script of our own
             ["/bin/sh", "-c", _WATCH, str(self.process.pid)], stdin=subprocess.PIPE, start_new_session=True
         )
@@ -147,8 +169,9 @@ class Server:
             raise
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None,
-                 trace: TracebackType | None) -> None:  # fmt: skip
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
         self.throw_away()
 
     def throw_away(self) -> None:

@@ -51,26 +51,42 @@ class Home:
         """The whole environment: nothing of the tests' own gets in, such as another agent's variables."""
         closed = self.model.url  # as a proxy it refuses
         return {
-            "HOME": str(self.path), "TMPDIR": str(self.temporary), "XDG_RUNTIME_DIR": str(self.path / "run"),
+            "HOME": str(self.path),
+            "TMPDIR": str(self.temporary),
+            "XDG_RUNTIME_DIR": str(self.path / "run"),
             "PATH": os.pathsep.join([str(TESSERA), str(PROGRAMS), os.environ["PATH"]]),
-            "LANG": "C.UTF-8", "LC_ALL": "C.UTF-8", "SHELL": "/bin/bash", "TERM": "xterm-256color",
-            "HTTP_PROXY": closed, "HTTPS_PROXY": closed, "ALL_PROXY": closed,
-            "http_proxy": closed, "https_proxy": closed, "all_proxy": closed,
-            "NO_PROXY": "127.0.0.1,localhost", "no_proxy": "127.0.0.1,localhost",
-            "ANTHROPIC_BASE_URL": self.model.url, "ANTHROPIC_API_KEY": KEY, "SCRIPTED_KEY": KEY,
-            "DISABLE_TELEMETRY": "1", "DISABLE_AUTOUPDATER": "1", "DISABLE_ERROR_REPORTING": "1",
+            "LANG": "C.UTF-8",
+            "LC_ALL": "C.UTF-8",
+            "SHELL": "/bin/bash",
+            "TERM": "xterm-256color",
+            "HTTP_PROXY": closed,
+            "HTTPS_PROXY": closed,
+            "ALL_PROXY": closed,
+            "http_proxy": closed,
+            "https_proxy": closed,
+            "all_proxy": closed,
+            "NO_PROXY": "127.0.0.1,localhost",
+            "no_proxy": "127.0.0.1,localhost",
+            "ANTHROPIC_BASE_URL": self.model.url,
+            "ANTHROPIC_API_KEY": KEY,
+            "SCRIPTED_KEY": KEY,
+            "DISABLE_TELEMETRY": "1",
+            "DISABLE_AUTOUPDATER": "1",
+            "DISABLE_ERROR_REPORTING": "1",
             "CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC": "1",
             "TESSERA_WAKE_FIND": "own",  # not the agents that run elsewhere on this machine
             "IS_SANDBOX": "1",  # Claude Code asks root for it
-            "OPENCODE_DISABLE_AUTOUPDATE": "1", "OPENCODE_DISABLE_MODELS_FETCH": "1",
-        }  # fmt: skip
+            "OPENCODE_DISABLE_AUTOUPDATE": "1",
+            "OPENCODE_DISABLE_MODELS_FETCH": "1",
+        }
 
     def _welcome_claude(self) -> None:
         settings = {
-            "hasCompletedOnboarding": True, "theme": "dark",
+            "hasCompletedOnboarding": True,
+            "theme": "dark",
             "customApiKeyResponses": {"approved": [KEY[-20:]]},
             "projects": {str(self.project): {"hasTrustDialogAccepted": True}},
-        }  # fmt: skip
+        }
         self.write(".claude.json", json.dumps(settings))
         # Commands want an answer of the user, in any mode.
         self.write(".claude/settings.json", json.dumps({"permissions": {"ask": ["Bash"]}}))
@@ -99,14 +115,23 @@ trust_level = "trusted"
 
     def _welcome_opencode(self) -> None:
         scripted = {
-            "npm": "@ai-sdk/openai-compatible", "models": {"scripted": {}},
+            "npm": "@ai-sdk/openai-compatible",
+            "models": {"scripted": {}},
             "options": {"baseURL": f"{self.model.url}/v1", "apiKey": KEY},
-        }  # fmt: skip
-        self.write(".config/opencode/opencode.json", json.dumps({
-            "autoupdate": False, "share": "disabled", "provider": {"scripted": scripted},
-            "model": "scripted/scripted", "small_model": "scripted/scripted",
-            "permission": {"bash": "ask"},
-        }))  # fmt: skip
+        }
+        self.write(
+            ".config/opencode/opencode.json",
+            json.dumps(
+                {
+                    "autoupdate": False,
+                    "share": "disabled",
+                    "provider": {"scripted": scripted},
+                    "model": "scripted/scripted",
+                    "small_model": "scripted/scripted",
+                    "permission": {"bash": "ask"},
+                }
+            ),
+        )
 
     def write(self, name: str, text: str) -> Path:
         """A file below the home."""
@@ -118,9 +143,15 @@ trust_level = "trusted"
     def run(self, *words: str, code: int = 0, seconds: float = 120, **env: str) -> str:
         """Run a command in the project to its end; what it printed. It must end with this code."""
         ran = subprocess.run(
-            words, cwd=self.project, env=self.env | env, stdin=subprocess.DEVNULL, capture_output=True,
-            text=True, timeout=seconds, check=False,
-        )  # fmt: skip
+            words,
+            cwd=self.project,
+            env=self.env | env,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=seconds,
+            check=False,
+        )
         assert ran.returncode == code, (words, ran.returncode, ran.stdout[-3000:], ran.stderr[-3000:])
         return ran.stdout
 

@@ -39,17 +39,32 @@ class Terminal:
         shell = ["env", *untold, f"PS1={PROMPT} ", "bash", "--norc", "--noprofile"]
         where = ["-x", "120", "-y", "40", "-c", str(home.project)]
         self.pane = self.tmux(
-            "set-option", "-g", "default-terminal", "xterm-256color" if plain else "screen-256color", ";",
-            "new-session", "-d", *where, "-P", "-F", "#{pane_id}", shlex.join(shell),
-        ).strip()  # fmt: skip
+            "set-option",
+            "-g",
+            "default-terminal",
+            "xterm-256color" if plain else "screen-256color",
+            ";",
+            "new-session",
+            "-d",
+            *where,
+            "-P",
+            "-F",
+            "#{pane_id}",
+            shlex.join(shell),
+        ).strip()
         self.until(PROMPT)
 
     def tmux(self, *words: str) -> str:
         """A command of the terminal's own tmux server; what it printed."""
         ran = subprocess.run(
-            ["tmux", "-u", "-S", self.socket, "-f", "/dev/null", *words], env=self.home.env,
-            cwd=self.home.project, capture_output=True, text=True, timeout=60, check=False,
-        )  # fmt: skip
+            ["tmux", "-u", "-S", self.socket, "-f", "/dev/null", *words],
+            env=self.home.env,
+            cwd=self.home.project,
+            capture_output=True,
+            text=True,
+            timeout=60,
+            check=False,
+        )
         assert ran.returncode == 0, (words, ran.stderr)
         return ran.stdout
 

@@ -86,10 +86,15 @@ class Messages:
     def whole(self, asked: Document, call_id: str, step: Step) -> Document:
         block, stop = self._block(call_id, step)
         return {
-            "id": new_id("msg_"), "type": "message", "role": "assistant", "model": asked.get("model"),
-            "content": [block], "stop_reason": stop, "stop_sequence": None,
+            "id": new_id("msg_"),
+            "type": "message",
+            "role": "assistant",
+            "model": asked.get("model"),
+            "content": [block],
+            "stop_reason": stop,
+            "stop_sequence": None,
             "usage": {"input_tokens": 10, "output_tokens": 5},
-        }  # fmt: skip
+        }
 
     def events(self, asked: Document, call_id: str, step: Step) -> list[Document | str]:
         whole = self.whole(asked, call_id, step)
@@ -147,11 +152,21 @@ class Responses:
             item = {"type": "message", "role": "assistant", "id": new_id("m_"), "content": content}
         else:
             namespace, name = self._tools(asked)[step.tool]
-            item = {"type": "function_call", "id": new_id("fc_"), "call_id": call_id, "name": name,
-                    "arguments": json.dumps(step.arguments)}  # fmt: skip
+            item = {
+                "type": "function_call",
+                "id": new_id("fc_"),
+                "call_id": call_id,
+                "name": name,
+                "arguments": json.dumps(step.arguments),
+            }
             item |= {"namespace": namespace} if namespace else {}
-        usage = {"input_tokens": 10, "input_tokens_details": None, "output_tokens": 5,
-                 "output_tokens_details": None, "total_tokens": 15}  # fmt: skip
+        usage = {
+            "input_tokens": 10,
+            "input_tokens_details": None,
+            "output_tokens": 5,
+            "output_tokens_details": None,
+            "total_tokens": 15,
+        }
         item["status"] = "completed"
         return {
             "id": new_id("resp_"),

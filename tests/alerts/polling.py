@@ -65,10 +65,13 @@ def fail_with(store: Tessera, errors: Sequence[str]) -> list[str]:
         leases = store.claim_batch("q", "w", len(batch))
         store.submit_batch(
             dict(
-                task_id=lease.task_id, fencing_token=lease.fencing_token, idempotency_key=lease.task_id,
-                ok=False, error=error,
+                task_id=lease.task_id,
+                fencing_token=lease.fencing_token,
+                idempotency_key=lease.task_id,
+                ok=False,
+                error=error,
             )
             for lease, error in zip(leases, batch, strict=True)
-        )  # fmt: skip
+        )
         task_ids += [lease.task_id for lease in leases]
     return task_ids

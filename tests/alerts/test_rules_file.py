@@ -80,8 +80,10 @@ def test_the_file_of_the_guide_is_good(tmp_path: Path) -> None:
     rules = read_rules(str(tmp_path / "alerts.toml"))
 
     assert [(rule.about, rule.quiet is None) for rule in rules.rules] == [
-        ("question", False), ("dead", False), ("stalled", True),
-    ]  # fmt: skip
+        ("question", False),
+        ("dead", False),
+        ("stalled", True),
+    ]
 
 
 def test_a_file_without_rules_or_without_a_file(tmp_path: Path) -> None:

@@ -29,9 +29,12 @@ def notifier(store: Tessera, world: World, tmp_path: Path, receiver: Receiver) -
 
 
 def test_410_disables_the_channel(
-    store: Tessera, world: World, notifier: ManualNotifier, receiver: Receiver,
+    store: Tessera,
+    world: World,
+    notifier: ManualNotifier,
+    receiver: Receiver,
     caplog: pytest.LogCaptureFixture,
-) -> None:  # fmt: skip
+) -> None:
     """Nothing is retried, later alerts are not sent, and the log says so once."""
     receiver.status = 410
     for _ in range(3):

@@ -33,9 +33,7 @@ def main() -> None:
             (FOLDER / "phone.webp").write_bytes(_beside(browser, phones))
 
 
-def _taken(
-    browser: Browser, address: str, key: str, paths: list[str], look: dict[str, Any]
-) -> list[bytes]:  # fmt: skip
+def _taken(browser: Browser, address: str, key: str, paths: list[str], look: dict[str, Any]) -> list[bytes]:
     with browser.new_context(base_url=address, **look) as context:
         page = context.new_page()
         page.goto("/admin")

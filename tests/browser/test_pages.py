@@ -28,8 +28,11 @@ SCHEMA = {
     "required": ["ship"],
 }
 LOOKS: tuple[tuple[int, int, Literal["light", "dark"]], ...] = (
-    (1_440, 1_000, "light"), (1_440, 1_000, "dark"), (390, 844, "dark"), (390, 844, "light"),
-)  # fmt: skip
+    (1_440, 1_000, "light"),
+    (1_440, 1_000, "dark"),
+    (390, 844, "dark"),
+    (390, 844, "light"),
+)
 
 
 @pytest.fixture(scope="module")
@@ -43,20 +46,31 @@ def places(service: Running) -> dict[str, str]:
     split = {"children": [{"brief": {}, "kind": "child"}, {"brief": {}, "kind": "child", "after": [0]}]}
     service.post("/v1/tasks/split", {"task_id": first, "fencing_token": lease["fencing_token"], **split})
     asked = parked(
-        service, service.queue("asking"), "Which of the two, and why?\nTell me.", brief={"wall": "north"},
-        resume_within=90_000, input_schema=SCHEMA,
-    )  # fmt: skip
+        service,
+        service.queue("asking"),
+        "Which of the two, and why?\nTell me.",
+        brief={"wall": "north"},
+        resume_within=90_000,
+        input_schema=SCHEMA,
+    )
     nightly = {"queue": queue, "kind": "audit", "brief": {}}
     service.post("/v1/schedules/define", {"name": "nightly", "task": nightly, "cron": "0 3 * * *"})
     return {
         "schedules": "/admin/schedules",
-        "overview": "/admin", "tasks": "/admin/tasks?state=dead", "story": f"/admin/tasks/{dead}",
-        "family": f"/admin/tasks/{first}", "workers": "/admin/workers", "queues": "/admin/queues",
-        "costs": "/admin/costs", "keys": "/admin/keys",
-        "retention": "/admin/retention?what=tasks&name=*&days=30", "board": "/board", "questions": "/work",
+        "overview": "/admin",
+        "tasks": "/admin/tasks?state=dead",
+        "story": f"/admin/tasks/{dead}",
+        "family": f"/admin/tasks/{first}",
+        "workers": "/admin/workers",
+        "queues": "/admin/queues",
+        "costs": "/admin/costs",
+        "keys": "/admin/keys",
+        "retention": "/admin/retention?what=tasks&name=*&days=30",
+        "board": "/board",
+        "questions": "/work",
         "queue": "/admin/queues/infra-build",
         "answer": f"/work/tasks/{asked}",
-    }  # fmt: skip
+    }
 
 
 def test_everybody_can_use_the_pages(service: Running, places: dict[str, str], opened: Opened) -> None:
@@ -161,8 +175,12 @@ def test_a_person_answers_a_park(service: Running, opened: Opened) -> None:
     expect(page.get_by_role("status").first).to_contain_text(task_id)
 
     assert service.claim(queue).json["inputs"][0]["input"] == {
-        "ship": True, "level": "high", "parts": ["docs"], "count": 3, "note": "gently\nplease",
-    }  # fmt: skip
+        "ship": True,
+        "level": "high",
+        "parts": ["docs"],
+        "count": 3,
+        "note": "gently\nplease",
+    }
 
 
 def test_ones_own_park_is_refused(service: Running, opened: Opened) -> None:

@@ -20,8 +20,11 @@ def started(code: str, *args: str) -> subprocess.Popen[str]:
     """A Python process with pipes."""
     return subprocess.Popen(
         [sys.executable, "-c", code, *args],
-        stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-    )  # fmt: skip
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
 
 
 def ended_well(processes: Sequence[subprocess.Popen[str]]) -> None:

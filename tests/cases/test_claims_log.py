@@ -131,8 +131,14 @@ def test_c13_the_schema_is_an_allow_list(store: Tessera) -> None:
     """
     right = json.loads(message())
     for name in FORBIDDEN:
-        for wrong in ({name: "x"}, {name.title(): "x"}, {"task": {name: "x"}}, {"agent": f"agt_{name}"},
-                      {"task": f"task_{name}"}, {"claim_id": f"clm_{name}"}):  # fmt: skip
+        for wrong in (
+            {name: "x"},
+            {name.title(): "x"},
+            {"task": {name: "x"}},
+            {"agent": f"agt_{name}"},
+            {"task": f"task_{name}"},
+            {"claim_id": f"clm_{name}"},
+        ):
             assert decode(msgspec.json.encode({**right, **wrong})) is None
     furnish(store)
     store.define_agent("ws_a", "agt_off", [ROLE], active=False)

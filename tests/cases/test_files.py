@@ -79,9 +79,17 @@ def test_b06_a_range_of_everything(bench: Bench) -> None:
 def test_b07_ranges_that_are_none(bench: Bench) -> None:
     """B07: another unit or bad syntax is ignored; the unit's case is not; other scripts' digits are none."""
     for header in (
-        "invalid", "bytes", "bytes=", "bytes=a-b", "items=0-5", "bytes=0-5x", "bytes = 0-4",
-        "bytes=\u0660-\u0664", "bytes=0-4, bytes=5-6", "",
-    ):  # fmt: skip
+        "invalid",
+        "bytes",
+        "bytes=",
+        "bytes=a-b",
+        "items=0-5",
+        "bytes=0-5x",
+        "bytes = 0-4",
+        "bytes=\u0660-\u0664",
+        "bytes=0-4, bytes=5-6",
+        "",
+    ):
         assert ask(bench, header) == (TEN, False, 0)
     assert ask(bench, "BYTES=0-4") == (TEN[:5], True, 0)
 

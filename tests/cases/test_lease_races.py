@@ -28,10 +28,13 @@ def test_q09_one_of_many_claims(bench: Bench) -> None:
         processes = [
             subprocess.Popen(
                 [sys.executable, str(HERE / "contender.py"), str(bench.path), str(number)],
-                stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                text=True,
+                bufsize=1,
             )
             for number in range(2)
-        ]  # fmt: skip
+        ]
 
         def ask(process: subprocess.Popen[str]) -> str | None:
             assert process.stdin is not None

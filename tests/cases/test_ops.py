@@ -102,9 +102,10 @@ def test_o03_a_migration_is_made_once(tmp_path: Path) -> None:
         store.enqueue(queue="q", kind="k", brief={"kept": True}, task_id="t")
     folder.mkdir()
     for version, name, text in [
-        *migrations(), (len(migrations()) + 1, "colour", "alter table queues add column colour text;"),
+        *migrations(),
+        (len(migrations()) + 1, "colour", "alter table queues add column colour text;"),
         (len(migrations()) + 2, "shapes", "create table shapes (name text) strict;"),
-    ]:  # fmt: skip
+    ]:
         (folder / f"{version:04d}_{name}.sql").write_text(text, encoding="utf-8")
     command = [sys.executable, upgrade.__file__, path, str(folder)]
     die_at("migrate.written:2", command)

@@ -134,9 +134,12 @@ def holder(service: Service, key: str) -> Iterator[subprocess.Popen[str]]:
     """A process that claims, waits for a line, then heartbeats and submits."""
     env = {**os.environ, "TESSERA_KEY": key}
     with subprocess.Popen(
-        [sys.executable, "-c", HOLDER, service.url], env=env, text=True, stdin=subprocess.PIPE,
+        [sys.executable, "-c", HOLDER, service.url],
+        env=env,
+        text=True,
+        stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
-    ) as process:  # fmt: skip
+    ) as process:
         try:
             yield process
         finally:

@@ -69,8 +69,11 @@ def test_o10_the_hosts_time_zone_means_nothing(tmp_path: Path, instant: int) -> 
     for zone in ("UTC", "America/New_York", "Asia/Kolkata"):
         ran = subprocess.run(
             [sys.executable, "-c", CLOCK, str(tmp_path / f"{zone.replace('/', '-')}.db"), str(instant)],
-            env={**os.environ, "TZ": zone}, capture_output=True, text=True, check=True,
-        )  # fmt: skip
+            env={**os.environ, "TZ": zone},
+            capture_output=True,
+            text=True,
+            check=True,
+        )
         told.add(ran.stdout)
 
     (story,) = told
@@ -151,9 +154,7 @@ def test_o14_counts_never_drift(bench: Bench) -> None:
     assert store.verify().findings == []
 
 
-def step(
-    bench: Bench, act: str, number: int, lease: Any, held: list[Any], chance: random.Random
-) -> None:  # fmt: skip
+def step(bench: Bench, act: str, number: int, lease: Any, held: list[Any], chance: random.Random) -> None:
     """One verb of a random story."""
     store = bench.store
     mine = (lease.task_id, lease.fencing_token) if lease else ("none", 1)

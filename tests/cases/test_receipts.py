@@ -132,9 +132,18 @@ def test_i07_integers_that_javascript_would_round(bench: Bench) -> None:
     """
     lease = bench.leased()
     for literal in (
-        "9007199254740992", "9007199254740993", "-9007199254740992", "1e16", "1e20", "100000000000000000000",
-        "9007199254740992.0", "1.2345678901234568e17", "1" * 5_000, "-" + "9" * 5_000, "9" * 400,
-    ):  # fmt: skip
+        "9007199254740992",
+        "9007199254740993",
+        "-9007199254740992",
+        "1e16",
+        "1e20",
+        "100000000000000000000",
+        "9007199254740992.0",
+        "1.2345678901234568e17",
+        "1" * 5_000,
+        "-" + "9" * 5_000,
+        "9" * 400,
+    ):
         ask = f'{{"task_id":"{lease.task_id}","fencing_token":1,"idempotency_key":"k","output":[{literal}]}}'
         refusal = refused(bench, "invalid_request", bench.raw, "submit", ask.encode())
         assert refusal.detail.startswith("output[0]")
@@ -231,9 +240,16 @@ def test_i13_one_reading_of_a_body(bench: Bench) -> None:
     lease = bench.leased()
     fine = f'{{"task_id":"{lease.task_id}","fencing_token":1,"idempotency_key":"k","ok":true}}'
     for body in (
-        b"", b"null", b"[]", b"\xef\xbb\xbf" + fine.encode(), fine.encode("utf-16"), fine.encode() + b"x",
-        fine.encode()[:-1], fine.replace("k", "\xff").encode("latin-1"), fine.encode() * 2,
-    ):  # fmt: skip
+        b"",
+        b"null",
+        b"[]",
+        b"\xef\xbb\xbf" + fine.encode(),
+        fine.encode("utf-16"),
+        fine.encode() + b"x",
+        fine.encode()[:-1],
+        fine.replace("k", "\xff").encode("latin-1"),
+        fine.encode() * 2,
+    ):
         refused(bench, "invalid_request", bench.raw, "submit", body)
     refused(bench, "stale_lease", bench.raw, "submit", fine.replace(":1,", ':1,"fencing_token":2,').encode())
     twice = fine[:-1] + ',"ok":false,"ok":true,"output":{"a":1,"a":2}}'

@@ -33,9 +33,16 @@ def test_b09_a_prefix_is_no_pattern(bench: Bench) -> None:
     refused(bench, "invalid_request", bench.store.put_object, "nouns", "a%b", b"1")
 
     expected = {
-        "a_": ["a_b"], "A": ["A_b"], "": ["A_b", "a.b", "a:b", "a_b", "axb"], "a_b": ["a_b"], "%": [],
-        "_": [], "a": ["a.b", "a:b", "a_b", "axb"], "a__": [], "a%": [],
-    }  # fmt: skip
+        "a_": ["a_b"],
+        "A": ["A_b"],
+        "": ["A_b", "a.b", "a:b", "a_b", "axb"],
+        "a_b": ["a_b"],
+        "%": [],
+        "_": [],
+        "a": ["a.b", "a:b", "a_b", "axb"],
+        "a__": [],
+        "a%": [],
+    }
     for prefix, found in expected.items():
         assert [one.key for one in bench.store.list_records("s", prefix).records] == found
         assert [one.key for one in bench.store.list_objects("nouns", prefix).objects] == found
@@ -126,9 +133,11 @@ def test_b12_a_batch_is_whole_or_nothing(bench: Bench) -> None:
     assert [record.version for record in bench.store.put_records([one, two])] == [1, 2]
     fresh = [dict(store="s", key=f"new-{n}", value=n) for n in range(3)]
     for bad, code in (
-        (one, "version_conflict"), (fresh[0], "version_conflict"), ({**one, "key": "a/b"}, "invalid_request"),
+        (one, "version_conflict"),
+        (fresh[0], "version_conflict"),
+        ({**one, "key": "a/b"}, "invalid_request"),
         ({**one, "store": "negative.knowledge"}, "forbidden"),
-    ):  # fmt: skip
+    ):
         before = bench.log()
         with_bad = [fresh[0], fresh[1], bad, fresh[2]]
         assert attempt(lambda batch=with_bad: bench.store.put_records(batch)) == code

@@ -43,8 +43,10 @@ def test_d01_every_end_of_a_child_counts_one(bench: Bench) -> None:
     assert (bench.state("p"), bench.store.task("p").pending_children) == ("ready", 0)
     assert bench.story("p").count("parent_ready") == 1
     assert [(one.state, one.output) for one in bench.claim().children] == [
-        ("done", "of a"), ("dead", None), ("cancelled", None),
-    ]  # fmt: skip
+        ("done", "of a"),
+        ("dead", None),
+        ("cancelled", None),
+    ]
 
 
 def test_d04_a_waiting_parent_is_never_leased(bench: Bench) -> None:
@@ -128,8 +130,9 @@ def test_d11_a_dependency_that_has_ended_already(bench: Bench, end: str) -> None
     assert [(one.state, one.output) for one in bench.claim(kinds=["k"]).dependencies] == [(end, output)]
     bench.ok(bench.claim(kinds=["open"]), "late")
     assert [(one.state, one.output) for one in bench.claim().dependencies] == [
-        (end, output), ("done", "late"),
-    ]  # fmt: skip
+        (end, output),
+        ("done", "late"),
+    ]
 
 
 def test_d12_all_children_cancelled(bench: Bench) -> None:

@@ -88,10 +88,12 @@ def test_d19_a_cancel_says_what_it_did(bench: Bench) -> None:
     for number in rounds(30, 1_000):
         lease = bench.leased()
         ok = bool(number % 2)
-        submitted, cancelled = together([
-            partial(bench.store.submit, lease.task_id, 1, None, f"i{number}", ok=ok),
-            partial(bench.store.cancel, lease.task_id, "r"),
-        ])  # fmt: skip
+        submitted, cancelled = together(
+            [
+                partial(bench.store.submit, lease.task_id, 1, None, f"i{number}", ok=ok),
+                partial(bench.store.cancel, lease.task_id, "r"),
+            ]
+        )
         state = bench.state(lease.task_id)
         if isinstance(cancelled, TaskView):
             assert (cancelled.state, state) == ("cancelled", "cancelled")

@@ -96,8 +96,11 @@ def test_w16_what_is_no_socket_stays(daemon: Daemon, kind: str) -> None:
         daemon.env["TESSERA_WAKE_HOME"] = str(daemon.folder / ("x" * 110))
     else:
         run.mkdir(mode=0o700)
-        {"file": lambda: daemon.socket.write_text("mine"), "folder": daemon.socket.mkdir,
-         "link": lambda: daemon.socket.symlink_to("elsewhere")}[kind]()  # fmt: skip
+        {
+            "file": lambda: daemon.socket.write_text("mine"),
+            "folder": daemon.socket.mkdir,
+            "link": lambda: daemon.socket.symlink_to("elsewhere"),
+        }[kind]()
     process = daemon.popen()
     _, said = process.communicate(timeout=20)
     assert process.returncode == 1
@@ -130,11 +133,21 @@ def test_w16_socket_is_private_from_its_first_instant(daemon: Daemon) -> None:
     daemon.send("k")
     modes = {
         path.name: stat.S_IMODE(path.lstat().st_mode)
-        for path in (daemon.folder / "run", daemon.socket, daemon.socket.with_name("wake.lock"),
-                     daemon.folder / "state", daemon.folder / "state" / "capture.jsonl")
-    }  # fmt: skip
-    assert modes == {"run": 0o700, "wake.sock": 0o600, "wake.lock": 0o600, "state": 0o700,
-                     "capture.jsonl": 0o600}  # fmt: skip
+        for path in (
+            daemon.folder / "run",
+            daemon.socket,
+            daemon.socket.with_name("wake.lock"),
+            daemon.folder / "state",
+            daemon.folder / "state" / "capture.jsonl",
+        )
+    }
+    assert modes == {
+        "run": 0o700,
+        "wake.sock": 0o600,
+        "wake.lock": 0o600,
+        "state": 0o700,
+        "capture.jsonl": 0o600,
+    }
 
 
 @pytest.mark.parametrize("seconds", [60, 1_200])

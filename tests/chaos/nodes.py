@@ -55,9 +55,13 @@ class Node:
         env = {name: value for name, value in os.environ.items() if not name.startswith("TESSERA_")}
         with self.log.open("a") as log:
             self._process = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log, text=True,
+                command,
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=log,
+                text=True,
                 env={**env, "TESSERA_REAP_SECONDS": "0.5"},
-            )  # fmt: skip
+            )
         assert self._process.stdout is not None
         assert self._process.stdout.readline().startswith("http"), self.log.read_text()
 
@@ -96,9 +100,11 @@ class Worker:
         with self._log.open("a") as log:
             self._process = subprocess.Popen(
                 [sys.executable, "-m", "chaos.worker", name, str(self._diary), *(node.url for node in nodes)],
-                stdin=subprocess.PIPE, stderr=log, cwd=Path(__file__).parents[1],
+                stdin=subprocess.PIPE,
+                stderr=log,
+                cwd=Path(__file__).parents[1],
                 env={**os.environ, "TESSERA_KEY": (folder / "key").read_text()},
-            )  # fmt: skip
+            )
 
     def look(self) -> None:
         """Read on in its diary; a line that is not whole yet waits for the next look."""

@@ -31,9 +31,14 @@ def test_postgres_guide_runs_as_it_stands(tmp_path: Path) -> None:
         env["PATH"] = f"{server.programs}:{Path(sys.executable).parent}:{env['PATH']}"
         env |= {"PGHOST": str(server.folder), "PGUSER": "postgres"}
         shell = subprocess.Popen(
-            ["bash", "-euo", "pipefail", "-c", script], cwd=tmp_path, env=env, stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT, text=True, start_new_session=True,
-        )  # fmt: skip
+            ["bash", "-euo", "pipefail", "-c", script],
+            cwd=tmp_path,
+            env=env,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            start_new_session=True,
+        )
         try:
             said, _ = shell.communicate(timeout=120)
         finally:

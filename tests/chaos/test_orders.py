@@ -58,11 +58,15 @@ def hand_in(node: Tessera, leases: list[Any], names: Iterator[int]) -> list[Rece
     """One batch of submits, in that order."""
     outcomes = node.submit_batch(
         [
-            dict(task_id=lease.task_id, fencing_token=lease.fencing_token, output={},
-                 idempotency_key=f"{next(names)}")
+            dict(
+                task_id=lease.task_id,
+                fencing_token=lease.fencing_token,
+                output={},
+                idempotency_key=f"{next(names)}",
+            )
             for lease in leases
         ]
-    )  # fmt: skip
+    )
     assert all(isinstance(outcome, Receipt) for outcome in outcomes), outcomes
     return [outcome for outcome in outcomes if isinstance(outcome, Receipt)]
 

@@ -159,9 +159,13 @@ class Town:
         plan, task_id = self._chance.choice(PLANS), f"task-{next(self._names)}"
         after = self._chance.sample(self.brought, 2) if plan == "dependent" and len(self.brought) > 1 else []
         return {
-            "queue": QUEUE, "kind": "storm", "brief": {"plan": plan}, "task_id": task_id, "depends_on": after,
+            "queue": QUEUE,
+            "kind": "storm",
+            "brief": {"plan": plan},
+            "task_id": task_id,
+            "depends_on": after,
             "priority": self._chance.randrange(3),
-        }  # fmt: skip
+        }
 
     def _follow(self) -> None:
         """Read on in the log, wherever the last page ended."""

@@ -46,9 +46,12 @@ class Cli:
     def process(self, *args: str) -> Iterator[subprocess.Popen[str]]:
         """A process of its own, killed at the end if it is still there."""
         with subprocess.Popen(
-            [sys.executable, "-m", "tessera.cli.main", *args], env=self.env, text=True,
-            stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-        ) as process:  # fmt: skip
+            [sys.executable, "-m", "tessera.cli.main", *args],
+            env=self.env,
+            text=True,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+        ) as process:
             try:
                 yield process
             finally:

@@ -40,9 +40,14 @@ def tab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Tab]:
     env = {"PATH": path, "HOME": str(folder), "TERM": "xterm"}
     keyboard, terminal = pty.openpty()
     with subprocess.Popen(
-        ["bash", "--rcfile", "rc", "-i"], cwd=folder, env=env,
-        stdin=terminal, stdout=terminal, stderr=terminal, start_new_session=True,
-    ) as bash:  # fmt: skip
+        ["bash", "--rcfile", "rc", "-i"],
+        cwd=folder,
+        env=env,
+        stdin=terminal,
+        stdout=terminal,
+        stderr=terminal,
+        start_new_session=True,
+    ) as bash:
 
         def completed(line: str) -> str:
             os.write(keyboard, f"{line}\t\x14".encode())

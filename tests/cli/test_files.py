@@ -176,9 +176,13 @@ def test_progress_is_for_terminals(url, store, file, on_terminal) -> None:
     env = {**os.environ, "TESSERA_STORE": url, "COLUMNS": "80", "TERM": "xterm"}
     with open(theirs, "wb") as stderr:
         ran = subprocess.run(
-            command, env=env, stdout=subprocess.PIPE, check=True, timeout=60,
+            command,
+            env=env,
+            stdout=subprocess.PIPE,
+            check=True,
+            timeout=60,
             stderr=stderr if on_terminal else subprocess.PIPE,
-        )  # fmt: skip
+        )
         said = os.read(ours, 65_536).decode() if on_terminal else ran.stderr.decode()
     os.close(ours)
 

@@ -82,9 +82,15 @@ def _filled(command: str, task_id: str) -> str:
 
 def _state_after(command: str) -> str:
     words = {
-        "claim": "leased", "heartbeat": "leased", "--failed": "ready", "submit": "done", "split": "waiting",
-        "park": "waiting", "release": "ready", "resume": "ready",
-    }  # fmt: skip
+        "claim": "leased",
+        "heartbeat": "leased",
+        "--failed": "ready",
+        "submit": "done",
+        "split": "waiting",
+        "park": "waiting",
+        "release": "ready",
+        "resume": "ready",
+    }
     return next(state for word, state in words.items() if re.search(rf"(?<![\w-]){word}\b", command))
 
 

@@ -104,8 +104,12 @@ def test_table_says_what_the_commands_say() -> None:
     """A line of a table is the first sentence of that command's own help."""
     tables = [main, *(command for _, command in commands() if isinstance(command, Table))]
     assert len(tables) > 1
-    lines = [(table, name, line) for table in tables for rows in table.headings.values()
-             for name, (_, line) in rows.items()]  # fmt: skip
+    lines = [
+        (table, name, line)
+        for table in tables
+        for rows in table.headings.values()
+        for name, (_, line) in rows.items()
+    ]
     for table, name, line in lines:
         command = table.get_command(click.Context(table), name)
         assert command is not None

@@ -26,8 +26,17 @@ def defined(cli) -> list[str]:
 
 def test_definitions_say_what_there_is_now(cli, defined) -> None:
     """Each definition prints what it made, and showing the workspace prints all of it."""
-    for words, said in zip([["drafts"], ["ws_a", "Acme"], ["drafts", "ws_a"], ["role_w", "Writer", "60"],
-                            ["agt_ann", "active", "role_w", "tea"]], defined, strict=True):  # fmt: skip
+    for words, said in zip(
+        [
+            ["drafts"],
+            ["ws_a", "Acme"],
+            ["drafts", "ws_a"],
+            ["role_w", "Writer", "60"],
+            ["agt_ann", "active", "role_w", "tea"],
+        ],
+        defined,
+        strict=True,
+    ):
         assert all(word in said for word in words)
     view = cli.json("lite", "workspace", "show", "ws_a")
     assert (view["queues"], view["roles"][0]["lease_seconds"]) == (["drafts"], 60)

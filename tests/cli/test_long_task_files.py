@@ -87,9 +87,13 @@ def test_a_bar_tells_how_far_a_long_file_is(url, store, tmp_path) -> None:
     with open(theirs, "wb") as stderr:
         ran = subprocess.run(
             [sys.executable, "-m", "tessera.cli.main", "enqueue-batch", "tasks.jsonl"],
-            stdout=subprocess.PIPE, stderr=stderr, check=True, timeout=60, cwd=tmp_path,
+            stdout=subprocess.PIPE,
+            stderr=stderr,
+            check=True,
+            timeout=60,
+            cwd=tmp_path,
             env={**os.environ, "TESSERA_STORE": url, "COLUMNS": "100", "TERM": "xterm"},
-        )  # fmt: skip
+        )
         said = os.read(ours, 65_536).decode()
     os.close(ours)
 

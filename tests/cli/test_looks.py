@@ -22,8 +22,21 @@ def test_counts(cli, enqueue) -> None:
 
     assert cli.json("counts")["queues"]["q"]["ready"] == 1
     assert cli("counts").stdout.split() == [
-        "queue", "ready", "leased", "waiting", "done", "dead", "cancelled", "q", "1", "0", "0", "0", "0", "0",
-    ]  # fmt: skip
+        "queue",
+        "ready",
+        "leased",
+        "waiting",
+        "done",
+        "dead",
+        "cancelled",
+        "q",
+        "1",
+        "0",
+        "0",
+        "0",
+        "0",
+        "0",
+    ]
 
 
 def test_recount_that_agrees(cli, enqueue) -> None:
@@ -125,11 +138,14 @@ def test_a_pipe_gets_what_rich_would_write() -> None:
     """Plain text is written without rich, and looks the same to a character."""
     rows = [("t_1", "done", None, "two\nlines"), ("漢字 é", 3, "a", ""), ("", "", "", "\x1b[1m")]
     content = Group(
-        Text("one\n\ntwo", "bold"), Text(), Text.assemble(("fine ", "green"), ("all", "")),
-        table("task, state, n, 説明", rows, none=""), table("a", [], none="None."),
+        Text("one\n\ntwo", "bold"),
+        Text(),
+        Text.assemble(("fine ", "green"), ("all", "")),
+        table("task, state, n, 説明", rows, none=""),
+        table("a", [], none="None."),
         Facts("t_1: leased", {"brief": "{\n  1\n}", "none": None, "long": "x" * 300}, "leased"),
         Facts("nothing", {}, ""),
-    )  # fmt: skip
+    )
     console = Console(file=StringIO(), highlight=False, emoji=False, markup=False)
     console.width = NATURAL_WIDTH
     console.print(content.drawn(), crop=False)

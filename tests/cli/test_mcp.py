@@ -94,7 +94,7 @@ def test_codexs_file_goes_in_and_out(cli: Cli, tmp_path: Path, away: str) -> Non
 
 def test_an_entry_that_would_give_no_tools_is_written_with_a_warning(
     cli: Cli, tmp_path: Path, away: str
-) -> None:  # fmt: skip
+) -> None:
     """The service is asked with the key that the agent would use; what is wrong is said, and what to do."""
     words = ("mcp", "install", "codex", "--settings", str(tmp_path / "config.toml"), "--yes", "--store")
     with serving(tmp_path) as service:
@@ -119,9 +119,12 @@ def test_files_are_made_where_clients_look(tmp_path: Path) -> None:
     env = {**os.environ, "CODEX_HOME": str(tmp_path / "codex")}
     for client in ("claude", "codex"):
         subprocess.run(
-            [*TESSERA, "mcp", "install", client, "--yes"], cwd=tmp_path, env=env, check=True,
+            [*TESSERA, "mcp", "install", client, "--yes"],
+            cwd=tmp_path,
+            env=env,
+            check=True,
             capture_output=True,
-        )  # fmt: skip
+        )
     made = json.loads((tmp_path / ".mcp.json").read_text())["mcpServers"]["tessera"]
     assert made["args"] == ["mcp", "stdio", "--short", "--store", str(tmp_path / "tessera.db")]
     assert tomllib.loads((tmp_path / "codex" / "config.toml").read_text())["mcp_servers"]["tessera"]
@@ -271,8 +274,12 @@ def test_the_short_form_over_stdio(tmp_path: Path, door: str) -> None:
         words, env = ["--store", url, "--short"], {"TESSERA_KEY": service.admin}
         empty = asyncio.run(_called(words, env, "claim", {"queue": "q", "worker": "w"}))
         assert empty.structured_content == {
-            "lease": None, "retry_after_seconds": 30, "leased": 0, "waiting": 0, "parked": 0,
-        }  # fmt: skip
+            "lease": None,
+            "retry_after_seconds": 30,
+            "leased": 0,
+            "waiting": 0,
+            "parked": 0,
+        }
         service.enqueue("q", brief={"long": "x" * 20_000})
         claimed = asyncio.run(_called(words, env, "claim", {"queue": "q", "worker": "w"}))
         lease = claimed.structured_content["lease"]
@@ -291,10 +298,13 @@ def test_a_cancelled_claim_over_stdio_leases_nothing(tmp_path: Path, door: str) 
         url = str(service.store) if door == "file" else f"http://127.0.0.1:{service.port}"
         bridge = stack.enter_context(
             subprocess.Popen(
-                [*TESSERA, "mcp", "stdio", "--store", url], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-                text=True, env={**os.environ, "TESSERA_KEY": service.admin},
+                [*TESSERA, "mcp", "stdio", "--store", url],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                text=True,
+                env={**os.environ, "TESSERA_KEY": service.admin},
             )
-        )  # fmt: skip
+        )
         assert bridge.stdin is not None
         assert bridge.stdout is not None
 

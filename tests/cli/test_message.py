@@ -143,8 +143,9 @@ def test_counting_what_is_certain(message: Message) -> None:
     """`--count` is a number, also over `--json`, or a refusal with nothing on standard output."""
     refused = message("sent", "h.alice", "--count", "--json", code=1)
     assert (refused.stdout, refused.stderr) == (
-        "", "error: incomplete_coverage: sent-message coverage is unavailable\n"
-    )  # fmt: skip
+        "",
+        "error: incomplete_coverage: sent-message coverage is unavailable\n",
+    )
     assert message("sent", "h.alice").stdout == "# 0 sent message(s) for h.alice (unavailable)\n"
     message("send", "h.bob", "--as", "h.alice", "-m", "x")
     assert message("sent", "h.alice", "--count", "--json").stdout == "1\n"

@@ -28,8 +28,13 @@ def test_a_disk_that_is_full(tmp_path: Path) -> None:
     """What the machine refuses is one line with a code, as what the store refuses is."""
     with (tmp_path / "out").open("wb") as file:
         process = subprocess.run(
-            LONG, stdout=file, stderr=subprocess.PIPE, text=True, check=False, env=BUFFERED,
+            LONG,
+            stdout=file,
+            stderr=subprocess.PIPE,
+            text=True,
+            check=False,
+            env=BUFFERED,
             preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (100, 100)),
-        )  # fmt: skip
+        )
     said = "error: internal: this machine refused: File too large\n"
     assert (process.returncode, process.stderr) == (1, said)

@@ -12,9 +12,14 @@ from tessera import TesseraError
 def test_define_gives_every_setting(cli) -> None:
     """Each setting of a queue has an option, and what is given comes back."""
     asked = dict(
-        heartbeat_seconds=5, miss_limit=2, lease_seconds=50, max_attempts=4, backoff_base_seconds=6,
-        backoff_cap_seconds=7, weight=8,
-    )  # fmt: skip
+        heartbeat_seconds=5,
+        miss_limit=2,
+        lease_seconds=50,
+        max_attempts=4,
+        backoff_base_seconds=6,
+        backoff_cap_seconds=7,
+        weight=8,
+    )
     options = [word for name, value in asked.items() for word in (f"--{name.replace('_', '-')}", str(value))]
 
     assert cli.json("queues", "define", "builds", *options, "--paused") == {
@@ -59,10 +64,19 @@ def test_a_store_that_is_not_there(cli, tmp_path) -> None:
     """
     path = tmp_path / "mistyped.db"
     for words in (
-        ("counts",), ("queues", "list"), ("tasks", "list"), ("events",), ("claim", "q", "--worker", "w"),
-        ("enqueue", "q", "k", "{}"), ("records", "list", "s"), ("feeds", "poll", "f"), ("keys", "list"),
-        ("work", "q", "--worker", "w", "--", "true"), ("objects", "list", "nouns"), ("jobs", "list"),
-    ):  # fmt: skip
+        ("counts",),
+        ("queues", "list"),
+        ("tasks", "list"),
+        ("events",),
+        ("claim", "q", "--worker", "w"),
+        ("enqueue", "q", "k", "{}"),
+        ("records", "list", "s"),
+        ("feeds", "poll", "f"),
+        ("keys", "list"),
+        ("work", "q", "--worker", "w", "--", "true"),
+        ("objects", "list", "nouns"),
+        ("jobs", "list"),
+    ):
         place = words.index("--") if "--" in words else len(words)
         refused = cli(*words[:place], "--store", str(path), *words[place:], code=1)
         assert f"not_found: there is no store at {path}" in refused.stderr
@@ -107,8 +121,16 @@ def test_issue_prints_what_http_answers_and_the_grant_beside_it(cli, store) -> N
     issued = cli.json("keys", "issue", "--name", "swarm")
 
     assert list(issued) == [
-        "key", "grant", "key_id", "name", "queues", "kinds", "effect_classes", "scopes", "expires_at",
-    ]  # fmt: skip
+        "key",
+        "grant",
+        "key_id",
+        "name",
+        "queues",
+        "kinds",
+        "effect_classes",
+        "scopes",
+        "expires_at",
+    ]
     assert issued["grant"] == cli.json("keys", "list")["keys"][0]
     assert issued["grant"].items() >= {name: issued[name] for name in list(issued)[2:]}.items()
     assert (issued["name"], issued["queues"], issued["kinds"]) == ("swarm", ["*"], ["*"])
@@ -119,9 +141,25 @@ def test_issue_prints_what_http_answers_and_the_grant_beside_it(cli, store) -> N
 def test_issue_narrows_a_key(cli) -> None:
     """Every part of a grant has an option that may be repeated."""
     issued = cli.json(
-        "keys", "issue", "--queue", "q", "--queue", "r", "--kind", "k", "--effect", "read",
-        "--effect", "write-internal", "--scope", "admin", "--scope", "store", "--days", "1",
-    )  # fmt: skip
+        "keys",
+        "issue",
+        "--queue",
+        "q",
+        "--queue",
+        "r",
+        "--kind",
+        "k",
+        "--effect",
+        "read",
+        "--effect",
+        "write-internal",
+        "--scope",
+        "admin",
+        "--scope",
+        "store",
+        "--days",
+        "1",
+    )
 
     assert (issued["queues"], issued["kinds"]) == (["q", "r"], ["k"])
     assert issued["effect_classes"] == ["read", "write-internal"]
@@ -198,11 +236,13 @@ def test_unknown_effect_is_wrong_usage(cli) -> None:
 @pytest.mark.parametrize(
     "command",
     [
-        ("claim", "reveiw", "--worker", "w"), ("enqueue", "reveiw", "k", "{}"), ("results", "reveiw"),
+        ("claim", "reveiw", "--worker", "w"),
+        ("enqueue", "reveiw", "k", "{}"),
+        ("results", "reveiw"),
         ("work", "reveiw", "--worker", "w", "--", "true"),
         ("enqueue-batch", "-", "--queue", "reveiw", "--kind", "k"),
     ],
-)  # fmt: skip
+)
 def test_a_mistyped_queue_is_answered_with_the_nearest(cli, store, command) -> None:
     """A queue that does not exist is refused as before, with the name that was likely meant."""
     store.define_queue("review")

@@ -40,12 +40,21 @@ def test_every_form_has_every_task(cli, store, ended, tmp_path) -> None:
     table = cli("results", "q").stdout.splitlines()
 
     assert listed[0] == {
-        "task_id": done, "title": "Page 0", "kind": "k", "state": "done", "requeued_as": None, "worker": "w1",
-        "output": {"pages": 12, "state": "é"}, "error": None, "brief": {"number": 0, "title": "A"},
-    }  # fmt: skip
+        "task_id": done,
+        "title": "Page 0",
+        "kind": "k",
+        "state": "done",
+        "requeued_as": None,
+        "worker": "w1",
+        "output": {"pages": 12, "state": "é"},
+        "error": None,
+        "brief": {"number": 0, "title": "A"},
+    }
     assert [(one["task_id"], one["state"], one["error"]) for one in listed[1:]] == [
-        (text, "done", None), (dead, "dead", "no"), (cancelled, "cancelled", "no longer needed"),
-    ]  # fmt: skip
+        (text, "done", None),
+        (dead, "dead", "no"),
+        (cancelled, "cancelled", "no longer needed"),
+    ]
     assert (rows[0]["pages"], rows[0]["output.state"], rows[0]["state"]) == ("12", "é", "done")
     assert [row["output"] for row in rows] == ["", "a\nb", "", ""]
     assert [row["requeued_as"] for row in rows] == ["", "", again, ""]

@@ -11,9 +11,9 @@ import pytest
 
 HEADER = ["Queue", "kind", "Task ID", "priority", "Depends on", "delay seconds", "thread", "due", "note"]
 ROWS = [
-    ["q", "k", "a", "5", "", "", "Grün; 1, \"x\"", "01/02/2024", ""],
+    ["q", "k", "a", "5", "", "", 'Grün; 1, "x"', "01/02/2024", ""],
     ["q", "k", "b", "-1", "a", "5m", "1.234", "", "two\nlines"],
-]  # fmt: skip
+]
 TASKS = [
     ("a", 5, [], {"thread": 'Grün; 1, "x"', "due": "01/02/2024"}),
     ("b", -1, ["a"], {"thread": "1.234", "note": "two\nlines"}),

@@ -22,9 +22,21 @@ def test_enqueue_passes_every_option_on(cli) -> None:
     """Each field of a task has its option."""
     first = cli.json("enqueue", "q", "k", "{}")["task_id"]
     cli(
-        "enqueue", "q", "k", '{"n": 1}', "--effect", "write-internal", "--priority", "-3", "--depends-on",
-        first, "--task-id", "mine", "--traceparent", f"00-{'a' * 32}-{'b' * 16}-01",
-    )  # fmt: skip
+        "enqueue",
+        "q",
+        "k",
+        '{"n": 1}',
+        "--effect",
+        "write-internal",
+        "--priority",
+        "-3",
+        "--depends-on",
+        first,
+        "--task-id",
+        "mine",
+        "--traceparent",
+        f"00-{'a' * 32}-{'b' * 16}-01",
+    )
 
     task = cli.json("tasks", "show", "mine")
 

@@ -35,7 +35,7 @@ class Terminal:
             [sys.executable, "-m", "tessera.cli.main", "top", "--store", url],
             env={**os.environ, "TERM": "xterm-256color", "COLUMNS": "100", "LINES": "30", **env},
             preexec_fn=self._belong,
-        )  # fmt: skip
+        )
 
     def _belong(self) -> None:
         """Make this the terminal of the process."""

@@ -60,9 +60,14 @@ print(json.dumps({
 
     seen = store.results(task_id)[0].output
     assert seen["env"] == {
-        "TESSERA_STORE": url, "TESSERA_TASK_ID": task_id, "TESSERA_FENCING_TOKEN": "1", "TESSERA_QUEUE": "q",
-        "TESSERA_KIND": "k", "TESSERA_WORKER": "w1", "TESSERA_ATTEMPT": "1",
-    }  # fmt: skip
+        "TESSERA_STORE": url,
+        "TESSERA_TASK_ID": task_id,
+        "TESSERA_FENCING_TOKEN": "1",
+        "TESSERA_QUEUE": "q",
+        "TESSERA_KIND": "k",
+        "TESSERA_WORKER": "w1",
+        "TESSERA_ATTEMPT": "1",
+    }
     assert seen["mode"] == "0o600"
     assert seen["lease"]["dependencies"][0]["output"] == {"n": 1}
     with pytest.raises(FileNotFoundError):

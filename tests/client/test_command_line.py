@@ -80,11 +80,31 @@ def test_a_program_works_for_a_service(run, service, key, tmp_path: Path) -> Non
     file.write_text(key)
     parks = f'{sys.executable} -m tessera.cli.main park "$TESSERA_TASK_ID" "$TESSERA_FENCING_TOKEN" why'
     worked = subprocess.run(
-        [sys.executable, "-m", "tessera.cli.main", "work", "work", "--worker", "w", "--once", "--store",
-         service.url, "--key-file", "key", "--", "sh", "-c", f"cd / && {parks}"],
-        cwd=tmp_path, env={**os.environ, "PYTHONWARNINGS": "error"}, capture_output=True, text=True,
-        check=False, timeout=60,
-    )  # fmt: skip
+        [
+            sys.executable,
+            "-m",
+            "tessera.cli.main",
+            "work",
+            "work",
+            "--worker",
+            "w",
+            "--once",
+            "--store",
+            service.url,
+            "--key-file",
+            "key",
+            "--",
+            "sh",
+            "-c",
+            f"cd / && {parks}",
+        ],
+        cwd=tmp_path,
+        env={**os.environ, "PYTHONWARNINGS": "error"},
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=60,
+    )
 
     assert worked.returncode == 0, worked.stderr
     assert worked.stderr.startswith(f"handed back by the command: {task_id} ")

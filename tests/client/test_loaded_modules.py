@@ -30,9 +30,12 @@ finally:
 def loaded(store: str, *command: str, **variables: str) -> tuple[set[str], set[str]]:
     """The slow modules and the features of Tessera that a command loads."""
     done = subprocess.run(
-        [sys.executable, "-c", TELLS, *command], stdout=subprocess.PIPE, text=True, check=True,
+        [sys.executable, "-c", TELLS, *command],
+        stdout=subprocess.PIPE,
+        text=True,
+        check=True,
         env={**os.environ, "TESSERA_STORE": store, **variables},
-    )  # fmt: skip
+    )
     modules = done.stdout.splitlines()[-1].split()
     features = {name.split(".")[1] for name in modules if name.count(".") > 1 and name.startswith("tessera.")}
     unwanted = SLOW | {"json"} if command[0] == "claim" else SLOW  # a claim is given no document to parse

@@ -26,10 +26,15 @@ def test_a_key_shows_itself_nowhere(service, caplog) -> None:
         nobody.counts()
 
     said = [
-        repr(client), repr(nobody), repr(client.door.wire), repr(vars(client.door.wire)),
-        repr(client.door.wire.request("counts", b"{}")), str(refusal.value), caplog.text,
+        repr(client),
+        repr(nobody),
+        repr(client.door.wire),
+        repr(vars(client.door.wire)),
+        repr(client.door.wire.request("counts", b"{}")),
+        str(refusal.value),
+        caplog.text,
         *("".join(traceback.format_exception(info.value)) for info in (refusal, gone)),
-    ]  # fmt: skip
+    ]
     assert service.url in said[0]
     assert [text for text in said if SECRET[:8] in text] == []
     assert repr(Key(SECRET)) == "Key(...)"

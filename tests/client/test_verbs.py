@@ -121,9 +121,14 @@ async def _documents_and_bytes(ask: Any, name: str) -> list[Any]:
     ]
     told.append([one.size for one in (await ask("list_objects", "nouns", name)).objects])
     told.append((await ask("put_record", "facts", name, {"n": None})).version)
-    told.append([one.version for one in await ask("put_records", [
-        {"store": "facts", "key": name, "value": None, "expected_version": 1}
-    ])])  # fmt: skip
+    told.append(
+        [
+            one.version
+            for one in await ask(
+                "put_records", [{"store": "facts", "key": name, "value": None, "expected_version": 1}]
+            )
+        ]
+    )
     told.append((await ask("get_record", "facts", name, 1)).value)
     told.append([one.value for one in (await ask("record_history", "facts", name)).versions])
     [found] = await ask("search_nouns", name, "facts")

@@ -26,9 +26,12 @@ TIMEOUT_SECONDS = 60
 def crashing_stories() -> Iterator[Callable[..., None]]:
     """Yield a function that takes a crash point and the arguments of `Story`, and runs it until it dies."""
     with subprocess.Popen(
-        [sys.executable, "-m", __name__], cwd=Path(__file__).parent.parent, text=True,
-        stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-    ) as server:  # fmt: skip
+        [sys.executable, "-m", __name__],
+        cwd=Path(__file__).parent.parent,
+        text=True,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+    ) as server:
 
         def die_at(point: str, *arguments: str) -> None:
             print(json.dumps([point, *arguments]), file=server.stdin, flush=True)

@@ -28,9 +28,14 @@ class Script:
     """A store, a clock that moves only when told, and what was answered so far."""
 
     def __init__(
-        self, store: str, answers: str, engine: str = "direct", *, later_us: int = 0,
+        self,
+        store: str,
+        answers: str,
+        engine: str = "direct",
+        *,
+        later_us: int = 0,
         reach: Callable[[str], None] | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.path = store
         self._answers = Path(answers)
         self.answers: dict[str, Any] = {}

@@ -228,9 +228,17 @@ class Story(Shelf):
         """A task of another store is imported, and done here."""
         store, at = self.store, "2026-01-01T00:00:00.000000Z"
         entry = dict(
-            type="task", task_id="moved", queue="other", kind="k", effect_class="read", priority=0,
-            state="leased", brief={"from": "elsewhere"}, created_at=at, updated_at=at,
-        )  # fmt: skip
+            type="task",
+            task_id="moved",
+            queue="other",
+            kind="k",
+            effect_class="read",
+            priority=0,
+            state="leased",
+            brief={"from": "elsewhere"},
+            created_at=at,
+            updated_at=at,
+        )
         self.step("import", lambda: store.import_entries([entry]).passed_over)
         self.step("end the import", lambda: store.import_entries([], finish=True).passed_over)
         self.finish("moved", queue="other")

@@ -54,32 +54,48 @@ def ending(path: str) -> dict[str, Any]:
             "counts": store.counts(recount=True).queues,
             "keys": sorted(key.name for key in keys if not key.revoked_at),
             "tasks": [
-                ("again" if t.requeued_from or ":now_" in t.task_id else t.task_id,
-                 t.state, t.attempts, t.failures, t.parks,
-                 t.fencing_token, t.parent_id, t.depth, t.depends_on, t.last_error, t.cancel_reason,
-                 position.get(t.requeued_from, t.requeued_from))
+                (
+                    "again" if t.requeued_from or ":now_" in t.task_id else t.task_id,
+                    t.state,
+                    t.attempts,
+                    t.failures,
+                    t.parks,
+                    t.fencing_token,
+                    t.parent_id,
+                    t.depth,
+                    t.depends_on,
+                    t.last_error,
+                    t.cancel_reason,
+                    position.get(t.requeued_from, t.requeued_from),
+                )
                 for t in tasks
             ],
             "jobs": [(job.job_id, job.status, job.usage, job.cost_usd) for job in store.jobs().jobs],
             "records": [
-                [(one.store, one.key, one.version, one.value)
-                 for record in store.list_records(name).records
-                 for one in store.record_history(name, record.key).versions]
-                for name in store.stores() if name != "negative.knowledge"
+                [
+                    (one.store, one.key, one.version, one.value)
+                    for record in store.list_records(name).records
+                    for one in store.record_history(name, record.key).versions
+                ]
+                for name in store.stores()
+                if name != "negative.knowledge"
             ],
             "nouns": [(one.ref, one.version) for one in store.search_nouns("k", limit=100)],
             "feeds": [(item.cursor, item.payload) for item in store.poll_feed("f").items],
             "buckets": store.buckets(),
             "objects": [
-                [(one.bucket, one.key, one.version, one.sha256, one.size)
-                 for one in store.object_history("b", meta.key).versions]
+                [
+                    (one.bucket, one.key, one.version, one.sha256, one.size)
+                    for one in store.object_history("b", meta.key).versions
+                ]
                 for meta in store.list_objects("b").objects
             ],
             "results": [
                 (one.idempotency_key, one.task_id, one.fencing_token, one.ok, one.output, one.error)
-                for t in tasks for one in store.results(t.task_id)
+                for t in tasks
+                for one in store.results(t.task_id)
             ],
-        }  # fmt: skip
+        }
 
 
 def walk() -> list[tuple[str, str]]:

@@ -140,7 +140,7 @@ def openai_body(cause: str) -> dict[str, object]:
         "429-quota": ("insufficient_quota", "You exceeded your current quota."),
         "500": (None, f"The server had an error. (Please include the request ID req_{uuid.uuid4().hex}.)"),
         "401": ("invalid_api_key", f"Incorrect API key provided: sk-proj-{'*' * 12}{token(4)}."),
-    }[cause]  # fmt: skip
+    }[cause]
     return {"error": {"message": message, "type": "error", "param": None, "code": code}}
 
 
@@ -203,8 +203,11 @@ def run(source: str, *arguments: str) -> str:
         argument = [] if arguments else ["".join(chance.choices(string.ascii_lowercase, k=6))]
         ran = subprocess.run(
             [sys.executable, *arguments, str(file), *argument],
-            cwd=directory, capture_output=True, text=True, check=False,
-        )  # fmt: skip
+            cwd=directory,
+            capture_output=True,
+            text=True,
+            check=False,
+        )
     assert ran.returncode != 0, source
     return ran.stderr or ran.stdout
 

@@ -94,9 +94,12 @@ def test_demo(tmp_path: Path) -> None:
     assert len(shown) == 4
     for line in shown:  # as pasted into a shell in which nothing is activated
         subprocess.run(
-            ["sh", "-c", line], cwd=tmp_path, check=True, stdout=subprocess.DEVNULL,
+            ["sh", "-c", line],
+            cwd=tmp_path,
+            check=True,
+            stdout=subprocess.DEVNULL,
             env={"PATH": "/usr/bin:/bin", "PYTHONPATH": os.environ.get("PYTHONPATH", "")},
-        )  # fmt: skip
+        )
 
 
 @pytest.mark.usefixtures("default_signals")

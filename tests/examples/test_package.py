@@ -55,8 +55,10 @@ def test_graph() -> None:
     ]
 
     assert graph(modules, "json")["edges"] == [
-        ["json", "json.decoder"], ["json", "json.encoder"], ["json.tool", "json.decoder"],
-    ]  # fmt: skip
+        ["json", "json.decoder"],
+        ["json", "json.encoder"],
+        ["json.tool", "json.decoder"],
+    ]
 
 
 def test_merge() -> None:

@@ -125,8 +125,11 @@ def test_shell_worker_says_how_it_is_used(arguments: list[str], key: str, said: 
     """Without its arguments or a key it names what is missing, and asks nobody."""
     ran = subprocess.run(
         ["sh", str(EXAMPLES / "shell_worker.sh"), *arguments],
-        env={**os.environ, "TESSERA_KEY": key}, capture_output=True, text=True, check=False,
-    )  # fmt: skip
+        env={**os.environ, "TESSERA_KEY": key},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
 
     assert ran.returncode != 0
     assert said in ran.stderr

@@ -21,10 +21,24 @@ SwarmOn = Callable[..., Any]
 def lease_on(kind: str, brief: dict[str, object], **more: object) -> Lease:
     """A lease as a worker gets it."""
     fields = dict(
-        task_id="t_1", queue="study", kind=kind, effect_class="read", priority=0, brief=brief, worker="w",
-        fencing_token=1, attempts=1, failures=0, parks=0, claimed_at="", expires_at="", hard_expires_at="",
-        heartbeat_seconds=1, parent_id=None, depth=0,
-    )  # fmt: skip
+        task_id="t_1",
+        queue="study",
+        kind=kind,
+        effect_class="read",
+        priority=0,
+        brief=brief,
+        worker="w",
+        fencing_token=1,
+        attempts=1,
+        failures=0,
+        parks=0,
+        claimed_at="",
+        expires_at="",
+        hard_expires_at="",
+        heartbeat_seconds=1,
+        parent_id=None,
+        depth=0,
+    )
     return Lease(**{**fields, **more})
 
 

@@ -26,9 +26,13 @@ class Scene:
 
     def __post_init__(self) -> None:
         self.store.define_queue(
-            self.queue, lease_seconds=3_600, heartbeat_seconds=600, miss_limit=6, backoff_base_seconds=0,
+            self.queue,
+            lease_seconds=3_600,
+            heartbeat_seconds=600,
+            miss_limit=6,
+            backoff_base_seconds=0,
             max_attempts=20,
-        )  # fmt: skip
+        )
 
     def id(self, name: str) -> str:
         """Return the id of a task."""

@@ -261,11 +261,13 @@ class RandomRun:
             or any(sum(name in other.uses for other in leased) >= at_once for name, at_once in limits)
             or any(other.locks_out(task) or task.locks_out(other) for other in leased)
             or any(
-                other.ranks_before(task) and other.locks_out(task) and other.kind in self.has_worker
+                other.ranks_before(task)
+                and other.locks_out(task)
+                and other.kind in self.has_worker
                 and not self.is_paused(other)
                 for other in self.ready.values()
             )
-        )  # fmt: skip
+        )
 
     def end(self) -> None:
         """End a lease in one of several ways."""

@@ -23,10 +23,17 @@ TOPIC = "0.0.4711"
 PAYER = "0.0.1002"
 NOON_US = 1_800_000_000_000_000
 IDS = dict(
-    claim_id="clm_00000001", workspace_id="ws_a", queue_id="mail", role_id="role_writer", task_id="t_1",
-    agent_id="agt_1", fencing_token=1, lease_seconds=600, idempotency_key="once",
+    claim_id="clm_00000001",
+    workspace_id="ws_a",
+    queue_id="mail",
+    role_id="role_writer",
+    task_id="t_1",
+    agent_id="agt_1",
+    fencing_token=1,
+    lease_seconds=600,
+    idempotency_key="once",
     created_at=rfc3339(NOON_US),
-)  # fmt: skip
+)
 
 
 def message(secret: bytes = SECRET, **ids: Any) -> bytes:
@@ -59,9 +66,13 @@ def chained(topic: Iterable[TopicMessage]) -> bool:
     previous = GENESIS
     for row in topic:
         previous = running_hash(
-            previous, entity(row.payer_account_id), entity(row.topic_id),
-            nanoseconds(row.consensus_timestamp), row.sequence_number, row.message,
-        )  # fmt: skip
+            previous,
+            entity(row.payer_account_id),
+            entity(row.topic_id),
+            nanoseconds(row.consensus_timestamp),
+            row.sequence_number,
+            row.message,
+        )
         if previous != row.running_hash:
             return False
     return True

@@ -111,16 +111,24 @@ class Network:
         topic.running_hash = running_hash(
             topic.running_hash, entity(payer), entity(topic_id), self.last_ns, number, message
         )
-        topic.rows.append({
-            "chunk_info": chunk, "consensus_timestamp": timestamp(self.last_ns),
-            "message": base64.b64encode(message).decode(), "payer_account_id": payer,
-            "running_hash": base64.b64encode(topic.running_hash).decode(), "running_hash_version": 3,
-            "sequence_number": number, "topic_id": topic_id,
-        })  # fmt: skip
+        topic.rows.append(
+            {
+                "chunk_info": chunk,
+                "consensus_timestamp": timestamp(self.last_ns),
+                "message": base64.b64encode(message).decode(),
+                "payer_account_id": payer,
+                "running_hash": base64.b64encode(topic.running_hash).decode(),
+                "running_hash_version": 3,
+                "sequence_number": number,
+                "topic_id": topic_id,
+            }
+        )
         return transaction_receipt_pb2.TransactionReceipt(
-            status=code("SUCCESS"), topicSequenceNumber=number, topicRunningHash=topic.running_hash,
+            status=code("SUCCESS"),
+            topicSequenceNumber=number,
+            topicRunningHash=topic.running_hash,
             topicRunningHashVersion=3,
-        )  # fmt: skip
+        )
 
     def take(self, request: Any) -> int:
         """A transaction, as a node takes it: the answer of its check before consensus."""

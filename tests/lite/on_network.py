@@ -49,10 +49,13 @@ def settings(network: Network, folder: Path, monkeypatch: pytest.MonkeyPatch) ->
         (folder / name).write_text(key.to_string_raw() + "\n")
     nodes = ",".join(f"{account}={place}" for place, account in network.nodes.items())
     for name, value in {
-        "LITE_LOG": "hedera", "HEDERA_NETWORK": nodes, "HEDERA_ACCOUNT": ACCOUNT,
-        "HEDERA_KEY_FILE": str(folder / "key"), "HEDERA_SUBMIT_KEY_FILE": str(folder / "submit"),
+        "LITE_LOG": "hedera",
+        "HEDERA_NETWORK": nodes,
+        "HEDERA_ACCOUNT": ACCOUNT,
+        "HEDERA_KEY_FILE": str(folder / "key"),
+        "HEDERA_SUBMIT_KEY_FILE": str(folder / "submit"),
         "LITE_MIRROR": network.mirror_url,
-    }.items():  # fmt: skip
+    }.items():
         monkeypatch.setenv(f"TESSERA_{name}", value)
 
 

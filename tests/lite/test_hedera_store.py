@@ -172,8 +172,12 @@ def test_what_a_network_lacks(
 ) -> None:
     """A name that is no network's, and nodes without a mirror, are refused by the variable's name."""
     (tmp_path / "key").write_text("11" * 32)
-    for name, value in (("LITE_LOG", "hedera"), ("HEDERA_ACCOUNT", "0.0.1002"),
-                        ("HEDERA_KEY_FILE", str(tmp_path / "key")), ("HEDERA_NETWORK", network)):  # fmt: skip
+    for name, value in (
+        ("LITE_LOG", "hedera"),
+        ("HEDERA_ACCOUNT", "0.0.1002"),
+        ("HEDERA_KEY_FILE", str(tmp_path / "key")),
+        ("HEDERA_NETWORK", network),
+    ):
         monkeypatch.setenv(f"TESSERA_{name}", value)
     with tessera.open(str(tmp_path / "store.db")) as store, pytest.raises(InvalidRequest, match=names):
         store.make_topic()

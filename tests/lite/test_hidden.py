@@ -117,9 +117,12 @@ def test_lists_and_numbers(town: Tessera) -> None:
     admin = town.as_key(town.issue_key(scopes=["admin"]).key)
     everything = ["drafts", "letters", "plain"]
     for key, names in (
-        (plain, ["plain"]), (agents_key(town), ["drafts"]), (agents_key(town, "ws_b"), ["letters"]),
-        (admin, everything), (town, everything),
-    ):  # fmt: skip
+        (plain, ["plain"]),
+        (agents_key(town), ["drafts"]),
+        (agents_key(town, "ws_b"), ["letters"]),
+        (admin, everything),
+        (town, everything),
+    ):
         counts = key.counts(recount=True)
         assert [queue.name for queue in key.queues()] == names
         assert sorted(counts.queues) == sorted(counts.recount) == names
@@ -167,9 +170,13 @@ def test_children_stay_in_the_workspace(town: Tessera) -> None:
     lease = won(town)
     part = {"title": "T", "brief": "B"}
     for child in (
-        {"brief": part, "queue": "plain"}, {"brief": part, "queue": "letters"}, {"brief": part, "kind": "k"},
-        {"brief": {}}, {"brief": {**part, "more": 1}}, {"brief": {"title": 1, "brief": "B"}},
-    ):  # fmt: skip
+        {"brief": part, "queue": "plain"},
+        {"brief": part, "queue": "letters"},
+        {"brief": part, "kind": "k"},
+        {"brief": {}},
+        {"brief": {**part, "more": 1}},
+        {"brief": {"title": 1, "brief": "B"}},
+    ):
         with pytest.raises(TesseraError) as refusal:
             town.split(task_id, lease.fencing_token, [child])
         assert refusal.value.code == "invalid_request"
@@ -198,9 +205,15 @@ def test_no_word_of_the_work_is_in_the_log(store: Tessera) -> None:
     ws, queue, agent = "ws_" + words[0], "q" + words[1], "agt_" + words[2]
     store.define_agent(ws, agent, [ROLE], [words[3]])
     task = put(
-        store, ws, queue, task_id=words[4], title=words[5], brief=words[6], input={words[7]: words[8]},
+        store,
+        ws,
+        queue,
+        task_id=words[4],
+        title=words[5],
+        brief=words[6],
+        input={words[7]: words[8]},
         required_capabilities=[words[3]],
-    )  # fmt: skip
+    )
     lease = agents_key(store, ws).claim_next(queue, agent, words[9])
     store.submit(task, lease.fencing_token, {"summary": words[10]}, words[11])
     with file_of(store) as file:

@@ -232,8 +232,9 @@ def test_those_who_meet_are_put_in_order(tmp_path: Path) -> None:
     engine.close()
 
     assert [[row.message for row in topic] for topic in topics] == [
-        [b"first", b"0", b"2", b"4", b"6"], [b"1", b"3", b"5", b"7"]
-    ]  # fmt: skip
+        [b"first", b"0", b"2", b"4", b"6"],
+        [b"1", b"3", b"5", b"7"],
+    ]
     assert all(chained(topic) for topic in topics)
     assert len({row.consensus_timestamp for topic in topics for row in topic}) == 9
     for number, (proof, rows) in enumerate(entered):

@@ -91,12 +91,25 @@ def test_a_message_has_one_form() -> None:
     fields = json.loads(right)
     first = b'{"type":"lite_claim_v1",'
     wrong = [
-        json.dumps(fields).encode(), b" " + right, right + b" ", right + b"\n", b"\xef\xbb\xbf" + right,
-        msgspec.json.encode(dict(sorted(fields.items()))), right.replace(first, first + first[1:]),
-        right.replace(b'"lite_claim_v1"', rb'"\u006cite_claim_v1"'), right.replace(b'":1,', b'":1.0,'), b"",
-        b"null", b"[]", b"{}", b"\xff", b"[" * 1_000, right[:-1], right + right,
+        json.dumps(fields).encode(),
+        b" " + right,
+        right + b" ",
+        right + b"\n",
+        b"\xef\xbb\xbf" + right,
+        msgspec.json.encode(dict(sorted(fields.items()))),
+        right.replace(first, first + first[1:]),
+        right.replace(b'"lite_claim_v1"', rb'"\u006cite_claim_v1"'),
+        right.replace(b'":1,', b'":1.0,'),
+        b"",
+        b"null",
+        b"[]",
+        b"{}",
+        b"\xff",
+        b"[" * 1_000,
+        right[:-1],
+        right + right,
         right[:-1] + b" " * (TOPIC_MESSAGE_BYTES_MAX - len(right)) + b"}",
-    ]  # fmt: skip
+    ]
 
     assert [one for one in wrong if decode(one) is not None] == []
     for name in fields:
@@ -106,10 +119,16 @@ def test_a_message_has_one_form() -> None:
 def test_the_longest_fits_one_chunk() -> None:
     """Ids of the greatest length and the greatest numbers stay below 1,024 bytes."""
     longest = message(
-        claim_id="clm_" + "f" * 40, workspace_id="w" * 128, queue_id="q" * 64, role_id="r" * 128,
-        task_id="t" * 128, agent_id="a" * 128, fencing_token=INTEGER_MAX, lease_seconds=INTEGER_MAX,
+        claim_id="clm_" + "f" * 40,
+        workspace_id="w" * 128,
+        queue_id="q" * 64,
+        role_id="r" * 128,
+        task_id="t" * 128,
+        agent_id="a" * 128,
+        fencing_token=INTEGER_MAX,
+        lease_seconds=INTEGER_MAX,
         idempotency_key="i" * 255,
-    )  # fmt: skip
+    )
 
     assert len(longest) < TOPIC_MESSAGE_BYTES_MAX
 

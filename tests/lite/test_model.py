@@ -18,9 +18,12 @@ from tessera.testing import World, temporary_store
 LONG = os.environ.get("TESSERA_LONG") == "1"
 AGENTS = st.sampled_from(["agt_ann", "agt_bob", "agt_cem"])
 SETTINGS = settings(
-    max_examples=200 if LONG else 12, stateful_step_count=60 if LONG else 35, deadline=None,
-    suppress_health_check=list(HealthCheck), derandomize=not LONG,
-)  # fmt: skip
+    max_examples=200 if LONG else 12,
+    stateful_step_count=60 if LONG else 35,
+    deadline=None,
+    suppress_health_check=list(HealthCheck),
+    derandomize=not LONG,
+)
 
 
 class Claims(RuleBasedStateMachine):

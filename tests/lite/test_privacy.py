@@ -34,11 +34,25 @@ NAME = SEED.map(lambda seed: _drawn(seed, "ghijklmnopqrstuvwxyz"))  # of a queue
 TEXT = st.tuples(SEED, st.text(max_size=40)).map(
     lambda pair: _drawn(pair[0], 'ab cd"ef\\gh\u00fc\u4e2dklmnopq') + pair[1]
 )
-SECRETS = st.fixed_dictionaries({
-    "workspace": WORD, "workspace_name": TEXT, "role": WORD, "role_name": TEXT, "agent": WORD,
-    "capability": NAME, "queue": NAME, "task": WORD, "title": TEXT, "brief": TEXT, "input_key": TEXT,
-    "input_value": TEXT, "idempotency_key": WORD, "output": TEXT, "error": TEXT,
-})  # fmt: skip
+SECRETS = st.fixed_dictionaries(
+    {
+        "workspace": WORD,
+        "workspace_name": TEXT,
+        "role": WORD,
+        "role_name": TEXT,
+        "agent": WORD,
+        "capability": NAME,
+        "queue": NAME,
+        "task": WORD,
+        "title": TEXT,
+        "brief": TEXT,
+        "input_key": TEXT,
+        "input_value": TEXT,
+        "idempotency_key": WORD,
+        "output": TEXT,
+        "error": TEXT,
+    }
+)
 PUBLIC = (b"lite_claim_v1", b"idempotency_sha256", b"fencing_token", b"lease_seconds", b"created_at")
 
 
@@ -52,8 +66,10 @@ def town() -> Iterator[Tessera]:
 def told_everything(store: Tessera, secret: dict[str, str]) -> str:
     """A workspace in which every field is a secret, and a claim won and handed in there; its topic."""
     number = next(_numbers)
-    ws, role, agent = (f"{kind}_x{secret[name]}{number}" for kind, name in
-                       (("ws", "workspace"), ("role", "role"), ("agt", "agent")))  # fmt: skip
+    ws, role, agent = (
+        f"{kind}_x{secret[name]}{number}"
+        for kind, name in (("ws", "workspace"), ("role", "role"), ("agt", "agent"))
+    )
     queue, task = f"q{secret['queue']}{number}", f"x{secret['task']}{number}"
     store.define_queue(queue)
     store.define_workspace(ws, secret["workspace_name"])
@@ -61,10 +77,15 @@ def told_everything(store: Tessera, secret: dict[str, str]) -> str:
     topic = store.define_role(ws, role, secret["role_name"]).topic_id
     store.define_agent(ws, agent, [role], [f"c{secret['capability']}"])
     store.define_lite_task(
-        workspace_id=ws, queue_id=queue, task_id=task, title=secret["title"], brief=secret["brief"],
-        input={secret["input_key"]: secret["input_value"]}, required_role_id=role,
+        workspace_id=ws,
+        queue_id=queue,
+        task_id=task,
+        title=secret["title"],
+        brief=secret["brief"],
+        input={secret["input_key"]: secret["input_value"]},
+        required_role_id=role,
         required_capabilities=[f"c{secret['capability']}"],
-    )  # fmt: skip
+    )
     won = store.claim_next(queue, agent, secret["idempotency_key"])
     assert won.status == "claimed"
     store.submit(task, won.fencing_token, secret["output"], task, ok=False, error=secret["error"])

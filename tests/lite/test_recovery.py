@@ -54,8 +54,10 @@ def test_left_before_its_message(store: Tessera, world: World) -> None:
     assert store.task(task_id).fencing_token == 1
     assert store.claim_next("drafts", "agt_ann", "once").fencing_token == 2
     assert [line.type for line in store.events(limit=1_000) if line.task_id == task_id] == [
-        "enqueued", "contest_voided", "claimed",
-    ]  # fmt: skip
+        "enqueued",
+        "contest_voided",
+        "claimed",
+    ]
     assert_sound(store)
 
 

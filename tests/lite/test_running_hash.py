@@ -20,9 +20,13 @@ VECTORS = msgspec.json.decode((Path(__file__).parent / "vectors.json").read_byte
 def test_rows_of_real_networks(row: TopicMessage) -> None:
     """The first message of a topic on a local and on the public network hashes to what the nodes answered."""
     found = running_hash(
-        GENESIS, entity(row.payer_account_id), entity(row.topic_id), nanoseconds(row.consensus_timestamp),
-        row.sequence_number, row.message,
-    )  # fmt: skip
+        GENESIS,
+        entity(row.payer_account_id),
+        entity(row.topic_id),
+        nanoseconds(row.consensus_timestamp),
+        row.sequence_number,
+        row.message,
+    )
 
     assert found == row.running_hash
 

@@ -71,15 +71,25 @@ def claims_of(topic: Rows) -> list[dict[str, Any]]:
         claim = decode(row.message)
         if claim is None or claim.workspace != FIELDS["workspace"] or claim.task == FIELDS["task"]:
             continue
-        claims.append({
-            "claim_id": claim.claim_id, "workspace_id": "ws_a", "queue_id": "mail", "role_id": "role_writer",
-            "agent_id": "agt_1", "task_id": "t_2" if claim.fencing_token == 1 else "t_3",
-            "fencing_token": claim.fencing_token, "lease_seconds": claim.lease_seconds,
-            "idempotency_sha256": "once", "state": "claimed" if claim.claim_id in won else "missed",
-            "topic_id": TOPIC,
-            "proof": {name: msgspec.to_builtins(row)[name] for name in
-                      ("topic_id", "sequence_number", "consensus_timestamp", "running_hash")},
-        })  # fmt: skip
+        claims.append(
+            {
+                "claim_id": claim.claim_id,
+                "workspace_id": "ws_a",
+                "queue_id": "mail",
+                "role_id": "role_writer",
+                "agent_id": "agt_1",
+                "task_id": "t_2" if claim.fencing_token == 1 else "t_3",
+                "fencing_token": claim.fencing_token,
+                "lease_seconds": claim.lease_seconds,
+                "idempotency_sha256": "once",
+                "state": "claimed" if claim.claim_id in won else "missed",
+                "topic_id": TOPIC,
+                "proof": {
+                    name: msgspec.to_builtins(row)[name]
+                    for name in ("topic_id", "sequence_number", "consensus_timestamp", "running_hash")
+                },
+            }
+        )
     return claims
 
 
@@ -159,8 +169,13 @@ def test_they_name_the_row(verifier: str, change: Callable[[Rows], Rows], row: i
 @pytest.mark.parametrize("verifier", COMMANDS)
 def test_claims_are_compared(verifier: str, tmp_path: Path) -> None:
     """With the store's claims each says who won what; with the workspace's secret it checks every id."""
-    topic = rows([message(task_id="t_2"), message(task_id="t_2", claim_id="clm_00000002"),
-                  message(task_id="t_3", claim_id="clm_00000003", fencing_token=2)])  # fmt: skip
+    topic = rows(
+        [
+            message(task_id="t_2"),
+            message(task_id="t_2", claim_id="clm_00000002"),
+            message(task_id="t_3", claim_id="clm_00000003", fencing_token=2),
+        ]
+    )
     claims, secret = tmp_path / "claims.json", tmp_path / "secret"
     secret.write_text(SECRET.hex() + "\n")
     listed = claims_of(topic)
@@ -190,7 +205,7 @@ def test_claims_are_compared(verifier: str, tmp_path: Path) -> None:
         (0, {"proof": {**listed[0]["proof"], "sequence_number": 9}}, "row 9 is missing"),
         (0, {"proof": {**listed[0]["proof"], "running_hash": "AA=="}}, "another running_hash than row 1"),
         (0, {"proof": {**listed[0]["proof"], **listed[2]["proof"]}}, "row 3 is not its message"),
-    ):  # fmt: skip
+    ):
         wrong = list(listed)
         wrong[place] = {**listed[place], **fields}
         line = verdict(wrong)
@@ -210,8 +225,12 @@ def test_late_claims_are_no_finding(verifier: str, tmp_path: Path) -> None:
     """A claim whose message came too late to count is no finding as missed or void, and one as claimed."""
     topic = rows([message(task_id="t_2"), message(task_id="t_2", claim_id="clm_00000002")])
     listed = claims_of(topic)
-    late = rows([message(task_id="t_2"), message(
-        task_id="t_2", claim_id="clm_00000002", created_at="2027-01-15T07:50:00.000000Z")])  # fmt: skip
+    late = rows(
+        [
+            message(task_id="t_2"),
+            message(task_id="t_2", claim_id="clm_00000002", created_at="2027-01-15T07:50:00.000000Z"),
+        ]
+    )
     listed[1]["proof"]["running_hash"] = b64encode(late[1].running_hash).decode()
     for state, code in (("missed", 0), ("void", 0), ("claimed", 1)):
         listed[1]["state"] = state
@@ -231,8 +250,9 @@ def test_a_kept_hash_must_be_there(verifier: str, tmp_path: Path) -> None:
     assert (code, longer.splitlines()[2]) == (0, "row 9 has the kept hash")
     code, shorter = said(verifier, tmp_path, LONG[:8], "--last-hash", kept)
     assert (code, shorter.splitlines()[-1]) == (
-        1, "FAILED row 9: the kept hash is of none so far: rows are missing at the end",
-    )  # fmt: skip
+        1,
+        "FAILED row 9: the kept hash is of none so far: rows are missing at the end",
+    )
 
 
 @pytest.mark.parametrize("verifier", COMMANDS)

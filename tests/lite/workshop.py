@@ -41,9 +41,13 @@ def put(store: Tessera, workspace_id: str = "ws_a", queue: str = "drafts", **fie
     """A task on the workspace's queue."""
     title, brief, given = SECRETS
     spec = dict(
-        workspace_id=workspace_id, queue_id=queue, title=title, brief=brief, input={"x": given},
+        workspace_id=workspace_id,
+        queue_id=queue,
+        title=title,
+        brief=brief,
+        input={"x": given},
         required_role_id=ROLE,
-    )  # fmt: skip
+    )
     return store.define_lite_task({**spec, **fields})
 
 

@@ -67,8 +67,13 @@ def repeated_key(sent: Sent) -> None:
     record = {**load(row(sent, 1)), "filename": OTHER, "ts": 1800000009999}
     sent.put(f"messages/{OTHER}.json", record)
     head = sent.head()
-    node = {"version": 1, "ordinal": head["count"] + 1, "previous": head["tip"], "filename": OTHER,
-            "rowDigest": sha(canonical(record))}  # fmt: skip
+    node = {
+        "version": 1,
+        "ordinal": head["count"] + 1,
+        "previous": head["tip"],
+        "filename": OTHER,
+        "rowDigest": sha(canonical(record)),
+    }
     sent.put_head(count=head["count"] + 1, tip=sent.put_node(node))
 
 
@@ -88,8 +93,13 @@ def in_flight(sent: Sent, *, upto: str) -> dict[str, object]:
     if upto in ("row", "node"):
         sent.put(f"messages/{OTHER}.json", record)
     head = sent.head()
-    following = {"version": 1, "ordinal": head["count"] + 1, "previous": head["tip"], "filename": OTHER,
-                 "rowDigest": sha(canonical(record))}  # fmt: skip
+    following = {
+        "version": 1,
+        "ordinal": head["count"] + 1,
+        "previous": head["tip"],
+        "filename": OTHER,
+        "rowDigest": sha(canonical(record)),
+    }
     if upto == "node":
         sent.put_node(following)
     return following

@@ -124,5 +124,8 @@ def run(
     return subprocess.run(
         [sys.executable, *python],
         env={**clean, "TESSERA_CATALOG": str(catalog), **extra, **env},
-        capture_output=True, text=True, timeout=60, check=False,
-    )  # fmt: skip
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )

@@ -34,9 +34,13 @@ def test_what_a_new_agent_gets(catalog: Path) -> None:
         r"[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}", agent.id or ""
     )
     assert json.loads((home / "agent.json").read_text()) == {
-        "id": agent.id, "host": "dev3", "identity": "ci.builder", "address": "ci.builder",
-        "name": "The builder", "retired": False,
-    }  # fmt: skip
+        "id": agent.id,
+        "host": "dev3",
+        "identity": "ci.builder",
+        "address": "ci.builder",
+        "name": "The builder",
+        "retired": False,
+    }
     assert sorted(path.name for path in (home / "resources").iterdir()) == ["archive", "inbox"]
     assert catalog.stat().st_mode & 0o777 == 0o700
 

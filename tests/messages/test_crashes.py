@@ -206,8 +206,9 @@ def test_killed_at_any_moment(mail: Mail, catalog: Path, alice: Sent, bob: Sent)
     chance = random.Random(20261130)
     told: list[str] = []
     for round_ in range(200 if LONG else 12):
-        with subprocess.Popen([sys.executable, "-c", SENDER, str(catalog), str(round_)],
-                              stdout=subprocess.PIPE, text=True) as process:  # fmt: skip
+        with subprocess.Popen(
+            [sys.executable, "-c", SENDER, str(catalog), str(round_)], stdout=subprocess.PIPE, text=True
+        ) as process:
             assert process.stdout is not None
             told += [process.stdout.readline().strip() for _ in range(chance.randrange(1, 4))]
             try:

@@ -23,7 +23,7 @@ from messages.damages import (
     in_flight,
     instead,
     row,
-)  # fmt: skip
+)
 from messages.ground import ALICE, BOB, Sent, load, run, snapshot
 from tessera.messages import Mail
 from tessera.messages.errors import LedgerDamaged
@@ -170,8 +170,13 @@ main.main(["message", "sent", "h.alice"])
 @pytest.mark.parametrize("place", ["lock", "row", "head", "folder", "home"])
 def test_what_may_not_be_read_is_no_empty_list(mail: Mail, ledger: Sent, place: str, catalog: Path) -> None:
     """Without the right to read, another user's command fails with an error, and prints no list."""
-    path = {"lock": ledger.path / ".lock", "row": row(ledger), "head": ledger.index,
-            "folder": ledger.folder("commits"), "home": ledger.path}[place]  # fmt: skip
+    path = {
+        "lock": ledger.path / ".lock",
+        "row": row(ledger),
+        "head": ledger.index,
+        "folder": ledger.folder("commits"),
+        "home": ledger.path,
+    }[place]
     for folder in (*catalog.rglob("*"), catalog, *catalog.parents):
         if folder.is_dir() and str(folder) != "/" and os.access(folder, os.W_OK) and "pytest" in str(folder):
             folder.chmod(0o755)

@@ -55,6 +55,14 @@ def test_the_steps_are_the_tables() -> None:
     assert steps == {pair for pair in PUBLICATION if pair[1] != "abandoned"}
     assert len(way) == len(steps)
     assert POINTS == [
-        "message.coverage", "message.pending", "message.active", "message.recipient", "message.row",
-        "message.node", "message.head", "message.key", "message.pending_cleanup", "message.active_cleanup",
-    ]  # fmt: skip
+        "message.coverage",
+        "message.pending",
+        "message.active",
+        "message.recipient",
+        "message.row",
+        "message.node",
+        "message.head",
+        "message.key",
+        "message.pending_cleanup",
+        "message.active_cleanup",
+    ]

@@ -45,10 +45,14 @@ def form_a(*reassigned: str) -> dict[str, object]:
 
 def form_b(reassigned: str) -> dict[str, object]:
     entry = {
-        "legacyBusIdentity": "h.twin", "keptByAgentId": "h.twin", "keptByPlane": "live",
-        "reassignedAgentId": reassigned, "reassignedHost": "h", "reassignedIdentity": "twin",
+        "legacyBusIdentity": "h.twin",
+        "keptByAgentId": "h.twin",
+        "keptByPlane": "live",
+        "reassignedAgentId": reassigned,
+        "reassignedHost": "h",
+        "reassignedIdentity": "twin",
         "reassignedPlane": "archived",
-    }  # fmt: skip
+    }
     return {"schema": "st2.agent-id-migration.v1", "migratedAtMs": 1, "reassigned": [entry]}
 
 
@@ -56,10 +60,19 @@ def old_row(sent: Sent, from_: str, to: str, key: str | None = None, body: str =
     """A whole ledger of version 1 with one row."""
     lines = f"idempotency-key: {key}\n" if key else ""
     row = {
-        "version": 1, "filename": OLD, "ts": 1_700_000_000_000, "from": from_, "to": to, "subject": None,
-        "inReplyTo": None, "tags": [], "priority": None, "idempotencyKey": key, "body": body,
+        "version": 1,
+        "filename": OLD,
+        "ts": 1_700_000_000_000,
+        "from": from_,
+        "to": to,
+        "subject": None,
+        "inReplyTo": None,
+        "tags": [],
+        "priority": None,
+        "idempotencyKey": key,
+        "body": body,
         "renderedMessage": f"---\nfrom: {from_}\n{lines}---\n{body}",
-    }  # fmt: skip
+    }
     digest = sha(canonical(row))
     sent.put(f"messages/{OLD}.json", row)
     tip = sent.put_node({"version": 1, "ordinal": 1, "previous": None, "filename": OLD, "rowDigest": digest})

@@ -81,8 +81,9 @@ def test_cut_after_a_death(
             notes_of(noted, catalog, monkeypatch)
         if dying.left > 0:
             break
-        notes = [tuple(rebased(part, catalog, before) for part in note)
-                 for note in dying.notes + living.notes]  # fmt: skip
+        notes = [
+            tuple(rebased(part, catalog, before) for part in note) for note in dying.notes + living.notes
+        ]
         for place in {len(notes), *(chance.randrange(len(dying.notes), len(notes)) for _ in range(3))}:
             cut(before, notes[:place], tmp_path / "left", chance)
         shutil.rmtree(catalog)
@@ -217,7 +218,13 @@ def test_the_order_of_what_is_made_durable(
     sent = "alice/resources/sent"
     pending = f"{sent}/pending/{sha(canonical(row))}.json"
     assert steps == [
-        pending, f"{sent}/active.json", "bob/resources/inbox/FILE", f"{sent}/messages/FILE.json",
-        f"{sent}/commits/{node}.json", f"{sent}/index.json", f"{sent}/keys/{alice.names('keys')[0]}",
-        pending, f"{sent}/active.json",
-    ]  # fmt: skip
+        pending,
+        f"{sent}/active.json",
+        "bob/resources/inbox/FILE",
+        f"{sent}/messages/FILE.json",
+        f"{sent}/commits/{node}.json",
+        f"{sent}/index.json",
+        f"{sent}/keys/{alice.names('keys')[0]}",
+        pending,
+        f"{sent}/active.json",
+    ]

@@ -55,8 +55,9 @@ def test_what_is_rendered_says_what_was_meant(
     except InvalidRequest:
         return
     clean = [tag.strip() for tag in tags]
-    text = message_text.render("h.a", body, from_id="id-1", subject=subject, in_reply_to=in_reply_to,
-                            tags=clean, idempotency_key=key)  # fmt: skip
+    text = message_text.render(
+        "h.a", body, from_id="id-1", subject=subject, in_reply_to=in_reply_to, tags=clean, idempotency_key=key
+    )
     says = message_text.parse(text)
 
     assert (says.from_, says.from_id) == ("h.a", "id-1")

@@ -26,11 +26,23 @@ def test_what_a_send_leaves(mail: Mail, alice: Sent, bob: Sent) -> None:
     a, b = (mail.find(one).agent.id for one in (ALICE, BOB))
     text = f"---\nfrom: h.alice\nfrom-id: {a}\nsubject: s\ntags: a, b\nidempotency-key: k\n---\nhello\n"
     row = {
-        "version": 2, "filename": filename, "ts": 1_800_000_000_000, "from": a, "to": b, "subject": "s",
-        "inReplyTo": None, "tags": ["a", "b"], "priority": None, "idempotencyKey": "k", "body": "hello\n",
-        "renderedMessage": text, "fromAddress": "h.alice", "toAddress": "h.bob", "fromKind": "agent",
+        "version": 2,
+        "filename": filename,
+        "ts": 1_800_000_000_000,
+        "from": a,
+        "to": b,
+        "subject": "s",
+        "inReplyTo": None,
+        "tags": ["a", "b"],
+        "priority": None,
+        "idempotencyKey": "k",
+        "body": "hello\n",
+        "renderedMessage": text,
+        "fromAddress": "h.alice",
+        "toAddress": "h.bob",
+        "fromKind": "agent",
         "toKind": "agent",
-    }  # fmt: skip
+    }
     node = {
         "version": 1,
         "ordinal": 1,
@@ -231,11 +243,30 @@ def test_sent_on_the_wire(mail: Mail, world: World) -> None:
     assert list(answer) == ["coverage", "messages"]
     assert answer["coverage"] == {"_tag": "since", "since": 1_800_000_000_000}
     assert answer["messages"] == [
-        {"filename": one, "ts": 1_800_000_000_000, "to": bob_id, "subject": "s", "inReplyTo": None,
-         "tags": [], "priority": None, "toAddress": "h.bob", "toKind": "agent"},
-        {"filename": two, "ts": 1_800_000_001_000, "to": carol_id, "subject": None, "inReplyTo": None,
-         "tags": [], "priority": None, "idempotencyKey": "k", "toAddress": "h.carol", "toKind": "agent"},
-    ]  # fmt: skip
+        {
+            "filename": one,
+            "ts": 1_800_000_000_000,
+            "to": bob_id,
+            "subject": "s",
+            "inReplyTo": None,
+            "tags": [],
+            "priority": None,
+            "toAddress": "h.bob",
+            "toKind": "agent",
+        },
+        {
+            "filename": two,
+            "ts": 1_800_000_001_000,
+            "to": carol_id,
+            "subject": None,
+            "inReplyTo": None,
+            "tags": [],
+            "priority": None,
+            "idempotencyKey": "k",
+            "toAddress": "h.carol",
+            "toKind": "agent",
+        },
+    ]
     assert [row.body for row in mail.sent(ALICE, include_body=True).messages] == ["one\n", "two\n"]
     assert [row.filename for row in mail.sent(ALICE, to=bob_id).messages] == [one]
     assert mail.sent(ALICE, to=BOB).messages == []

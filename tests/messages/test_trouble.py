@@ -39,9 +39,14 @@ def in_trouble(
 @pytest.mark.parametrize("keyed", [True, False], ids=["keyed", "unkeyed"])
 @pytest.mark.parametrize("trouble", TROUBLES)
 def test_at_every_change_of_the_disk(
-    mail: Mail, catalog: Path, alice: Sent, bob: Sent, monkeypatch: pytest.MonkeyPatch, trouble: str,
+    mail: Mail,
+    catalog: Path,
+    alice: Sent,
+    bob: Sent,
+    monkeypatch: pytest.MonkeyPatch,
+    trouble: str,
     keyed: bool,
-) -> None:  # fmt: skip
+) -> None:
     """Whichever call fails, the send says so or has succeeded, and the ledgers read meanwhile. The same send
     after the trouble goes on under the name that the first try gave it; the copies are the rows.
     """

@@ -18,12 +18,18 @@ EXEMPT = {
     "dismiss_alert": "only a running service with alert rules creates alerts, and dismissing changes no task",
     **dict.fromkeys(
         (
-            "claim_next", "claim_task", "recover_claims", "define_workspace", "define_role", "define_agent",
-            "assign_queue", "define_lite_task",
+            "claim_next",
+            "claim_task",
+            "recover_claims",
+            "define_workspace",
+            "define_role",
+            "define_agent",
+            "assign_queue",
+            "define_lite_task",
         ),
         "workspace tasks are claimed through an ordered log and have no limits, retention or export",
     ),
-}  # fmt: skip
+}
 
 # The runner imports through `import_lines`, which calls this operation.
 MODELLED = {*OPERATIONS, "import_entries"}

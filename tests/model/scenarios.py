@@ -55,11 +55,23 @@ class History(Generator):
 
     def _scenarios(self) -> Calls:
         scenarios: list[Callable[[], Calls]] = [
-            self.failed_fan_in, self.failed_parent, self.failed_child, self.failed_chain,
-            self.cancelled_family, self.requeued_twice, self.needed_dead_task, self.key_taken_over,
-            self.wide_lock, self.full_account, self.expired_inputs, self.overlapping_schedule,
-            self.deep_split, self.many_jobs, self.repeated_requests, self.undone_edit,
-        ]  # fmt: skip
+            self.failed_fan_in,
+            self.failed_parent,
+            self.failed_child,
+            self.failed_chain,
+            self.cancelled_family,
+            self.requeued_twice,
+            self.needed_dead_task,
+            self.key_taken_over,
+            self.wide_lock,
+            self.full_account,
+            self.expired_inputs,
+            self.overlapping_schedule,
+            self.deep_split,
+            self.many_jobs,
+            self.repeated_requests,
+            self.undone_edit,
+        ]
         while True:
             for scenario in self.random.sample(scenarios, len(scenarios)):
                 yield from scenario()

@@ -134,9 +134,7 @@ class Files(RuleBasedStateMachine):
             sha256 = known[place - 1][0]
             body = self.blobs[sha256]
             beyond = start is not None and start >= len(body) and start > 0
-            code = (
-                "range_not_satisfiable" if beyond else "unavailable" if sha256 in self.damaged else None
-            )  # fmt: skip
+            code = "range_not_satisfiable" if beyond else "unavailable" if sha256 in self.damaged else None
         answer = self.refused(code, lambda: self.store.get_object(bucket, key, version, start=start))
         assert answer is None or answer == body[start:]
 

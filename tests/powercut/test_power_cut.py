@@ -127,9 +127,11 @@ async def swarm(path: str, story: Story) -> None:
                 story.answered(("claim", lease))
                 key = f"{lease.task_id}:{lease.fencing_token}"
                 done = Submit(
-                    task_id=lease.task_id, fencing_token=lease.fencing_token, idempotency_key=key,
+                    task_id=lease.task_id,
+                    fencing_token=lease.fencing_token,
+                    idempotency_key=key,
                     ok=number != 3,
-                )  # fmt: skip
+                )
                 await ask("submit", done)
             if number == 2:
                 with pytest.raises(TesseraError):

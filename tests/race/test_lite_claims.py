@@ -79,9 +79,13 @@ def chain_breaks(rows: list[Any]) -> list[int]:
     broken, previous = [], GENESIS
     for number, row in enumerate(rows, 1):
         previous = running_hash(
-            previous, entity(row.payer_account_id), entity(row.topic_id),
-            nanoseconds(row.consensus_timestamp), row.sequence_number, row.message,
-        )  # fmt: skip
+            previous,
+            entity(row.payer_account_id),
+            entity(row.topic_id),
+            nanoseconds(row.consensus_timestamp),
+            row.sequence_number,
+            row.message,
+        )
         if row.sequence_number != number or previous != row.running_hash:
             broken.append(number)
     return broken

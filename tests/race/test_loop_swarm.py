@@ -57,8 +57,20 @@ class Caller:
 
     async def live(self) -> None:
         """Do one thing after the other; being told no is part of it."""
-        acts = (self.enqueue, self.claim, self.claim, self.hand_in, self.hand_in, self.split, self.park,
-                self.resume, self.release, self.cancel, self.heartbeat, self.break_something)  # fmt: skip
+        acts = (
+            self.enqueue,
+            self.claim,
+            self.claim,
+            self.hand_in,
+            self.hand_in,
+            self.split,
+            self.park,
+            self.resume,
+            self.release,
+            self.cancel,
+            self.heartbeat,
+            self.break_something,
+        )
         for _ in range(ACTS):
             with suppress(StaleLease, InvalidState):
                 await self.chance.choice(acts)()
@@ -85,8 +97,13 @@ class Caller:
             return
         lease = self.leases.pop(self.chance.randrange(len(self.leases)))
         key = f"{lease.task_id}:{lease.fencing_token}"
-        ask = dict(task_id=lease.task_id, fencing_token=lease.fencing_token, output={"by": self.name},
-                   ok=self.chance.random() < 0.8, idempotency_key=key)  # fmt: skip
+        ask = dict(
+            task_id=lease.task_id,
+            fencing_token=lease.fencing_token,
+            output={"by": self.name},
+            ok=self.chance.random() < 0.8,
+            idempotency_key=key,
+        )
         receipt = await self.ask("submit", **ask)
         again = await self.ask("submit_batch", submits=[ask])
         assert again.results[0].replayed
@@ -96,8 +113,12 @@ class Caller:
     async def split(self) -> None:
         if self.leases and self.leases[-1].depth < 2:
             lease = self.leases.pop()
-            await self.ask("split", task_id=lease.task_id, fencing_token=lease.fencing_token,
-                           children=[{"brief": {}}, {"brief": {}, "after": [0]}])  # fmt: skip
+            await self.ask(
+                "split",
+                task_id=lease.task_id,
+                fencing_token=lease.fencing_token,
+                children=[{"brief": {}}, {"brief": {}, "after": [0]}],
+            )
 
     async def park(self) -> None:
         if self.leases:

@@ -149,8 +149,10 @@ def test_a_catalog_of_messages(released: Path) -> None:
         mail.reply("dev4.reviewer", first.filename, "one more")
         assert isinstance(mail.sent("dev3.maker").coverage, Since)
         assert [row.body for row in mail.sent("dev3.maker", include_body=True).messages] == [
-            "naïve 🙂\n", "second\n", "cut off\n"
-        ]  # fmt: skip
+            "naïve 🙂\n",
+            "second\n",
+            "cut off\n",
+        ]
         assert all(report.ok for report in mail.verify())
 
 

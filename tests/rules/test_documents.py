@@ -113,9 +113,15 @@ def test_damage_here_and_there_is_passed_over() -> None:
     assert of_bytes(b"\xef\xbb\xbfmarked").title == "marked"
 
 
-@pytest.mark.parametrize(("charset", "codec"), [
-    ("shift_jis", "shift_jis"), ('"EUC-JP"', "euc_jp"), ("ms932", "cp932"), ("utf-16le", "utf-16-le"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("charset", "codec"),
+    [
+        ("shift_jis", "shift_jis"),
+        ('"EUC-JP"', "euc_jp"),
+        ("ms932", "cp932"),
+        ("utf-16le", "utf-16-le"),
+    ],
+)
 def test_a_declared_character_set_is_believed(charset: str, codec: str) -> None:
     """Text in another character set than UTF-8 is told if its type declares the set, by its key if not."""
     data = "署名鍵\n毎月更新する".encode(codec)

@@ -57,9 +57,13 @@ def test_some_schemas_make_no_form(schema: Any) -> None:
 
 @pytest.mark.parametrize(
     ("schema", "given", "value"),
-    [({"type": "boolean"}, "false", False), ({"type": "integer"}, " 7 ", 7), ({"enum": ["x"]}, '"x"', "x"),
-     ({"type": "string"}, "a\r\nb", "a\nb")],
-)  # fmt: skip
+    [
+        ({"type": "boolean"}, "false", False),
+        ({"type": "integer"}, " 7 ", 7),
+        ({"enum": ["x"]}, '"x"', "x"),
+        ({"type": "string"}, "a\r\nb", "a\nb"),
+    ],
+)
 def test_one_simple_value_is_a_form(schema: Any, given: str, value: Any) -> None:
     """A schema of one simple value makes one field, which is the input."""
     fields = fields_of(json.dumps(schema))
@@ -71,13 +75,25 @@ def test_one_simple_value_is_a_form(schema: Any, given: str, value: Any) -> None
 def test_what_is_filled_in_is_the_input() -> None:
     """Each field gives a value of its type, by its property's name; empty ones are left out."""
     fields = form(
-        a={"type": "string"}, b={"type": "integer"}, c={"type": "number"}, d={"type": "boolean"},
-        e={"enum": [None, "x"]}, f={"type": "array", "items": {"enum": [1, 2]}}, g={}, h={"type": "string"},
-    )  # fmt: skip
+        a={"type": "string"},
+        b={"type": "integer"},
+        c={"type": "number"},
+        d={"type": "boolean"},
+        e={"enum": [None, "x"]},
+        f={"type": "array", "items": {"enum": [1, 2]}},
+        g={},
+        h={"type": "string"},
+    )
 
     assert filled(fields, "1", "-3", "1.5e3", "true", "null", ["1", "2"], '{"k": []}', "") == {
-        "a": "1", "b": -3, "c": 1500.0, "d": True, "e": None, "f": [1, 2], "g": {"k": []},
-    }  # fmt: skip
+        "a": "1",
+        "b": -3,
+        "c": 1500.0,
+        "d": True,
+        "e": None,
+        "f": [1, 2],
+        "g": {"k": []},
+    }
 
 
 @pytest.mark.parametrize(
@@ -118,9 +134,16 @@ def test_a_field_tells_what_its_property_says() -> None:
     """Title, description, default and bounds of a property are its field's; what is no text or number there
     is nothing.
     """
-    (told,) = form(p={
-        "type": "integer", "title": "T", "description": "D", "default": 3, "minimum": 1, "maximum": 9,
-    })  # fmt: skip
+    (told,) = form(
+        p={
+            "type": "integer",
+            "title": "T",
+            "description": "D",
+            "default": 3,
+            "minimum": 1,
+            "maximum": 9,
+        }
+    )
     (strange,) = form(p={"type": "string", "title": 5, "description": [], "maxLength": 10, "default": "d"})
 
     assert (told.label, told.help, told.initial, told.low, told.high) == ("T", "D", "3", "1", "9")

@@ -33,8 +33,11 @@ def verdict(rule: Callable[..., Any], *args: Any) -> type[TesseraError] | None:
 def test_the_effect_classes_rank_as_specified() -> None:
     """From the narrowest to the broadest: read, write-internal, write-repo, public."""
     assert [EFFECT_CLASSES[rank] for rank in (READ, INTERNAL, REPO, PUBLIC)] == [
-        "read", "write-internal", "write-repo", "public",
-    ]  # fmt: skip
+        "read",
+        "write-internal",
+        "write-repo",
+        "public",
+    ]
     assert {name: rank for rank, name in enumerate(EFFECT_CLASSES)} == EFFECT_RANK
 
 
@@ -45,8 +48,12 @@ def test_who_a_grant_makes() -> None:
     assert caller == Caller("k_9", None, frozenset({"k"}), frozenset({READ, PUBLIC}), frozenset({"admin"}))
     assert caller.admin
     assert (OWNER.key_id, OWNER.queues, OWNER.kinds, OWNER.effects, OWNER.admin) == (
-        None, None, None, None, True,
-    )  # fmt: skip
+        None,
+        None,
+        None,
+        None,
+        True,
+    )
 
 
 @pytest.mark.parametrize(
@@ -76,11 +83,17 @@ def test_effect_classes(caller: Caller, effect: int) -> None:
 def test_admins_and_the_owner() -> None:
     """What operators do needs the scope; what only the owner does needs no key at all."""
     assert [verdict(grants.is_admin, one) for one in (PLAIN, WIDE, ADMIN, CHIEF, OWNER)] == [
-        ScopeDenied, ScopeDenied, None, None, None,
-    ]  # fmt: skip
+        ScopeDenied,
+        ScopeDenied,
+        None,
+        None,
+        None,
+    ]
     assert [verdict(grants.is_owner, one) for one in (PLAIN, CHIEF, OWNER)] == [
-        ScopeDenied, ScopeDenied, None,
-    ]  # fmt: skip
+        ScopeDenied,
+        ScopeDenied,
+        None,
+    ]
 
 
 @pytest.mark.parametrize(

@@ -19,10 +19,18 @@ def test_leased() -> None:
     """A ready task is held: a token and an attempt more, the deadlines set, its delay forgotten."""
     before = a_task(fencing_token=3, attempts=3, failures=1, not_before=NOW - 1)
     assert changed(before, transitions.leased(before, a_queue(), NOW, "w", "k_1", "i")) == {
-        **TOUCHED, "state": LEASED, "fencing_token": 4, "attempts": 4, "not_before": None, "worker": "w",
-        "key_id": "k_1", "claim_key": "i", "claimed_at": NOW, "expires_at": NOW + 180 * SECOND,
+        **TOUCHED,
+        "state": LEASED,
+        "fencing_token": 4,
+        "attempts": 4,
+        "not_before": None,
+        "worker": "w",
+        "key_id": "k_1",
+        "claim_key": "i",
+        "claimed_at": NOW,
+        "expires_at": NOW + 180 * SECOND,
         "hard_expires_at": NOW + 600 * SECOND,
-    }  # fmt: skip
+    }
 
 
 def test_leased_by_the_owner() -> None:
@@ -44,9 +52,12 @@ def test_renewed() -> None:
     before = a_leased_task()
     later = NOW + 100 * SECOND
     assert changed(before, transitions.renewed(before, a_queue(), later)) == {
-        **TOUCHED, "updated_at": later, "fencing_token": before.fencing_token + 1,
-        "expires_at": later + 180 * SECOND, "hard_expires_at": later + 600 * SECOND,
-    }  # fmt: skip
+        **TOUCHED,
+        "updated_at": later,
+        "fencing_token": before.fencing_token + 1,
+        "expires_at": later + 180 * SECOND,
+        "hard_expires_at": later + 600 * SECOND,
+    }
     ends = a_leased_task(cancel_at=later + 50 * SECOND)
     assert transitions.renewed(ends, a_queue(), later).hard_expires_at == later + 50 * SECOND
 
@@ -55,8 +66,9 @@ def test_edited() -> None:
     """Other terms change nothing but themselves; another start moves a ready task's timer, too."""
     same = {"queue": 1, "not_before": None, "cancel_at": None}
     assert changed(a_task(), transitions.edited(a_task(), NOW, priority=5, **same)) == {
-        "revision": 5, "priority": 5
-    }  # fmt: skip
+        "revision": 5,
+        "priority": 5,
+    }
     later = transitions.edited(a_task(), NOW, priority=0, **{**same, "not_before": NOW + 9})
     assert changed(a_task(), later) == {**TOUCHED, "not_before": NOW + 9, "due": NOW + 9}
 
@@ -66,10 +78,17 @@ def test_won() -> None:
     before = a_task(fencing_token=3, attempts=3, not_before=NOW - 1, requirement=7)
     after = transitions.won(before, NOW, "agt_a", "k_1", 400)
     assert changed(before, after) == {
-        **TOUCHED, "state": LEASED, "fencing_token": 4, "attempts": 4, "not_before": None, "worker": "agt_a",
-        "key_id": "k_1", "claimed_at": NOW, "expires_at": NOW + 400 * SECOND,
+        **TOUCHED,
+        "state": LEASED,
+        "fencing_token": 4,
+        "attempts": 4,
+        "not_before": None,
+        "worker": "agt_a",
+        "key_id": "k_1",
+        "claimed_at": NOW,
+        "expires_at": NOW + 400 * SECOND,
         "hard_expires_at": NOW + 400 * SECOND,
-    }  # fmt: skip
+    }
     assert transitions.extended(after, a_queue(), NOW).expires_at == NOW + 400 * SECOND
 
 
@@ -92,9 +111,14 @@ def test_failed_and_tried_again(failures: int, ceiling: int, u: float) -> None:
     before = a_leased_task(failures=failures)
     start = NOW + int(ceiling * u * SECOND)
     assert changed(before, transitions.failed(before, a_queue(), NOW, u, "why")) == {
-        **TOUCHED, **NO_LEASE, "state": READY, "failures": failures + 1, "last_error": "why", "due": start,
+        **TOUCHED,
+        **NO_LEASE,
+        "state": READY,
+        "failures": failures + 1,
+        "last_error": "why",
+        "due": start,
         "not_before": start,
-    }  # fmt: skip
+    }
 
 
 def test_failed_without_a_backoff() -> None:
@@ -109,8 +133,12 @@ def test_failed_for_the_last_time(failures: int, attempts: int) -> None:
     """At the last attempt, or beyond a limit that was lowered, a failure is the end."""
     before = a_leased_task(failures=failures)
     assert changed(before, transitions.failed(before, a_queue(max_attempts=attempts), NOW, 1.0, "why")) == {
-        **TOUCHED, **NO_LEASE, "state": DEAD, "failures": failures + 1, "last_error": "why",
-    }  # fmt: skip
+        **TOUCHED,
+        **NO_LEASE,
+        "state": DEAD,
+        "failures": failures + 1,
+        "last_error": "why",
+    }
 
 
 @pytest.mark.parametrize(("delay", "start"), [(0, None), (1e-9, None), (1.5, NOW + 1_500_000)])
@@ -119,8 +147,11 @@ def test_released(delay: float, start: int | None) -> None:
     before = a_leased_task(failures=1, last_error="before", due=None, not_before=None)
     delayed = {} if start is None else {"due": start, "not_before": start}
     assert changed(before, transitions.released(before, NOW, delay)) == {
-        **TOUCHED, **NO_LEASE, "state": READY, **delayed,
-    }  # fmt: skip
+        **TOUCHED,
+        **NO_LEASE,
+        "state": READY,
+        **delayed,
+    }
 
 
 @pytest.mark.parametrize(("within", "due"), [(None, {}), (60, {"due": NOW + 60 * SECOND})])
@@ -128,18 +159,28 @@ def test_parked(within: float | None, due: dict[str, int]) -> None:
     """A park counts itself, says why and whose it is, and wakes when told; no failure is counted."""
     before = a_leased_task(parks=2)
     assert changed(before, transitions.parked(before, NOW, "why", "k_1", within)) == {
-        **TOUCHED, **NO_LEASE, **due, "state": WAITING, "wait_reason": INPUT, "parks": 3,
-        "park_reason": "why", "parked_by": "k_1",
-    }  # fmt: skip
+        **TOUCHED,
+        **NO_LEASE,
+        **due,
+        "state": WAITING,
+        "wait_reason": INPUT,
+        "parks": 3,
+        "park_reason": "why",
+        "parked_by": "k_1",
+    }
 
 
 def test_split() -> None:
     """A split waits for its new children, and counts all that it ever had."""
     before = a_leased_task(children=2)
     assert changed(before, transitions.split(before, NOW, 3)) == {
-        **TOUCHED, **NO_LEASE, "state": WAITING, "wait_reason": CHILDREN, "pending_children": 3,
+        **TOUCHED,
+        **NO_LEASE,
+        "state": WAITING,
+        "wait_reason": CHILDREN,
+        "pending_children": 3,
         "children": 5,
-    }  # fmt: skip
+    }
 
 
 WAITS = [
@@ -180,8 +221,13 @@ def test_started(not_before: int | None, due: int | None) -> None:
         wait_reason=INPUT, park_reason="why", parked_by="k_1", due=NOW - 5, not_before=not_before
     )
     assert changed(before, transitions.started(before, NOW)) == {
-        **TOUCHED, "state": READY, "wait_reason": None, "park_reason": None, "parked_by": None, "due": due,
-    }  # fmt: skip
+        **TOUCHED,
+        "state": READY,
+        "wait_reason": None,
+        "park_reason": None,
+        "parked_by": None,
+        "due": due,
+    }
 
 
 ENDING: list[tuple[TaskRow, dict[str, Any]]] = [
@@ -199,8 +245,11 @@ ENDING: list[tuple[TaskRow, dict[str, Any]]] = [
 def test_cancelled(before: TaskRow, cleared: dict[str, Any]) -> None:
     """A cancelled task has no lease, no wait and nothing due; what it counted stays as it was."""
     assert changed(before, transitions.cancelled(before, NOW, "no more")) == {
-        **TOUCHED, **cleared, "state": CANCELLED, "cancel_reason": "no more",
-    }  # fmt: skip
+        **TOUCHED,
+        **cleared,
+        "state": CANCELLED,
+        "cancel_reason": "no more",
+    }
 
 
 def test_dismissed() -> None:
@@ -215,8 +264,10 @@ def test_unreadable() -> None:
     """A task that cannot be handed out is dead without a failure of anybody's."""
     before = a_task(failures=1)
     assert changed(before, transitions.unreadable(before, NOW, "damaged")) == {
-        **TOUCHED, "state": DEAD, "last_error": "damaged",
-    }  # fmt: skip
+        **TOUCHED,
+        "state": DEAD,
+        "last_error": "damaged",
+    }
 
 
 @pytest.mark.parametrize(

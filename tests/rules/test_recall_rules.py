@@ -48,12 +48,24 @@ def test_what_will_do() -> None:
     """
     loose = index_words.loosened(index_words.phrases("red 東京都 都"))
     assert [(one.asked, one.begins) for one in loose] == [
-        ("red", False), ("東京", False), ("京都", False), ("都", True)
-    ]  # fmt: skip
+        ("red", False),
+        ("東京", False),
+        ("京都", False),
+        ("都", True),
+    ]
     loose = index_words.loosened(index_words.phrases("src/queue.py:12 (keys a-b title:keys"))
     assert [one.asked for one in loose] == [
-        "src/queue.py:12", "src", "queue", "py", "12", "(keys", "a-b", "title:keys", "title", "keys"
-    ]  # fmt: skip
+        "src/queue.py:12",
+        "src",
+        "queue",
+        "py",
+        "12",
+        "(keys",
+        "a-b",
+        "title:keys",
+        "title",
+        "keys",
+    ]
     assert len(index_words.loosened(index_words.phrases("東京都庁" * 1_000))) <= 48
 
 
@@ -165,9 +177,11 @@ def test_what_is_a_reflex(value: Any, trigger: str | None) -> None:
     [
         ({"kind": "Build", "last_error": "No  space"}, "build\nno space\nthe brief"),
         ({"kind": "build", "last_error": None}, "build\n\nthe brief"),
-        ({"kind": 1}, None), ("x", None), (None, None),
+        ({"kind": 1}, None),
+        ("x", None),
+        (None, None),
     ],
-)  # fmt: skip
+)
 def test_what_a_tombstone_warns_of(value: Any, text: str | None) -> None:
     """Its kind, its error and its task's brief, a line each."""
     assert similarity.dead_end_of(value, "The BRIEF") == text

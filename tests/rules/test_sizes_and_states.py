@@ -55,8 +55,11 @@ def test_every_transition_has_its_events() -> None:
     assert set(announced) <= set(EVENT_TYPES)
     by_event = {event: {end for (_, end), events in TASK.items() if event in events} for event in announced}
     assert {event for event, ends in by_event.items() if len(ends) > 1} == {
-        "enqueued", "requeued", "resumed", "park_expired",
-    }  # fmt: skip
+        "enqueued",
+        "requeued",
+        "resumed",
+        "park_expired",
+    }
 
 
 def test_what_is_stored_by_position_keeps_it() -> None:

@@ -20,9 +20,13 @@ def test_how_long_a_request_waits() -> None:
 
 @pytest.mark.parametrize(
     ("answer", "enough"),
-    [(Empty(retry_after_seconds=1), False), (FeedPage("f", [], 0), False),
-     (FeedPage("f", [FeedItem(1, 1, "now")], 1), True), ("anything else", True)],
-)  # fmt: skip
+    [
+        (Empty(retry_after_seconds=1), False),
+        (FeedPage("f", [], 0), False),
+        (FeedPage("f", [FeedItem(1, 1, "now")], 1), True),
+        ("anything else", True),
+    ],
+)
 def test_what_was_waited_for(answer: object, enough: bool) -> None:
     """No work and no items are waited out; whatever else is answered is what was waited for."""
     assert waitable.is_enough(answer) is enough

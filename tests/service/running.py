@@ -58,9 +58,15 @@ class Running:
     seen: list[bytes] = field(default_factory=list)  # every answer's head and body
 
     def call(
-        self, method: str, path: str, body: Any = None, *, key: str | None = "admin",
-        headers: Mapping[str, str] | None = None, timeout: float = 40,
-    ) -> Reply:  # fmt: skip
+        self,
+        method: str,
+        path: str,
+        body: Any = None,
+        *,
+        key: str | None = "admin",
+        headers: Mapping[str, str] | None = None,
+        timeout: float = 40,
+    ) -> Reply:
         """One request on a connection of its own. A body that is no bytes is sent as JSON."""
         connection = http.client.HTTPConnection(HOST, self.port, timeout=timeout)
         try:
@@ -69,9 +75,15 @@ class Running:
             connection.close()
 
     def on(
-        self, connection: http.client.HTTPConnection, method: str, path: str, body: Any = None, *,
-        key: str | None = "admin", headers: Mapping[str, str] | None = None,
-    ) -> Reply:  # fmt: skip
+        self,
+        connection: http.client.HTTPConnection,
+        method: str,
+        path: str,
+        body: Any = None,
+        *,
+        key: str | None = "admin",
+        headers: Mapping[str, str] | None = None,
+    ) -> Reply:
         """The same on a connection that is kept."""
         sent = {} if key is None else {"authorization": f"Bearer {self.admin if key == 'admin' else key}"}
         if body is not None and not isinstance(body, bytes):
@@ -181,9 +193,12 @@ def serving(
         ).key
     with log.open("a") as file:
         process = subprocess.Popen(
-            [*program, "--store", str(store), "--port", str(port), *options], stdout=subprocess.PIPE,
-            stderr=file, text=True, env={**os.environ, **env},
-        )  # fmt: skip
+            [*program, "--store", str(store), "--port", str(port), *options],
+            stdout=subprocess.PIPE,
+            stderr=file,
+            text=True,
+            env={**os.environ, **env},
+        )
     try:
         assert process.stdout is not None
         line = process.stdout.readline()

@@ -104,29 +104,38 @@ def test_both_ways_answer_alike(service: Running, path: str, body: bytes, header
     assert lasting(fast_path) == lasting(ordinary)
 
 
-@pytest.mark.parametrize(("path", "asks"), [
-    ("/v1/tasks/heartbeat", [
-        (b'{"task_id":"t_none","fencing_token":1}', f"traceparent: 00-{'a' * 32}-{'b' * 16}-01"),
-        (b'{"task_id":"t_none","fencing_token":2}', "traceparent: none"),
-        (b'{"task_id":"t_none","task_id":"t_none","fencing_token":1}', "traceparent: none"),
-        (b'{"task_id":"t_n\\u006fne","fencing_token":1}', "traceparent: none"),
-        (b'{"task_id":"t_none","fencing_token":"1"}', "traceparent: none"),
-        (b"", "traceparent: none"),
-    ]),
-    ("/v1/tasks/submit", [
-        (b'{"task_id":"t_none","fencing_token":1}', "idempotency-key: a"),
-        (b'{"task_id":"t_none","fencing_token":1}', "Idempotency-Key: b"),
-        (b'{"task_id":"t_none","fencing_token":1}', "idempotency-key: a b"),
-        (b'{"task_id":"t_none","fencing_token":1}', "idempotency-key:c"),
-        (b'{"task_id":"t_none","fencing_token":1}', "idempotency-key: a\r\nidempotency-key: b"),
-        (b'{"task_id":"t_none","fencing_token":1}', "idempotency-key: a\r\nidempotency-key:b"),
-        (b'{"task_id":"t_none","fencing_token":1}', "x: y"),
-        (b'{"task_id":"t_none","fencing_token":1,"idempotency_key":"k"}', "idempotency-key: a"),
-        (b'{"task_id":"t_none","fencing_token":1,"output":"KEY"}', "idempotency-key: a"),
-        (b'{"task_id":"t_none","fencing_token":1}', "idempotency-key: KEY"),
-        (b'{"task_id":"t_none","fencing_token":1}', "idempotency-key: a\r\ncontent-length: 38"),
-    ]),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("path", "asks"),
+    [
+        (
+            "/v1/tasks/heartbeat",
+            [
+                (b'{"task_id":"t_none","fencing_token":1}', f"traceparent: 00-{'a' * 32}-{'b' * 16}-01"),
+                (b'{"task_id":"t_none","fencing_token":2}', "traceparent: none"),
+                (b'{"task_id":"t_none","task_id":"t_none","fencing_token":1}', "traceparent: none"),
+                (b'{"task_id":"t_n\\u006fne","fencing_token":1}', "traceparent: none"),
+                (b'{"task_id":"t_none","fencing_token":"1"}', "traceparent: none"),
+                (b"", "traceparent: none"),
+            ],
+        ),
+        (
+            "/v1/tasks/submit",
+            [
+                (b'{"task_id":"t_none","fencing_token":1}', "idempotency-key: a"),
+                (b'{"task_id":"t_none","fencing_token":1}', "Idempotency-Key: b"),
+                (b'{"task_id":"t_none","fencing_token":1}', "idempotency-key: a b"),
+                (b'{"task_id":"t_none","fencing_token":1}', "idempotency-key:c"),
+                (b'{"task_id":"t_none","fencing_token":1}', "idempotency-key: a\r\nidempotency-key: b"),
+                (b'{"task_id":"t_none","fencing_token":1}', "idempotency-key: a\r\nidempotency-key:b"),
+                (b'{"task_id":"t_none","fencing_token":1}', "x: y"),
+                (b'{"task_id":"t_none","fencing_token":1,"idempotency_key":"k"}', "idempotency-key: a"),
+                (b'{"task_id":"t_none","fencing_token":1,"output":"KEY"}', "idempotency-key: a"),
+                (b'{"task_id":"t_none","fencing_token":1}', "idempotency-key: KEY"),
+                (b'{"task_id":"t_none","fencing_token":1}', "idempotency-key: a\r\ncontent-length: 38"),
+            ],
+        ),
+    ],
+)
 def test_a_head_that_was_seen_before_is_read_as_at_first(
     service: Running, path: str, asks: list[tuple[bytes, str]]
 ) -> None:
@@ -258,8 +267,11 @@ def test_it_makes_no_task_and_knows_its_keys(tmp_path: Path) -> None:
         store.define_queue("q")
         task_id = store.enqueue(queue="q", kind="k", brief={})
         secret = store.issue_key(scopes=["admin"]).key
-    headers = [(b"authorization", f"Bearer {secret}".encode()), (b"content-length", b"9"),
-               (b"idempotency-key", b"k")]  # fmt: skip
+    headers = [
+        (b"authorization", f"Bearer {secret}".encode()),
+        (b"content-length", b"9"),
+        (b"idempotency-key", b"k"),
+    ]
     lease = json.dumps({"task_id": task_id, "fencing_token": 1}).encode()
 
     async def main() -> list[int]:
@@ -306,8 +318,12 @@ def test_a_head_is_parsed_once(tmp_path: Path) -> None:
         fast_path = express_of(engine, keys)
         heads = RepeatedHeads(fast_path)
         assert heads.request(submit(b'{"task_id":"t","fencing_token":1}', "first"), None) is None
-        headers = [(b"authorization", f"Bearer {secret}".encode()), (b"host", b"h"),
-                   (b"idempotency-key", b"first"), (b"content-length", b"33")]  # fmt: skip
+        headers = [
+            (b"authorization", f"Bearer {secret}".encode()),
+            (b"host", b"h"),
+            (b"idempotency-key", b"first"),
+            (b"content-length", b"33"),
+        ]
         first = fast_path.passage(b"/v1/tasks/submit", headers, None)
         assert first is not None
         assert first.heard(b'{"task_id":"t","fencing_token":1}')

@@ -112,8 +112,13 @@ def test_a_body_says_that_it_is_json(service: Running) -> None:
     """A content type other than JSON in UTF-8 is refused; JSON under its names, or none, is taken."""
     service.queue("types")
     body = b'{"queue": "types", "kind": "k", "brief": {}}'
-    for wrong in ("text/plain", "application/x-www-form-urlencoded", "multipart/form-data; boundary=x",
-                  "application/json; charset=utf-16", "application/xml"):  # fmt: skip
+    for wrong in (
+        "text/plain",
+        "application/x-www-form-urlencoded",
+        "multipart/form-data; boundary=x",
+        "application/json; charset=utf-16",
+        "application/xml",
+    ):
         assert service.post("/v1/tasks", body, headers={"content-type": wrong}).status == 415
     for right in ("application/json", "Application/JSON; charset=UTF-8", "application/vnd.x+json"):
         assert service.post("/v1/tasks", body, headers={"content-type": right}).status == 201

@@ -63,8 +63,12 @@ def test_only_a_bearer_is_read(service: Running, value: str) -> None:
 
 def test_a_key_in_the_query_is_refused(service: Running) -> None:
     """A key in a query is 401 even beside a right one in its header, whatever it is called there."""
-    for query in (f"key={service.admin}", "token=abc", f"limit=1&access_token={service.admin}",
-                  f"queue={service.admin}"):  # fmt: skip
+    for query in (
+        f"key={service.admin}",
+        "token=abc",
+        f"limit=1&access_token={service.admin}",
+        f"queue={service.admin}",
+    ):
         assert service.get(f"/v1/tasks?{query}").code == "unauthorized"
 
 
@@ -110,9 +114,11 @@ def test_a_revoked_key_waits_no_longer(service: Running) -> None:
     service.queue("revoked")
     issued = service.post("/v1/admin/keys", {"queues": ["revoked"]}).json
     waiting = Aside(
-        service.post, "/v1/tasks/claim", {"queue": "revoked", "worker": "w", "wait_seconds": 30},
+        service.post,
+        "/v1/tasks/claim",
+        {"queue": "revoked", "worker": "w", "wait_seconds": 30},
         key=issued["key"],
-    )  # fmt: skip
+    )
     time.sleep(0.3)
     start = time.monotonic()
     assert service.post(f"/v1/admin/keys/{issued['grant']['key_id']}/revoke").status == 200
@@ -128,8 +134,13 @@ def test_the_edge_secret_comes_first(tmp_path: Path) -> None:
     not.
     """
     with serving(tmp_path, TESSERA_EDGE_SECRET="a good secret") as own:
-        for method, path in (("GET", "/v1/queues"), ("GET", "/nothing"), ("GET", "/v1/tasks/claim"),
-                             ("OPTIONS", "/v1/tasks"), ("POST", "/v1/tasks")):  # fmt: skip
+        for method, path in (
+            ("GET", "/v1/queues"),
+            ("GET", "/nothing"),
+            ("GET", "/v1/tasks/claim"),
+            ("OPTIONS", "/v1/tasks"),
+            ("POST", "/v1/tasks"),
+        ):
             for headers in ({}, {"x-edge-auth": "a good secreT"}, {"x-edge-auth": ""}):
                 reply = own.call(method, path, headers=headers)
                 assert (reply.status, reply.code) == (403, "forbidden")
@@ -157,8 +168,11 @@ def test_h11_no_key_is_ever_shown(tmp_path: Path, form: str) -> None:
             own.get("/v1/queues", headers={"x-api-key": sent, "cookie": sent, "user-agent": sent}, key=sent)
             own.get("/v1/queues", key=f"{sent}x")
             own.get(f"/v1/tasks?state={sent}", key=sent)
-            for body in ({"api_key": sent}, {"queue": sent, "kind": sent, "brief": {"a": sent}},
-                         {"queue": "q", "kind": "k", "brief": {}, "effect_class": sent}):  # fmt: skip
+            for body in (
+                {"api_key": sent},
+                {"queue": sent, "kind": sent, "brief": {"a": sent}},
+                {"queue": "q", "kind": "k", "brief": {}, "effect_class": sent},
+            ):
                 own.post("/v1/tasks", body, key=sent)
                 own.post("/v1/tasks", body, key="tessera_other")
             own.post("/v1/tasks/submit", {"task_id": "x"}, key=sent, headers={"idempotency-key": sent})

@@ -21,9 +21,13 @@ KILLS = 10 if os.environ.get("TESSERA_LONG") == "1" else 3
 def refused(folder: Path, *options: str, **env: str) -> str:
     """What a service says that does not start: one line, and exit code 1."""
     ended = subprocess.run(
-        [*SERVE, "--store", str(folder / "store.db"), *options], capture_output=True, text=True, timeout=30,
-        env={**os.environ, **env}, check=False,
-    )  # fmt: skip
+        [*SERVE, "--store", str(folder / "store.db"), *options],
+        capture_output=True,
+        text=True,
+        timeout=30,
+        env={**os.environ, **env},
+        check=False,
+    )
     assert ended.returncode == 1
     assert ended.stdout == ""
     assert len(ended.stderr.splitlines()) == 1
@@ -63,7 +67,7 @@ def test_a_wrong_setting_says_what_is_right(tmp_path: Path) -> None:
     assert "on the store's own machine" in refused(tmp_path, "--store", "http://127.0.0.1:8787")
     ended = subprocess.run(
         [*SERVE, "--port", "99999"], capture_output=True, text=True, timeout=30, check=False
-    )  # fmt: skip
+    )
     assert ended.returncode == 2
     assert "--port" in ended.stderr
 

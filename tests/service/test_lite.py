@@ -51,12 +51,20 @@ def test_claim_next_as_the_contract_has_it(service: Running, keys: dict[str, str
     assert (reply.status, won.pop("status")) == (200, "claimed")
     proof = won.pop("proof")
     assert proof.keys() == {
-        "status", "topic_id", "sequence_number", "consensus_timestamp", "running_hash", "transaction_id",
-    }  # fmt: skip
+        "status",
+        "topic_id",
+        "sequence_number",
+        "consensus_timestamp",
+        "running_hash",
+        "transaction_id",
+    }
     assert {name: won[name] for name in ("task_id", "title", "brief", "input", "fencing_token")} == {
-        "task_id": "ws_a-0", "title": SECRETS[0], "brief": SECRETS[1], "input": {"x": SECRETS[2]},
+        "task_id": "ws_a-0",
+        "title": SECRETS[0],
+        "brief": SECRETS[1],
+        "input": {"x": SECRETS[2]},
         "fencing_token": 1,
-    }  # fmt: skip
+    }
     assert won["claim_id"].startswith("clm_")
     assert won["event_id"].startswith("evt_")
     assert won["lease_expires_at"].endswith("Z")

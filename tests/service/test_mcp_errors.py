@@ -65,7 +65,7 @@ def test_what_was_sent_is_not_repeated(service: Running) -> None:
         post(service, "initialize", {"protocolVersion": {odd: odd}}),
         service.post("/mcp", {"jsonrpc": "2.0", "id": {odd: odd}, "method": odd}, headers=ACCEPT),
         service.post("/mcp", b'{"jsonrpc": "' + odd.encode(), headers=ACCEPT),
-    ]  # fmt: skip
+    ]
     assert [reply.status for reply in replies] == [200, 200, 200, 200, 200, 200, 400, 400]
     assert [reply.body for reply in replies if odd.encode() in reply.body] == []
 
@@ -174,7 +174,7 @@ def test_bodies_are_what_they_should_be(service: Running) -> None:
     codes = [
         service.post("/mcp", body, headers=said).json["error"]["code"]
         for body in (b"", b"{", b'{"a": NaN}', b"[]", b"[{}]", b"{}", ANSWER)
-    ]  # fmt: skip
+    ]
     assert codes == [-32700, -32700, -32700, -32600, -32600, -32600, -32600]
     deep = b'{"params": {"a": %s%s}}' % (b"[" * 9_000, b"]" * 9_000)
     lone = "a lone surrogate is no Unicode text (byte 7)"
@@ -300,9 +300,10 @@ def test_a_client_learns_which_revisions_there_are(service: Running) -> None:
 def _given(tool: str, lease: dict[str, Any]) -> dict[str, Any]:
     """Arguments of a tool for this lease."""
     more: dict[str, dict[str, Any]] = {
-        "submit": {"idempotency_key": f"k-{lease['task_id']}"}, "split": {"children": [{"brief": {}}]},
+        "submit": {"idempotency_key": f"k-{lease['task_id']}"},
+        "split": {"children": [{"brief": {}}]},
         "park": {"reason": "?"},
-    }  # fmt: skip
+    }
     if tool == "resume":
         return {"task_id": lease["task_id"], "input": 1}
     return {**lease, **more.get(tool, {})}

@@ -109,8 +109,9 @@ def test_agents_talk_while_they_work(service: Running) -> None:
     two.result("answer", question_id=question, answer="b.py")
     news = one("heartbeat", **of(first, progress="page 2", fraction=0.5, checkpoint={"page": 2}))
     assert (news["notes"], news["answers"]) == (
-        ["two: It is b.py."], [{"question": "Which file?", "answer": "b.py"}],
-    )  # fmt: skip
+        ["two: It is b.py."],
+        [{"question": "Which file?", "answer": "b.py"}],
+    )
     (content,) = two.result("overview", queue=queue).content
     held, free = content.text.splitlines()
     assert held.startswith(f"{first['task_id']} | leased | one, since ")

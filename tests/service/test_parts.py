@@ -21,8 +21,9 @@ TOO_MANY = "the body holds more than 200,000 lists and objects: send less at onc
 TEXT = st.text() | st.text('"\\[{]},:/u', max_size=20)
 JSON = st.recursive(
     st.none() | st.booleans() | st.integers() | TEXT,
-    lambda inner: st.lists(inner) | st.dictionaries(TEXT, inner), max_leaves=40,
-)  # fmt: skip
+    lambda inner: st.lists(inner) | st.dictionaries(TEXT, inner),
+    max_leaves=40,
+)
 
 
 def number_of_parts(value: Any) -> int:

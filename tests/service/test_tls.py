@@ -53,9 +53,10 @@ def test_silent_clients_do_not_hold_up_the_end(secure: Running, authority: trust
     """A client that keeps its connection open and says nothing does not keep a service from stopping."""
     trusts = ssl.create_default_context()
     authority.configure_trust(trusts)
-    with socket.create_connection((HOST, secure.port)) as plain, trusts.wrap_socket(
-        plain, server_hostname=HOST
-    ) as silent:  # fmt: skip
+    with (
+        socket.create_connection((HOST, secure.port)) as plain,
+        trusts.wrap_socket(plain, server_hostname=HOST) as silent,
+    ):
         silent.sendall(b"GET /healthz HTTP/1.1\r\nhost: x\r\n\r\n")
         assert silent.recv(4096).startswith(b"HTTP/1.1 200")
         began = time.monotonic()

@@ -20,9 +20,13 @@ Act = Callable[[Client], Awaitable[Any]]
 
 
 async def session(
-    service: Running, act: Act, mode: str = STATELESS, key: str | None = None, path: str = "/mcp",
+    service: Running,
+    act: Act,
+    mode: str = STATELESS,
+    key: str | None = None,
+    path: str = "/mcp",
     **headers: str,
-) -> Any:  # fmt: skip
+) -> Any:
     """What `act` comes to with an official client of its own."""
     sent = {"authorization": f"Bearer {key or service.admin}", **headers}
     async with httpx2.AsyncClient(headers=sent, timeout=40) as http:

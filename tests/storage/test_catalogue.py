@@ -94,8 +94,9 @@ def test_every_statement_fits_the_schema_and_its_row(writer: Writer, tmp_path: P
     WakeStore(str(tmp_path / "wake.db"), World().runtime()).close()
     wakes = apsw.Connection(str(tmp_path / "wake.db"))
     for connection, statements in (
-        (writer.connection, catalogue.stores()), (wakes, catalogue.load(("wake",))),
-    ):  # fmt: skip
+        (writer.connection, catalogue.stores()),
+        (wakes, catalogue.load(("wake",))),
+    ):
         for name, statement in statements.items():
             described = apsw.ext.query_info(connection, statement.text).description or ()
             fields = statement.row.__struct_fields__ if statement.row else ()

@@ -174,8 +174,12 @@ def test_news_fits_a_notification_and_is_not_ones_own() -> None:
 def test_a_password_is_told_to_nobody(caplog: pytest.LogCaptureFixture) -> None:
     """Neither a refusal nor a log repeats the URL's password, whatever is wrong with the URL."""
     secret = "open-sesame"
-    for rest in (f"me:{secret}@127.0.0.1:1/db", f"me:{secret}@h:bad/db", f"me:{secret}%@h/db",
-                 f"h/db?password={secret}&port=1&host=127.0.0.1"):  # fmt: skip
+    for rest in (
+        f"me:{secret}@127.0.0.1:1/db",
+        f"me:{secret}@h:bad/db",
+        f"me:{secret}%@h/db",
+        f"h/db?password={secret}&port=1&host=127.0.0.1",
+    ):
         with pytest.raises((Unavailable, InvalidRequest)) as refused:
             tessera.open(f"postgresql://{rest}")
         assert secret not in str(refused.value)

@@ -111,8 +111,19 @@ def test_a_batch_is_sent_ahead(store: tessera.Tessera, monkeypatch: pytest.Monke
 def test_rows_arrive_as_they_were_given(dsn: str) -> None:
     """Every text, number, truth and null of a column is the same behind the server's reading of it."""
     texts = [
-        'a"b', r"a\b", r"\"", "NULL", "null", "", " , ", "{x}", "a\nb\n", "\t\x01\x7f\b", "ü𝄞\u2028", None,
-    ]  # fmt: skip
+        'a"b',
+        r"a\b",
+        r"\"",
+        "NULL",
+        "null",
+        "",
+        " , ",
+        "{x}",
+        "a\nb\n",
+        "\t\x01\x7f\b",
+        "ü𝄞\u2028",
+        None,
+    ]
     numbers = [0, -1, 2**62, -(2**63), None, 2**53 + 1, 7, 8, 9, 10, 11, 12]
     truths = [True, False, None] * 4
     nulls = [None] * 12

@@ -76,9 +76,14 @@ class Project:
     def start(self, *words: str) -> Iterator[subprocess.Popen[str]]:
         """A command that runs beside the test, killed at the end if it is still there."""
         with subprocess.Popen(
-            [*TESSERA, *words], cwd=self.path, env=self.env, text=True,
-            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-        ) as process:  # fmt: skip
+            [*TESSERA, *words],
+            cwd=self.path,
+            env=self.env,
+            text=True,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+        ) as process:
             try:
                 yield process
             finally:

@@ -146,8 +146,16 @@ def test_files_of_other_tasks(project: Project) -> None:
         "git init -q $SCRIPTED_SESSIONS/own && cd $SCRIPTED_SESSIONS/own && mkdir docs && touch docs/b.txt"
         " && git add docs && git commit -qm One"
     )
-    project.task("commits", "run mkdir docs", "write a.txt one", "write docs/b.txt two", f"run {commit}",
-                 "run rm -r docs", f"run {elsewhere}", "say Done.")  # fmt: skip
+    project.task(
+        "commits",
+        "run mkdir docs",
+        "write a.txt one",
+        "write docs/b.txt two",
+        f"run {commit}",
+        "run rm -r docs",
+        f"run {elsewhere}",
+        "say Done.",
+    )
     project.run(*WORK, "--once", "--allow", "execute")
     (output,) = project.outputs("commits")
     assert isinstance(output, dict), output

@@ -294,8 +294,10 @@ def finished(project: Project) -> None:
 def add_submodule(project: Project, folder: Path) -> None:
     """Commit a submodule `lib`, which has a README."""
     project.env |= {
-        "GIT_CONFIG_COUNT": "1", "GIT_CONFIG_KEY_0": "protocol.file.allow", "GIT_CONFIG_VALUE_0": "always",
-    }  # fmt: skip
+        "GIT_CONFIG_COUNT": "1",
+        "GIT_CONFIG_KEY_0": "protocol.file.allow",
+        "GIT_CONFIG_VALUE_0": "always",
+    }
     project.git("clone", "--quiet", ".", str(folder / "lib"))
     project.git("submodule", "add", str(folder / "lib"), "lib")
     project.git("commit", "--message", "Add lib")

@@ -27,7 +27,7 @@ exit $code
 
 def test_worktrees_change_one_at_a_time(
     project: Project, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:  # fmt: skip
+) -> None:
     """Else git removes the folder of all worktrees while another one is about to be made in it."""
     together = tmp_path / "together"
     wrapper = tmp_path / "bin" / "git"

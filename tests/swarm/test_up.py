@@ -195,9 +195,11 @@ def test_undo(project: Project) -> None:
     unit = ConfigParser(strict=False, interpolation=None)
     unit.read_string(printed)
     again = subprocess.check_output(
-        [*shlex.split(unit["Service"]["ExecStart"]), "--unit"], cwd=unit["Service"]["WorkingDirectory"],
-        env=project.env, text=True,
-    )  # fmt: skip
+        [*shlex.split(unit["Service"]["ExecStart"]), "--unit"],
+        cwd=unit["Service"]["WorkingDirectory"],
+        env=project.env,
+        text=True,
+    )
     assert again == printed
     job = plistlib.loads(project.run("up", "--launchd").encode())
     assert job["ProgramArguments"] == shlex.split(unit["Service"]["ExecStart"])

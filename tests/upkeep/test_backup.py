@@ -78,9 +78,12 @@ def test_backups_while_threads_and_processes_work(here: Town) -> None:
     processes = [
         subprocess.Popen(
             [sys.executable, busy.__file__, here.path, f"p{n}"],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
-        ) for n in range(2)
-    ]  # fmt: skip
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+        )
+        for n in range(2)
+    ]
     answered: list[str] = [process.stdout.readline().strip() for process in processes]
     stop = threading.Event()
     with tessera.open(here.path) as store:

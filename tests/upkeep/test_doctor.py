@@ -52,8 +52,16 @@ def test_a_well_store_needs_nothing(here: Town) -> None:
 
     assert found.ok
     assert [one.subject for one in found.advice] == [
-        "file", "disk", "pages", "log", "locks", "clock", "reaper", "failures", "questions",
-    ]  # fmt: skip
+        "file",
+        "disk",
+        "pages",
+        "log",
+        "locks",
+        "clock",
+        "reaper",
+        "failures",
+        "questions",
+    ]
     assert [one.level for one in found.advice] == ["fine"] * 7 + ["note"] * 2
     assert contents(here.path) == before
 

@@ -98,9 +98,12 @@ def test_the_scenario_uses_every_column(original: Original) -> None:
         if not any(row[column] for row in rows)
     }
     assert unused == {
-        "queues.workspace_id", "tasks.requirement", "counts.leased",  # omitted on purpose
-        "queues.backoff_base_seconds", "counts.cancelled",
-    }  # fmt: skip
+        "queues.workspace_id",
+        "tasks.requirement",
+        "counts.leased",  # omitted on purpose
+        "queues.backoff_base_seconds",
+        "counts.cancelled",
+    }
 
 
 @pytest.mark.parametrize("engine", ["sqlite", "postgres", "d1"])

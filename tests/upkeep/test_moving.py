@@ -135,9 +135,7 @@ def test_another_stores_part_is_thrown_away(here: Town, dsn: str, tmp_path: Path
     assert back(dsn, here.folder) == contents(other)
 
 
-def test_large_documents_go_over_in_pages(
-    here: Town, dsn: str, monkeypatch: pytest.MonkeyPatch
-) -> None:  # fmt: skip
+def test_large_documents_go_over_in_pages(here: Town, dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Blobs and briefs that are more than a page are moved a few at a time, in both directions, and stay what
     they were.
     """
@@ -166,8 +164,10 @@ def test_a_server_that_dies_cuts_a_move_off(here: Town, dsn: str) -> None:
     def kill(what: str, done: int, of: int) -> None:
         if what == "move events":
             with psycopg.connect(dsn, autocommit=True) as other:
-                other.execute("select pg_terminate_backend(pid) from pg_stat_activity "
-                              "where application_name = 'tessera migrate-store'")  # fmt: skip
+                other.execute(
+                    "select pg_terminate_backend(pid) from pg_stat_activity "
+                    "where application_name = 'tessera migrate-store'"
+                )
 
     with pytest.raises(Unavailable, match="does not answer"):
         tessera.migrate_store(here.path, dsn, tell=kill)

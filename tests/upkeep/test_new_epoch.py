@@ -76,8 +76,10 @@ def test_the_command(here: Town) -> None:
     """`tessera new-epoch` says what ended; a store that is not there, or a service, is refused."""
     done = subprocess.run(
         [sys.executable, "-m", "tessera.cli.main", "new-epoch", "--store", here.path],
-        capture_output=True, text=True, check=True,
-    )  # fmt: skip
+        capture_output=True,
+        text=True,
+        check=True,
+    )
     assert done.stdout.startswith("Leases ended: 1.")
     with pytest.raises(NotFound):
         tessera.new_epoch(here.path + "-none")

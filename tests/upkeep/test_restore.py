@@ -45,8 +45,10 @@ def test_a_backup_comes_back(here: Town) -> None:
     ]
     assert (restored.replaced, restored.epoch.leases_ended) == (True, 1)
     assert [(one.type, one.task_id) for one in told] == [
-        ("store_restored", None), ("released", "held"), ("jobs_cancel_requested", "held"),
-    ]  # fmt: skip
+        ("store_restored", None),
+        ("released", "held"),
+        ("jobs_cancel_requested", "held"),
+    ]
     assert told[0].data == {"epoch": told[0].seq, "last_seq": told[0].data["last_seq"], "leases_ended": 1}
     assert told[1].data == {"restored": True}
 

@@ -83,9 +83,7 @@ class Bench:
 
     def fail(self, lease: Lease, error: str = "it failed") -> None:
         """Hand in a failure."""
-        self.store.submit(
-            lease.task_id, lease.fencing_token, None, self.name("fail"), ok=False, error=error
-        )  # fmt: skip
+        self.store.submit(lease.task_id, lease.fencing_token, None, self.name("fail"), ok=False, error=error)
 
     def parked(self, queue: str = "q", **how: Any) -> TaskView:
         """A new task, leased and parked."""

@@ -37,8 +37,12 @@ def test_the_log_of_an_approval(bench: Bench) -> None:
     approved(bench)
     (line,) = bench.log(seq)
     assert (line.type, line.queue, line.task_id, line.key_id, line.data) == (
-        "approval_issued", None, None, None, None,
-    )  # fmt: skip
+        "approval_issued",
+        None,
+        None,
+        None,
+        None,
+    )
 
 
 def test_no_public_key_without_one(bench: Bench) -> None:

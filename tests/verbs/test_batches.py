@@ -100,18 +100,24 @@ def test_dependencies_within_a_batch(bench: Bench, store: Tessera) -> None:
     store.enqueue(spec(task_id="done", priority=9))
     store.submit("done", store.claim("q", "w").fencing_token, None, "key")
     diamond = [
-        spec(task_id="top"), spec(task_id="left", depends_on=["top", "top"]),
-        spec(task_id="right", depends_on=["top", "done"]), spec(task_id="end", depends_on=["right", "left"]),
+        spec(task_id="top"),
+        spec(task_id="left", depends_on=["top", "top"]),
+        spec(task_id="right", depends_on=["top", "done"]),
+        spec(task_id="end", depends_on=["right", "left"]),
         spec(task_id="free", depends_on=["done"]),
-    ]  # fmt: skip
+    ]
     refused(bench, "not_found", store.enqueue_batch, diamond[::-1])
     store.enqueue_batch(diamond)
 
     tasks = {task.task_id: (task.state, task.pending_deps) for task in store.tasks("q").tasks}
     assert tasks == {
-        "done": ("done", 0), "top": ("ready", 0), "left": ("waiting", 1), "right": ("waiting", 1),
-        "end": ("waiting", 2), "free": ("ready", 0),
-    }  # fmt: skip
+        "done": ("done", 0),
+        "top": ("ready", 0),
+        "left": ("waiting", 1),
+        "right": ("waiting", 1),
+        "end": ("waiting", 2),
+        "free": ("ready", 0),
+    }
     for wave in (["free", "top"], ["left", "right"], ["end"]):
         leases = store.claim_batch("q", "w", 9)
         assert ids(leases) == wave

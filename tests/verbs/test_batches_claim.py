@@ -47,8 +47,9 @@ def damage(store: Tessera, *task_ids: str) -> None:
         for task_id in task_ids:
             file.execute(
                 "update briefs set brief = '{\"n\":99}' where serial ="
-                " (select serial from tasks where task_id = ?)", (task_id,),
-            )  # fmt: skip
+                " (select serial from tasks where task_id = ?)",
+                (task_id,),
+            )
 
 
 def test_the_same_key_gives_the_same_leases(store: Tessera) -> None:

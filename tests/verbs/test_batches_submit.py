@@ -66,9 +66,16 @@ def test_each_stands_alone(store: Tessera, world: World) -> None:
     )
 
     assert words(results) == [
-        "done", "stale_lease", "not_found", "stale_lease", "idempotency_conflict", "done", "ready",
-        *["invalid_request"] * 5, "done",
-    ]  # fmt: skip
+        "done",
+        "stale_lease",
+        "not_found",
+        "stale_lease",
+        "idempotency_conflict",
+        "done",
+        "ready",
+        *["invalid_request"] * 5,
+        "done",
+    ]
     assert results[5] == replace(first, replayed=True)
     refusals = [one for one in results if isinstance(one, TesseraError)]
     assert all(type(one) is REGISTRY[one.code] and one.definite for one in refusals)
@@ -126,9 +133,16 @@ def test_an_earlier_submit_counts_as_stored(store: Tessera) -> None:
     )
 
     assert words(results) == [
-        "stale_lease", "done", "done", "idempotency_conflict", "stale_lease", "ready", "ready", "stale_lease",
+        "stale_lease",
         "done",
-    ]  # fmt: skip
+        "done",
+        "idempotency_conflict",
+        "stale_lease",
+        "ready",
+        "ready",
+        "stale_lease",
+        "done",
+    ]
     assert results[2] == replace(results[1], replayed=True)
     assert results[6] == replace(results[5], replayed=True)
     stored = [(row["idempotency_key"], row["output"], row["ok"]) for row in tables(store)["results"]]
@@ -249,14 +263,17 @@ def played(seed: int, batch: bool) -> tuple[list[Any], Tables]:
         store.claim_batch("q", "w", 100)
         submits = [
             outcome(
-                chance.choice(known), key=f"k{chance.randrange(25)}", ok=chance.random() < 0.6,
-                fencing_token=1 + (chance.random() < 0.1), output=chance.randrange(9),
+                chance.choice(known),
+                key=f"k{chance.randrange(25)}",
+                ok=chance.random() < 0.6,
+                fencing_token=1 + (chance.random() < 0.1),
+                output=chance.randrange(9),
             )
             for _ in range(40)
-        ]  # fmt: skip
-        results = store.submit_batch(submits) if batch else [
-            store.submit_batch([submit])[0] for submit in submits
-        ]  # fmt: skip
+        ]
+        results = (
+            store.submit_batch(submits) if batch else [store.submit_batch([submit])[0] for submit in submits]
+        )
         shown = [one.problem() if isinstance(one, TesseraError) else one for one in results]
         return shown, unordered(tables(store))
 

@@ -41,9 +41,18 @@ def test_the_whole_answer(bench: Bench, state: str) -> None:
     view = bench.store.cancel(task_id, "no longer ü")
     assert view == bench.store.task(task_id)
     assert view == msgspec.structs.replace(
-        before, state="cancelled", cancel_reason="no longer ü", wait_reason=None, park_reason=None,
-        parked_by=None, resume_at=None, worker=None, claimed_at=None, expires_at=None, updated_at=bench.now(),
-    )  # fmt: skip
+        before,
+        state="cancelled",
+        cancel_reason="no longer ü",
+        wait_reason=None,
+        park_reason=None,
+        parked_by=None,
+        resume_at=None,
+        worker=None,
+        claimed_at=None,
+        expires_at=None,
+        updated_at=bench.now(),
+    )
     bench.world.pass_seconds(1_000)
     bench.store.reap()
     assert bench.state(task_id) == "cancelled"
@@ -83,11 +92,21 @@ def family(bench: Bench) -> dict[str, str]:
     bench.queue("other")
     bench.leased(task_id="root")
     kinds = ["done", "leased", "middle", "parked", "ready", "waiting"]
-    bench.store.split("root", 1, [
-        {"brief": {}, "kind": kind, "task_id": kind, "priority": 10 - n, "queue": "other",
-         "after": [4] if kind == "waiting" else []}
-        for n, kind in enumerate(kinds)
-    ])  # fmt: skip
+    bench.store.split(
+        "root",
+        1,
+        [
+            {
+                "brief": {},
+                "kind": kind,
+                "task_id": kind,
+                "priority": 10 - n,
+                "queue": "other",
+                "after": [4] if kind == "waiting" else [],
+            }
+            for n, kind in enumerate(kinds)
+        ],
+    )
     bench.ok(bench.claim("other", kinds=["done"]))
     bench.claim("other", "worker-l", kinds=["leased"])
     bench.claim("other", kinds=["middle"])
@@ -107,8 +126,14 @@ def test_everything_under_it(bench: Bench) -> None:
     key.cancel("root", "all of it")
     lines = bench.log(seq)
     assert [line.task_id for line in lines] == [
-        "root", "leased", "middle", "parked", "ready", "waiting", "grandchild",
-    ]  # fmt: skip
+        "root",
+        "leased",
+        "middle",
+        "parked",
+        "ready",
+        "waiting",
+        "grandchild",
+    ]
     for line in lines:
         task = bench.store.task(str(line.task_id))
         assert (task.state, task.cancel_reason, task.worker) == ("cancelled", "all of it", None)
@@ -144,8 +169,10 @@ def test_what_waited_is_told(bench: Bench) -> None:
     assert bench.story("outside") == ["enqueued", "dependencies_met"]
     lease = bench.claim(kinds=["k"])
     assert {(one.task_id, one.state, one.output) for one in lease.dependencies} == {
-        ("grandchild", "cancelled", None), ("ready", "cancelled", None), ("middle", "cancelled", None),
-    }  # fmt: skip
+        ("grandchild", "cancelled", None),
+        ("ready", "cancelled", None),
+        ("middle", "cancelled", None),
+    }
 
 
 def test_the_last_child(bench: Bench) -> None:

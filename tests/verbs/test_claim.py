@@ -20,11 +20,27 @@ def test_the_whole_lease(bench: Bench) -> None:
     bench.world.pass_seconds(1)
     lease = bench.claim("long", "worker ü")
     assert lease == Lease(
-        task_id=task_id, queue="long", kind="k", effect_class="write-internal", priority=3, brief={"n": 1},
-        worker="worker ü", fencing_token=1, attempts=1, failures=0, parks=0, claimed_at=bench.now(),
-        expires_at=bench.after(14), hard_expires_at=bench.after(600), heartbeat_seconds=7, parent_id=None,
-        depth=0, children=[], dependencies=[], inputs=[],
-    )  # fmt: skip
+        task_id=task_id,
+        queue="long",
+        kind="k",
+        effect_class="write-internal",
+        priority=3,
+        brief={"n": 1},
+        worker="worker ü",
+        fencing_token=1,
+        attempts=1,
+        failures=0,
+        parks=0,
+        claimed_at=bench.now(),
+        expires_at=bench.after(14),
+        hard_expires_at=bench.after(600),
+        heartbeat_seconds=7,
+        parent_id=None,
+        depth=0,
+        children=[],
+        dependencies=[],
+        inputs=[],
+    )
     task = bench.store.task(task_id)
     assert (task.state, task.worker, task.claimed_at) == ("leased", "worker ü", bench.now())
     assert (task.expires_at, task.updated_at) == (lease.expires_at, bench.now())
@@ -61,8 +77,11 @@ def test_every_claim_raises_token_and_attempts(bench: Bench) -> None:
     for number in (1, 2, 3):
         lease = bench.claim()
         assert (lease.task_id, lease.fencing_token, lease.attempts, lease.failures) == (
-            task_id, number, number, 0,
-        )  # fmt: skip
+            task_id,
+            number,
+            number,
+            0,
+        )
         bench.store.release(task_id, number)
 
 

@@ -32,11 +32,12 @@ def test_an_agents_key(bench: Bench) -> None:
     furnish(bench.store)
     issue = bench.store.issue_key
     for grant in (
-        {"scopes": ["agent:runtime"]}, {"workspace_id": "ws_a"},
+        {"scopes": ["agent:runtime"]},
+        {"workspace_id": "ws_a"},
         {"workspace_id": "ws_a", "scopes": ["agent:runtime", "store"]},
         {"workspace_id": "ws_a", "scopes": ["agent:runtime", "admin"]},
         {"workspace_id": "a", "scopes": ["agent:runtime"]},
-    ):  # fmt: skip
+    ):
         refused(bench, "invalid_request", issue, **grant)
     refused(bench, "not_found", bench.store.issue_key, workspace_id="ws_none", scopes=["agent:runtime"])
     grant = issue(workspace_id="ws_a", scopes=["agent:runtime"]).grant

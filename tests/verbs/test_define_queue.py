@@ -52,8 +52,13 @@ def test_the_log_says_who_defined_what(bench: Bench) -> None:
         key.define_queue("new", paused=paused)
     lines = bench.log(seq)[1:]
     assert [line.type for line in lines] == [
-        "queue_defined", "queue_defined", "queue_paused", "queue_defined", "queue_defined", "queue_resumed",
-    ]  # fmt: skip
+        "queue_defined",
+        "queue_defined",
+        "queue_paused",
+        "queue_defined",
+        "queue_defined",
+        "queue_resumed",
+    ]
     for line in lines:
         assert (line.queue, line.task_id, line.worker, line.fencing_token) == ("new", None, None, None)
         assert (line.key_id, line.data, line.at) == (bench.key_id(), None, bench.now())

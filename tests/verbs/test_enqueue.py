@@ -43,14 +43,28 @@ def test_a_task_with_everything(bench: Bench) -> None:
     """Every field that may be given is kept and shown."""
     bench.enqueue(task_id="first")
     bench.enqueue(
-        task_id="all", kind="other", effect_class="write-repo", priority=-7, depends_on=["first"],
-        delay_seconds=1.5, brief={"b": [1.0, None], "a": "é"}, traceparent=TRACE,
-    )  # fmt: skip
+        task_id="all",
+        kind="other",
+        effect_class="write-repo",
+        priority=-7,
+        depends_on=["first"],
+        delay_seconds=1.5,
+        brief={"b": [1.0, None], "a": "é"},
+        traceparent=TRACE,
+    )
     assert bench.store.task("all") == expected(
-        bench, "all", kind="other", effect_class="write-repo", priority=-7, depends_on=["first"],
-        pending_deps=1, state="waiting", wait_reason="dependencies", not_before=bench.after(1.5),
+        bench,
+        "all",
+        kind="other",
+        effect_class="write-repo",
+        priority=-7,
+        depends_on=["first"],
+        pending_deps=1,
+        state="waiting",
+        wait_reason="dependencies",
+        not_before=bench.after(1.5),
         brief={"a": "é", "b": [1, None]},
-    )  # fmt: skip
+    )
 
 
 def test_the_log_of_an_enqueue(bench: Bench) -> None:

@@ -35,9 +35,18 @@ def test_what_is_no_entry_refuses_the_batch(bench: Bench) -> None:
 def test_what_cannot_be_made_is_passed_over(bench: Bench) -> None:
     """The others are imported. What a task refers to and is not here is left out of it."""
     forged = dict(
-        type="result", task_id="a", idempotency_key="i", fencing_token=1, worker="w", ok=True, output=1,
-        error=None, sha256="0" * 64, submitted_at=AT, state="done",
-    )  # fmt: skip
+        type="result",
+        task_id="a",
+        idempotency_key="i",
+        fencing_token=1,
+        worker="w",
+        ok=True,
+        output=1,
+        error=None,
+        sha256="0" * 64,
+        submitted_at=AT,
+        state="done",
+    )
     given = [entry("a", depends_on=["gone"], parent_id="gone"), entry("b", queue="nowhere"), forged]
     done = bench.store.import_entries(given)
     assert (done.imported, set(done.passed_over)) == (1, {"a -> gone", "b", "i"})

@@ -30,8 +30,10 @@ def test_a_new_feed(bench: Bench) -> None:
     assert keyed.feeds() == [FeedHead("findings", 1, bench.now())]
     line = bench.log()[-1]
     assert (line.type, line.key_id, line.data) == (
-        "feed_published", key_id, {"feed": "findings", "cursor": 1}
-    )  # fmt: skip
+        "feed_published",
+        key_id,
+        {"feed": "findings", "cursor": 1},
+    )
     assert "thing" not in str(bench.log())
 
 

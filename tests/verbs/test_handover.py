@@ -43,8 +43,9 @@ def test_a_failed_attempt_hands_over_to_the_next(bench: Bench) -> None:
     second = bench.claim(worker="two", handover=True)
     told = passed_on(second)
     assert [(one.text, one.worker) for one in told.notes] == [
-        ("Look at b.py, not at a.py.", "ann"), ("Page 4 is long.", "one"),
-    ]  # fmt: skip
+        ("Look at b.py, not at a.py.", "ann"),
+        ("Page 4 is long.", "one"),
+    ]
     assert told.progress is not None
     assert (told.progress.line, told.progress.fraction, told.checkpoint) == ("page 3", 0.6, {"page": 3})
     assert [(one.question, one.asked_by, one.answer, one.answered_by) for one in told.questions] == [
@@ -171,8 +172,9 @@ def test_pages_and_events(bench: Bench) -> None:
     lines = bench.log(seq)
     assert [line.type for line in lines] == ["noted"] * 4 + ["asked"] * 3 + ["answered", "instructions_set"]
     assert [line.data for line in (lines[2], lines[4])] == [
-        {"note_id": notes[2].note_id}, {"question_id": questions[0].question_id},
-    ]  # fmt: skip
+        {"note_id": notes[2].note_id},
+        {"question_id": questions[0].question_id},
+    ]
 
 
 @pytest.fixture

@@ -192,7 +192,7 @@ def test_progress_of_a_job(bench: Bench, store: Tessera) -> None:
         ({"status": "queued", "usage": {}, "cost_usd": 0}, {"status": "queued", "usage": {}, "cost_usd": 0}),
         ({}, {}),
         ({"status": "completed", "cost_usd": 1e-6}, {"status": "completed", "cost_usd": 1e-6}),
-    ):  # fmt: skip
+    ):
         job = replace(job, updated_at=store.health().time, **seen)
         assert store.update_job("job", **news) == job
         line = log(store)[-1]

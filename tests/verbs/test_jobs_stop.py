@@ -242,8 +242,11 @@ def test_a_cancelled_family_is_asked_to_stop(store: Tessera) -> None:
 
     assert asked(store) == [(root, None, 1, {"jobs": 1}), (busy, "w2", 1, {"jobs": 1})]
     assert [statuses(store, task_id) for task_id in (root, done, busy, idle)] == [
-        ["cancel_requested"], ["queued"], ["cancel_requested"], [],
-    ]  # fmt: skip
+        ["cancel_requested"],
+        ["queued"],
+        ["cancel_requested"],
+        [],
+    ]
 
 
 def test_asked_to_stop_until_it_ends(store: Tessera) -> None:

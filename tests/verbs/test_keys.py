@@ -21,9 +21,17 @@ def test_a_key_with_nothing_said(bench: Bench) -> None:
     """By default a key covers every queue and kind, may read, and lasts fourteen days."""
     issued = bench.store.issue_key()
     assert issued.grant == KeyGrant(
-        key_id=issued.grant.key_id, name=None, queues=["*"], kinds=["*"], effect_classes=["read"], scopes=[],
-        workspace_id=None, created_at=bench.now(), expires_at=bench.after(14 * DAY_SECONDS), revoked_at=None,
-    )  # fmt: skip
+        key_id=issued.grant.key_id,
+        name=None,
+        queues=["*"],
+        kinds=["*"],
+        effect_classes=["read"],
+        scopes=[],
+        workspace_id=None,
+        created_at=bench.now(),
+        expires_at=bench.after(14 * DAY_SECONDS),
+        revoked_at=None,
+    )
     assert issued.grant.key_id.startswith("k_")
     assert issued.key.startswith("tessera_")
 
@@ -31,9 +39,13 @@ def test_a_key_with_nothing_said(bench: Bench) -> None:
 def test_a_grant_is_kept_in_one_form(bench: Bench) -> None:
     """Names come back sorted and once each, effect classes and scopes in their order; `*` covers all."""
     grant = bench.store.issue_key(
-        name="ü\n", queues=["b", "a", "b"], kinds=["x", "*"], days=1,
-        effect_classes=["write-repo", "read", "read"], scopes=["store", "admin"],
-    ).grant  # fmt: skip
+        name="ü\n",
+        queues=["b", "a", "b"],
+        kinds=["x", "*"],
+        days=1,
+        effect_classes=["write-repo", "read", "read"],
+        scopes=["store", "admin"],
+    ).grant
     assert (grant.name, grant.queues, grant.kinds) == ("ü\n", ["a", "b"], ["*"])
     assert (grant.effect_classes, grant.scopes) == (["read", "write-repo"], ["admin", "store"])
     assert grant.expires_at == bench.after(DAY_SECONDS)
@@ -58,8 +70,9 @@ def test_the_log_of_keys(bench: Bench) -> None:
     admin.revoke_key(key_id)
     unchanged(bench, admin.revoke_key, key_id)
     assert [(line.type, line.data, line.key_id) for line in bench.log(seq)] == [
-        ("key_issued", {"key_id": key_id}, acting), ("key_revoked", {"key_id": key_id}, acting),
-    ]  # fmt: skip
+        ("key_issued", {"key_id": key_id}, acting),
+        ("key_revoked", {"key_id": key_id}, acting),
+    ]
     assert {(line.queue, line.task_id, line.worker) for line in bench.log(seq)} == {(None, None, None)}
 
 

@@ -229,9 +229,14 @@ class Chance:
         uses = chance.sample(["account:a", "account:b", "account:c"], chance.choice([0, 1, 1, 2]))
         alone = chance.sample(["p", "p/x", "p/y", "p/x/1"], chance.choice([0, 0, 1]))
         task_id = self.store.enqueue(
-            queue="q", kind=kind, brief={}, uses=uses, alone=alone, priority=chance.choice([0, 0, 1]),
+            queue="q",
+            kind=kind,
+            brief={},
+            uses=uses,
+            alone=alone,
+            priority=chance.choice([0, 0, 1]),
             delay_seconds=chance.choice([0, 0, 0, 3]),
-        )  # fmt: skip
+        )
         self.uses[task_id] = kind, uses, alone
 
     def claim(self) -> None:

@@ -291,12 +291,20 @@ def test_a_successor_from_an_earlier_release_gets_its_predecessors_dependencies(
         "import_entries",
         entries=[
             {
-                "type": "task", "task_id": "old", "queue": "r", "kind": "k", "effect_class": "read",
-                "priority": 0, "state": "ready", "brief": {}, "created_at": at, "updated_at": at,
+                "type": "task",
+                "task_id": "old",
+                "queue": "r",
+                "kind": "k",
+                "effect_class": "read",
+                "priority": 0,
+                "state": "ready",
+                "brief": {},
+                "created_at": at,
+                "updated_at": at,
                 "requeued_from": "total",
             }
         ],
-    )  # fmt: skip
+    )
     bench.store._call("import_entries", entries=[], finish=True)
 
     lease = bench.claim("r")

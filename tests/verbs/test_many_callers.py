@@ -77,9 +77,15 @@ class Play:
     def _fill(self) -> Any:
         pick = self._chance.choice
         return self._store.enqueue_batch(
-            {"queue": pick(QUEUES), "kind": pick("ab"), "brief": {}, "priority": pick([0, 0, 1]),
-             "delay_seconds": pick([0, 0, 0, LAPSE])} for _ in range(self._chance.randint(1, 12))
-        )  # fmt: skip
+            {
+                "queue": pick(QUEUES),
+                "kind": pick("ab"),
+                "brief": {},
+                "priority": pick([0, 0, 1]),
+                "delay_seconds": pick([0, 0, 0, LAPSE]),
+            }
+            for _ in range(self._chance.randint(1, 12))
+        )
 
     def _settle(self) -> None:
         """Time passes, now and then enough for what is out to lapse; a brief is damaged."""
@@ -113,11 +119,18 @@ class Play:
         asks: Asks = []
         for _ in range(self._chance.randint(2, 9) if self._leases else 0):
             holder, task_id, token = self._chance.choice(self._leases[-12:])
-            asks.append((
-                holder if self._chance.random() < 0.9 else self._chance.choice(self._callers),
-                {"task_id": task_id, "fencing_token": token, "ok": self._chance.random() < 0.7,
-                 "output": self._chance.randrange(9), "idempotency_key": f"s{self._chance.randrange(40)}"},
-            ))  # fmt: skip
+            asks.append(
+                (
+                    holder if self._chance.random() < 0.9 else self._chance.choice(self._callers),
+                    {
+                        "task_id": task_id,
+                        "fencing_token": token,
+                        "ok": self._chance.random() < 0.7,
+                        "output": self._chance.randrange(9),
+                        "idempotency_key": f"s{self._chance.randrange(40)}",
+                    },
+                )
+            )
         return answers(self._store, "submit", asks, self._together) if asks else []
 
 

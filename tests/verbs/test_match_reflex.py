@@ -53,8 +53,11 @@ def test_joints_and_order_count_for_little(bench: Bench) -> None:
     """
     learn(bench, "keys", "rotate the signing keys")
     learn(bench, "schluessel", "签名密钥轮换")
-    for query, key in (("ROTATE signing-keys", "keys"), ("keys/signing: rotate!", "keys"),
-                       ("轮换签名密钥", "schluessel")):  # fmt: skip
+    for query, key in (
+        ("ROTATE signing-keys", "keys"),
+        ("keys/signing: rotate!", "keys"),
+        ("轮换签名密钥", "schluessel"),
+    ):
         (match,) = bench.store.match_reflex(query).matches
         assert match.key == key
         assert 0.9 < match.score < 1
@@ -88,8 +91,18 @@ def test_the_latest_version_counts(bench: Bench) -> None:
 
 def test_records_that_are_no_reflex(bench: Bench) -> None:
     """A record of any form may be there; only one with a trigger and a step can match."""
-    for n, value in enumerate([None, 1, "trigger", [], {}, {"trigger": "trigger"}, {"trigger": 1, "step": 1},
-                               {"trigger": "", "step": 1}]):  # fmt: skip
+    for n, value in enumerate(
+        [
+            None,
+            1,
+            "trigger",
+            [],
+            {},
+            {"trigger": "trigger"},
+            {"trigger": 1, "step": 1},
+            {"trigger": "", "step": 1},
+        ]
+    ):
         bench.store.put_record(REFLEXES, f"r-{n}", value)
     assert keys(bench, "trigger") == []
     bench.store.put_record("elsewhere", "r", {"trigger": "trigger", "step": 1})

@@ -37,8 +37,11 @@ def test_a_new_object(bench: Bench) -> None:
     assert bench.store.object_meta("nouns", "plan.md") == meta
     content = bench.store.object_content("nouns", "plan.md", start=2)
     assert (content.bucket, content.key, content.version, content.created_at) == (
-        "nouns", "plan.md", 1, bench.now()
-    )  # fmt: skip
+        "nouns",
+        "plan.md",
+        1,
+        bench.now(),
+    )
     assert (content.first, content.length, content.size, content.partial) == (2, 4, 6, True)
     assert (content.content_type, content.sha256) == ("text/markdown", name)
     assert bench.store.get_blob(name) == b"# Plan"

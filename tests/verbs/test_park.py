@@ -24,9 +24,18 @@ def test_the_whole_answer(bench: Bench, lease: Lease) -> None:
     view = bench.store.park("t", 1, "waiting for ü", 60)
     assert view == bench.store.task("t")
     assert view == msgspec.structs.replace(
-        before, state="waiting", wait_reason="input", parks=1, park_reason="waiting for ü", parked_by=None,
-        resume_at=bench.after(60), worker=None, claimed_at=None, expires_at=None, updated_at=bench.now(),
-    )  # fmt: skip
+        before,
+        state="waiting",
+        wait_reason="input",
+        parks=1,
+        park_reason="waiting for ü",
+        parked_by=None,
+        resume_at=bench.after(60),
+        worker=None,
+        claimed_at=None,
+        expires_at=None,
+        updated_at=bench.now(),
+    )
     assert (bench.counts().waiting, bench.counts().leased) == (1, 0)
     assert bench.store.claim("q", "w") is None
 

@@ -37,8 +37,13 @@ def test_all_else_works_in_a_paused_queue(bench: Bench) -> None:
     assert bench.store.claim("q", "w") is None
     assert bench.store.task(at[5][0]).last_error == "lease lapsed"
     assert [bench.state(task_id) for task_id, _ in at] == [
-        "done", "waiting", "ready", "ready", "cancelled", "ready",
-    ]  # fmt: skip
+        "done",
+        "waiting",
+        "ready",
+        "ready",
+        "cancelled",
+        "ready",
+    ]
 
 
 def test_the_same_claim_still_gets_its_lease(bench: Bench) -> None:

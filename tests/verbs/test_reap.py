@@ -29,8 +29,11 @@ def test_a_lapse_changes_exactly_this(bench: Bench) -> None:
     assert dump(bench.path)["leases"] == []
     lapsed, retried = bench.log(seq)
     assert (lapsed.type, lapsed.data, retried.type, retried.data) == (
-        "lease_lapsed", None, "retry_scheduled", {"failures": 1},
-    )  # fmt: skip
+        "lease_lapsed",
+        None,
+        "retry_scheduled",
+        {"failures": 1},
+    )
     for line in (lapsed, retried):
         assert (line.queue, line.task_id, line.worker, line.fencing_token) == ("q", task_id, "holder", 1)
         assert (line.key_id, line.at) == (bench.key_id(), bench.now())

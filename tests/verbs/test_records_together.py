@@ -34,8 +34,9 @@ def test_all_of_a_batch(bench: Bench) -> None:
     written = bench.store.put_records([write("a", "old", 1, 1), write("b", "new", 2)])
 
     assert [(one.store, one.key, one.version, one.value) for one in written] == [
-        ("a", "old", 2, 1), ("b", "new", 1, 2)
-    ]  # fmt: skip
+        ("a", "old", 2, 1),
+        ("b", "new", 1, 2),
+    ]
     assert [bench.store.get_record(one.store, one.key) for one in written] == written
     (line,) = bench.log()[before:]
     assert line.data["records"][1] == {"store": "b", "key": "new", "version": 1}
@@ -114,8 +115,10 @@ def test_a_batch_that_lost_leaves_its_keys(bench: Bench) -> None:
     writer.attempt(jobs)
     writer.commit()
     assert [getattr(job.outcome, "code", "written") for job in jobs] == [
-        "version_conflict", "written", "version_conflict"
-    ]  # fmt: skip
+        "version_conflict",
+        "written",
+        "version_conflict",
+    ]
     assert [one.value for one in bench.store.record_history("s", "new").versions] == ["won"]
     assert [one.key for one in bench.store.list_records("s").records] == ["new", "taken"]
 

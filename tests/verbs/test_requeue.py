@@ -25,9 +25,17 @@ def test_a_new_task_goes_on(bench: Bench, dead: str) -> None:
     new = bench.store.requeue(dead)
     assert bench.store.task(dead) == before
     assert bench.store.task(new) == msgspec.structs.replace(
-        before, task_id=new, state="ready", attempts=0, failures=0, fencing_token=0, last_error=None,
-        created_at=bench.now(), updated_at=bench.now(), requeued_from=dead,
-    )  # fmt: skip
+        before,
+        task_id=new,
+        state="ready",
+        attempts=0,
+        failures=0,
+        fencing_token=0,
+        last_error=None,
+        created_at=bench.now(),
+        updated_at=bench.now(),
+        requeued_from=dead,
+    )
     lease = bench.claim()
     assert (lease.task_id, lease.brief, lease.fencing_token) == (new, {"n": 1}, 1)
 

@@ -174,14 +174,19 @@ def test_an_input_that_json_cannot_say(bench: Bench, given: Any) -> None:
 def test_an_input_that_the_schema_refuses(bench: Bench) -> None:
     """An input must be what the park asked for; the refusal names the place and repeats no value."""
     schema = {
-        "type": "object", "required": ["go"], "additionalProperties": False,
+        "type": "object",
+        "required": ["go"],
+        "additionalProperties": False,
         "properties": {"go": {"type": "boolean"}, "items": {"items": {"maxLength": 3}}},
-    }  # fmt: skip
+    }
     task_id = bench.parked(input_schema=schema).task_id
     for bad, path in (
-        ("hush-hush", "input"), ({}, "input"), ({"go": "hush-hush"}, "input.go"),
-        ({"go": True, "items": ["a", "hush-hush"]}, "input.items[1]"), ({"go": True, "more": 1}, "input"),
-    ):  # fmt: skip
+        ("hush-hush", "input"),
+        ({}, "input"),
+        ({"go": "hush-hush"}, "input.go"),
+        ({"go": True, "items": ["a", "hush-hush"]}, "input.items[1]"),
+        ({"go": True, "more": 1}, "input"),
+    ):
         refusal = refused(bench, "invalid_request", bench.store.resume, task_id, bad)
         assert refusal.detail.startswith(path + ":")
         assert "hush-hush" not in refusal.detail

@@ -106,10 +106,14 @@ def proved(tmp_path_factory: pytest.TempPathFactory) -> Path:
         )
         leases = store.claim_batch("q", "w", 100)
         output = {"é": [1.5, 1e30]}
-        store.submit_batch([
-            dict(task_id=one.task_id, fencing_token=1, output=output, idempotency_key=f"own-{one.task_id}")
-            for one in leases
-        ])  # fmt: skip
+        store.submit_batch(
+            [
+                dict(
+                    task_id=one.task_id, fencing_token=1, output=output, idempotency_key=f"own-{one.task_id}"
+                )
+                for one in leases
+            ]
+        )
     (folder / "results.json").write_bytes(msgspec.json.encode(store.results("t300")))
     store.set_retention("tasks", "q", 0)
     store.remove_expired()

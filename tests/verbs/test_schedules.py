@@ -34,10 +34,13 @@ def slots(bench: Bench, name: str = "s") -> list[str]:
         ("0 3 * * *", "2027-03-28", ["2027-03-28T01:00:00Z", "2027-03-29T01:00:00Z"]),
         # On 31 October they go from 03:00 back to 02:00, at 01:00 UTC: 02:30 comes twice.
         ("30 2 * * *", "2027-10-31", ["2027-10-31T00:30:00Z", "2027-11-01T01:30:00Z"]),
-        ("0 */12 * * *", "2027-10-31",
-         ["2027-10-30T22:00:00Z", "2027-10-31T11:00:00Z", "2027-10-31T23:00:00Z", "2027-11-01T11:00:00Z"]),
+        (
+            "0 */12 * * *",
+            "2027-10-31",
+            ["2027-10-30T22:00:00Z", "2027-10-31T11:00:00Z", "2027-10-31T23:00:00Z", "2027-11-01T11:00:00Z"],
+        ),
     ],
-)  # fmt: skip
+)
 def test_days_on_which_clocks_change(bench: Bench, cron: str, day: str, expected: list[str]) -> None:
     """A time that is left out comes right after the change, and one that comes twice counts once."""
     set_clock(bench, f"{day}T00:00:00")

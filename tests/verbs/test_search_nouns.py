@@ -99,9 +99,11 @@ def test_a_batch_is_found_as_a_whole(bench: Bench) -> None:
     )
     assert (refs(bench.store, "first"), refs(bench.store, "second")) == ([], ["s/a", "s/b"])
     refused(
-        bench, "version_conflict", bench.store.put_records,
+        bench,
+        "version_conflict",
+        bench.store.put_records,
         [{"store": "s", "key": "c", "value": "third"}, {"store": "s", "key": "b", "value": "third"}],
-    )  # fmt: skip
+    )
     assert refs(bench.store, "third") == []
 
 

@@ -17,11 +17,17 @@ def test_children_take_after_their_parent(bench: Bench) -> None:
     (made,) = bench.store.split(lease.task_id, 1, [{"brief": {"part": 1}}])
     child = bench.store.task(made)
     assert (child.queue, child.kind, child.effect_class, child.priority) == (
-        "q", "parent", "write-internal", 5,
-    )  # fmt: skip
+        "q",
+        "parent",
+        "write-internal",
+        5,
+    )
     assert (child.state, child.brief, child.parent_id, child.depth) == (
-        "ready", {"part": 1}, lease.task_id, 1,
-    )  # fmt: skip
+        "ready",
+        {"part": 1},
+        lease.task_id,
+        1,
+    )
     assert (child.fencing_token, child.attempts, child.failures, child.created_at) == (0, 0, 0, bench.now())
     assert made.startswith("t_")
 
@@ -87,18 +93,24 @@ def test_the_merge(bench: Bench) -> None:
     assert merge.task_id == lease.task_id
     assert (merge.fencing_token, merge.attempts, merge.failures) == (2, 2, 0)
     assert merge.children == [
-        outcome("ok", "done", {"n": 1}, results["ok"][0]), outcome("dead", "dead", None, None),
-        outcome("gone", "cancelled", None, None), outcome("retried", "done", None, results["retried"][1]),
-    ]  # fmt: skip
+        outcome("ok", "done", {"n": 1}, results["ok"][0]),
+        outcome("dead", "dead", None, None),
+        outcome("gone", "cancelled", None, None),
+        outcome("retried", "done", None, results["retried"][1]),
+    ]
     assert bench.story("p") == ["enqueued", "claimed", "split", "parent_ready", "claimed"]
 
 
 def outcome(task_id: str, state: str, output: object, result: object) -> Outcome:
     """A child whose kind is its id, as its parent sees it."""
     return Outcome(
-        task_id=task_id, kind=task_id, state=state, output=output,
-        output_sha256=getattr(result, "sha256", None), result_id=getattr(result, "result_id", None),
-    )  # fmt: skip
+        task_id=task_id,
+        kind=task_id,
+        state=state,
+        output=output,
+        output_sha256=getattr(result, "sha256", None),
+        result_id=getattr(result, "result_id", None),
+    )
 
 
 def test_waves(bench: Bench) -> None:
@@ -124,9 +136,10 @@ def test_a_wave_carries_what_it_waited_for(bench: Bench) -> None:
     """A child's lease lists the earlier children it depended on, with their outputs."""
     lease = bench.leased(kind="p")
     bench.store.split(
-        lease.task_id, 1,
+        lease.task_id,
+        1,
         [{"brief": {}, "kind": "a", "task_id": "a"}, {"brief": {}, "kind": "b", "after": [0]}],
-    )  # fmt: skip
+    )
     bench.ok(bench.claim(kinds=["a"]), "from a")
     (one,) = bench.claim(kinds=["b"]).dependencies
     assert (one.task_id, one.state, one.output) == ("a", "done", "from a")

@@ -25,10 +25,12 @@ def receipt_hash(task_id: str, token: int, ok: bool, output: object, error: str 
 @pytest.mark.parametrize(
     ("ok", "output", "error", "state"),
     [
-        (True, {"n": 1}, None, "done"), (True, None, "a warning", "done"),
-        (False, [1], "it broke", "ready"), (False, None, None, "ready"),
+        (True, {"n": 1}, None, "done"),
+        (True, None, "a warning", "done"),
+        (False, [1], "it broke", "ready"),
+        (False, None, None, "ready"),
     ],
-)  # fmt: skip
+)
 def test_the_whole_receipt(bench: Bench, ok: bool, output: object, error: str | None, state: str) -> None:
     """A receipt holds the outcome's hash, the key, the time and the state right after; a result the rest."""
     lease = bench.leased()
@@ -36,14 +38,28 @@ def test_the_whole_receipt(bench: Bench, ok: bool, output: object, error: str | 
     receipt = bench.store.submit(lease.task_id, 1, output, "key-1", ok, error)
     sha256 = receipt_hash(lease.task_id, 1, ok, output, error)
     assert receipt == Receipt(
-        task_id=lease.task_id, fencing_token=1, ok=ok, sha256=sha256, idempotency_key="key-1",
-        submitted_at=bench.now(), replayed=False, state=state,
-    )  # fmt: skip
+        task_id=lease.task_id,
+        fencing_token=1,
+        ok=ok,
+        sha256=sha256,
+        idempotency_key="key-1",
+        submitted_at=bench.now(),
+        replayed=False,
+        state=state,
+    )
     (result,) = bench.store.results(lease.task_id)
     assert result == Result(
-        result_id=result.result_id, task_id=lease.task_id, fencing_token=1, worker="w", ok=ok, output=output,
-        error=error, sha256=sha256, idempotency_key="key-1", submitted_at=bench.now(),
-    )  # fmt: skip
+        result_id=result.result_id,
+        task_id=lease.task_id,
+        fencing_token=1,
+        worker="w",
+        ok=ok,
+        output=output,
+        error=error,
+        sha256=sha256,
+        idempotency_key="key-1",
+        submitted_at=bench.now(),
+    )
     assert result.result_id.startswith("r_")
 
 
@@ -83,9 +99,11 @@ def test_the_log_of_a_failure(bench: Bench) -> None:
         key.submit(task_id, token, None, f"i{token}", ok=False, error="hush")
     told = [(line.type, line.data) for line in bench.log(seq) if line.type != "claimed"]
     assert told == [
-        ("submitted", {"ok": False}), ("retry_scheduled", {"failures": 1}),
-        ("submitted", {"ok": False}), ("dead_lettered", {"failures": 2}),
-    ]  # fmt: skip
+        ("submitted", {"ok": False}),
+        ("retry_scheduled", {"failures": 1}),
+        ("submitted", {"ok": False}),
+        ("dead_lettered", {"failures": 2}),
+    ]
     for line in bench.log(seq):
         assert (line.queue, line.task_id, line.worker, line.key_id) == ("q", task_id, "w", bench.key_id())
 
@@ -122,9 +140,14 @@ def test_the_tombstone_of_a_dead_letter(bench: Bench) -> None:
     assert (store, key, version) == ("negative.knowledge", lease.task_id, 1)
     assert tables["record_heads"] == [("negative.knowledge", lease.task_id, 1)]
     assert json.loads(value) == {
-        "task_id": lease.task_id, "queue": "q", "kind": "sad", "failures": 1, "last_error": "broke ü",
-        "brief_sha256": hashlib.sha256('{"a":"é","b":1}'.encode()).hexdigest(), "dead_at": bench.now(),
-    }  # fmt: skip
+        "task_id": lease.task_id,
+        "queue": "q",
+        "kind": "sad",
+        "failures": 1,
+        "last_error": "broke ü",
+        "brief_sha256": hashlib.sha256('{"a":"é","b":1}'.encode()).hexdigest(),
+        "dead_at": bench.now(),
+    }
 
 
 REPLAYS: dict[str, dict[str, Any]] = {
@@ -167,8 +190,9 @@ def test_what_depends_on_the_task_is_told(bench: Bench) -> None:
     seq = bench.seq()
     bench.ok(bench.claim(kinds=["c"]))
     assert [(line.type, line.task_id) for line in bench.log(seq)][1:] == [
-        ("submitted", child), ("parent_ready", "p"),
-    ]  # fmt: skip
+        ("submitted", child),
+        ("parent_ready", "p"),
+    ]
     dependent = bench.store.task("d")
     assert (dependent.state, dependent.pending_deps) == ("waiting", 1)
     bench.ok(bench.claim())

@@ -80,9 +80,11 @@ def test_a_list_is_sorted(town: Bench) -> None:
     town.world.pass_seconds(1)
     town.ok(town.claim())
     wanted = {
-        "newest": [4, 3, 2, 1, 0], "oldest": [0, 1, 2, 3, 4], "changed": [1, 4, 3, 2, 0],
+        "newest": [4, 3, 2, 1, 0],
+        "oldest": [0, 1, 2, 3, 4],
+        "changed": [1, 4, 3, 2, 0],
         "priority": [1, 2, 3, 0, 4],
-    }  # fmt: skip
+    }
     for sort, order in wanted.items():
         first = town.store.find_tasks(sort=sort, limit=2)
         second = town.store.find_tasks(sort=sort, limit=2, after=first.next)
@@ -145,8 +147,9 @@ def test_failures_are_grouped_by_what_went_wrong(town: Bench) -> None:
         broken(town, trace.format(n=n), "other" if n else "q")
     groups = town.store.failures()
     assert [(group.count, group.error) for group in groups] == [
-        (3, "HTTP 502 from https://api.example/v1/2 after 2.5 s"), (2, "KeyError: 1"),
-    ]  # fmt: skip
+        (3, "HTTP 502 from https://api.example/v1/2 after 2.5 s"),
+        (2, "KeyError: 1"),
+    ]
     assert groups[1].queues == {"q": 1, "other": 1}
     town.store.requeue(groups[1].last_task_id)
     assert [group.count for group in town.store.failures()] == [3, 1]

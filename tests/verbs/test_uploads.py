@@ -38,9 +38,11 @@ def staged(bench: Bench, chunks: int) -> Iterator[int]:
                 step = act.send(step.compute())
             else:
                 run = engine.submit if isinstance(step, VerbStep) else None
-                came = run(step.verb, OWNER, step.ask).result() if run else engine.read(
-                    step.verb, OWNER, step.ask
-                )  # fmt: skip
+                came = (
+                    run(step.verb, OWNER, step.ask).result()
+                    if run
+                    else engine.read(step.verb, OWNER, step.ask)
+                )
                 step = act.send(came)
     except StopIteration as end:
         blob = end.value

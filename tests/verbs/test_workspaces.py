@@ -119,10 +119,15 @@ def test_a_task_needs_what_it_names(bench: Bench) -> None:
     furnish(store, "ws_b", "letters")
     other, plain = put(store, "ws_b", "letters"), bench.enqueue("q")
     for wrong in (
-        {"workspace_id": "ws_none"}, {"queue_id": "none"}, {"queue_id": "letters"}, {"queue_id": "q"},
-        {"required_role_id": "role_none"}, {"depends_on": ["none"]}, {"depends_on": [other]},
+        {"workspace_id": "ws_none"},
+        {"queue_id": "none"},
+        {"queue_id": "letters"},
+        {"queue_id": "q"},
+        {"required_role_id": "role_none"},
+        {"depends_on": ["none"]},
+        {"depends_on": [other]},
         {"depends_on": [plain]},
-    ):  # fmt: skip
+    ):
         refused(bench, "not_found", store.define_lite_task, **{**TASK, **wrong})
     for wrong in ({"title": ""}, {"title": "x" * 201}, {"required_role_id": "writer"}, {"priority": 1_001}):
         refused(bench, "invalid_request", store.define_lite_task, **{**TASK, **wrong})

@@ -25,11 +25,16 @@ def main() -> None:
         listening.listen()
         start = Path("/proc/self/stat")
         told = {
-            "pid": os.getpid(), "sessionId": session_id, "cwd": os.getcwd(), "version": "2.1.357",
+            "pid": os.getpid(),
+            "sessionId": session_id,
+            "cwd": os.getcwd(),
+            "version": "2.1.357",
             "procStart": start.read_text().rpartition(")")[2].split()[19] if start.exists() else "",
-            "kind": "interactive", "entrypoint": "sdk-cli" if "--print" in options else "cli",
-            "messagingSocketPath": str(path), "status": "idle",
-        }  # fmt: skip
+            "kind": "interactive",
+            "entrypoint": "sdk-cli" if "--print" in options else "cli",
+            "messagingSocketPath": str(path),
+            "status": "idle",
+        }
         (home / "sessions").mkdir(exist_ok=True)
         (home / "sessions" / f"{os.getpid()}.json").write_text(json.dumps(told))
         while True:

@@ -57,9 +57,12 @@ class Codex:
     def open(self, *words: str, folder: Path, locks: str = "", **environ: str) -> tuple[int, int]:
         """A terminal; its process and port. With HOOK it runs that command first, and hands it PAYLOAD."""
         terminal = subprocess.Popen(
-            [self.program, *words], cwd=folder, stdout=subprocess.PIPE, text=True,
+            [self.program, *words],
+            cwd=folder,
+            stdout=subprocess.PIPE,
+            text=True,
             env=environ | {"CODEX_HOME": str(self.home), "LOCKS": locks},
-        )  # fmt: skip
+        )
         self._running.append(terminal)
         assert terminal.stdout is not None
         return terminal.pid, int(terminal.stdout.readline())
@@ -77,8 +80,12 @@ class Codex:
         """The server has loaded a conversation of the terminal on a port."""
         state = {"type": status, "activeFlags": about.pop("flags", [])}
         self.threads[thread_id] = {
-            "id": thread_id, "cwd": str(folder), "status": state, "cliVersion": "0.177.3", **about
-        }  # fmt: skip
+            "id": thread_id,
+            "cwd": str(folder),
+            "status": state,
+            "cliVersion": "0.177.3",
+            **about,
+        }
         self.ports[thread_id] = port
         self.queues[thread_id] = []
         (self.home / "thread-writer-locks" / f"{thread_id}.lock").touch()

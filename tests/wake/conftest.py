@@ -83,14 +83,23 @@ class Room:
 
     def send(self, key: str = "k1", body: str = "hello", **fields: Any) -> dict[str, Any]:
         """A wake for `api` from the operator."""
-        asked = {"client_id": "c", "idempotency_key": key, "sender_repo": "operator", "target_repo": "api",
-                 "body": body}  # fmt: skip
+        asked = {
+            "client_id": "c",
+            "idempotency_key": key,
+            "sender_repo": "operator",
+            "target_repo": "api",
+            "body": body,
+        }
         return self.call("send", **{**asked, **fields})
 
     def file_endpoint(self, name: str = "f", **fields: Any) -> dict[str, Any]:
         """Register a file that takes wakes for `api`."""
-        asked = {"name": name, "repos": ["api"], "kind": "file",
-                 "target": {"path": str(self.folder / f"{name}.txt")}}  # fmt: skip
+        asked = {
+            "name": name,
+            "repos": ["api"],
+            "kind": "file",
+            "target": {"path": str(self.folder / f"{name}.txt")},
+        }
         return self.call("register", **{**asked, **fields})
 
     def failing_endpoint(self, **fields: Any) -> dict[str, Any]:
@@ -175,10 +184,12 @@ class Daemon:
         self.folder = folder
         self.registry = repositories(folder, "api", "web")
         self.env = {
-            **os.environ, "TESSERA_WAKE_HOME": str(folder / "run"),
+            **os.environ,
+            "TESSERA_WAKE_HOME": str(folder / "run"),
             "TESSERA_WAKE_STATE": str(folder / "state"),
-            "TESSERA_WAKE_GITA_DIR": str(self.registry.parent), "PYTHONWARNINGS": "error",
-        }  # fmt: skip
+            "TESSERA_WAKE_GITA_DIR": str(self.registry.parent),
+            "PYTHONWARNINGS": "error",
+        }
         self.socket = folder / "run" / "wake.sock"
         self.client = Client(self.socket)
         self.process: subprocess.Popen[str] | None = None
@@ -260,8 +271,12 @@ class Tmux:
     def __call__(self, *words: str) -> str:
         ran = subprocess.run(
             ["tmux", "-u", "-S", self.socket, "-f", "/dev/null", *words],
-            capture_output=True, text=True, timeout=10, check=False, env=os.environ | {"LC_ALL": "C.UTF-8"},
-        )  # fmt: skip
+            capture_output=True,
+            text=True,
+            timeout=10,
+            check=False,
+            env=os.environ | {"LC_ALL": "C.UTF-8"},
+        )
         assert ran.returncode == 0, ran.stderr
         return ran.stdout.strip()
 
@@ -270,9 +285,19 @@ class Tmux:
         self.count += 1
         width, height = map(str, size)
         return self(
-            "new-session", "-d", "-x", width, "-y", height, "-s", f"s{self.count}", "-P", "-F", "#{pane_id}",
+            "new-session",
+            "-d",
+            "-x",
+            width,
+            "-y",
+            height,
+            "-s",
+            f"s{self.count}",
+            "-P",
+            "-F",
+            "#{pane_id}",
             *command,
-        )  # fmt: skip
+        )
 
     def composer(self, *options: str, **settings: Any) -> tuple[str, Log]:
         """A pane with our composer, once it is drawn; and its log."""

@@ -65,16 +65,28 @@ def test_command_that_fails(room: Room) -> None:
     program(codex, code=3)
     reasons = {}
     for name, command in (("fails", [str(codex), "{text}"]), ("missing", [str(room.folder / "none")])):
-        endpoint = room.call("register", name=name, repos=["api"], kind="hook", target={"command": command},
-                             delivery_max_attempts=1)  # fmt: skip
+        endpoint = room.call(
+            "register",
+            name=name,
+            repos=["api"],
+            kind="hook",
+            target={"command": command},
+            delivery_max_attempts=1,
+        )
         sent = room.send(name, endpoint_id=endpoint["endpoint_id"])
         room.step()
         reasons[name] = room.message(sent["message_id"])["last_failure_reason"]
     assert reasons["fails"].startswith("command_exit_3")
     assert reasons["missing"].startswith("command_not_run")
     owner = subprocess.Popen(["sleep", "60"])
-    room.call("register", name="owned", repos=["web"], kind="hook", target={"command": ["true"]},
-              owner={"pid": owner.pid, "start": "another time"})  # fmt: skip
+    room.call(
+        "register",
+        name="owned",
+        repos=["web"],
+        kind="hook",
+        target={"command": ["true"]},
+        owner={"pid": owner.pid, "start": "another time"},
+    )
     owner.kill()
     owner.wait()
     assert room.call("endpoints", repo="web")["endpoints"][0]["live_reason"] == "owner_ended"
@@ -326,9 +338,13 @@ from tessera.cli.main import main
 main(["wake", "ack", "m_0123456789abcdef"])
 """
     ran = subprocess.run(
-        [sys.executable, "-c", code], env=daemon.env, cwd=daemon.folder, capture_output=True, text=True,
+        [sys.executable, "-c", code],
+        env=daemon.env,
+        cwd=daemon.folder,
+        capture_output=True,
+        text=True,
         check=False,
-    )  # fmt: skip
+    )
     assert (ran.returncode, ran.stdout) == (0, "m_0123456789abcdef left\n"), ran.stderr
     assert (daemon.folder / ".tessera" / "acks" / "m_0123456789abcdef").exists()
 

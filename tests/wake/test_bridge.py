@@ -76,9 +76,11 @@ def test_events_wake_once(followed: Daemon) -> None:
     follow(followed)
     events = [body.split(" (")[0] for body in bodies(followed, "api")]
     assert events == [
-        "t1 of review is enqueued", "t3 of review is enqueued", "t1 of review is resumed",
+        "t1 of review is enqueued",
+        "t3 of review is enqueued",
+        "t1 of review is resumed",
         "t3 of review is resumed",
-    ]  # fmt: skip
+    ]
     assert bodies(followed, "web") == ["Task t3 on queue review: resumed."]
     follow(followed)
     (place,) = (followed.folder / "state").glob("bridge-*.json")
@@ -127,9 +129,12 @@ def test_what_somebody_can_mend_keeps_a_wake_waiting(
     with tessera.open(str(followed.folder / "work.db")) as store:
         store.define_queue("review")
         bridge = Bridge(
-            followed.client, load_rules(followed.folder / "rules.toml"), store.events, str,
+            followed.client,
+            load_rules(followed.folder / "rules.toml"),
+            store.events,
+            str,
             followed.folder / "state",
-        )  # fmt: skip
+        )
         bridge.begin(at_start=False)
         store.enqueue(queue="review", kind="quick", brief={}, task_id="t1")
         bridge.step()
@@ -150,9 +155,12 @@ def test_a_death_before_the_place_is_kept(followed: Daemon) -> None:
         store.define_queue("review")
         store.enqueue(queue="review", kind="quick", brief={})
         arguments = (
-            followed.client, load_rules(followed.folder / "rules.toml"), store.events,
-            lambda task_id: store.task(task_id).kind, followed.folder / "state",
-        )  # fmt: skip
+            followed.client,
+            load_rules(followed.folder / "rules.toml"),
+            store.events,
+            lambda task_id: store.task(task_id).kind,
+            followed.folder / "state",
+        )
         first = Bridge(*arguments)
         first.begin(at_start=True)
         kept = next((followed.folder / "state").glob("bridge-*.json"))

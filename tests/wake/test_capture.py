@@ -51,7 +51,7 @@ def test_a_replay_of_replays_elsewhere(daemon: Daemon) -> None:
     lines += [
         wake | {"client_id": "tamq-replay", "message_id": f"m_{n}", "idempotency_key": f"m_{n - 1}"}
         for n in range(1, 5)
-    ]  # fmt: skip
+    ]
     path = daemon.folder / "loop.jsonl"
     path.write_text("".join(json.dumps(line) + "\n" for line in lines))
 
@@ -77,8 +77,10 @@ def test_a_dry_run_says_what_a_replay_would_do(daemon: Daemon) -> None:
     assert (dry.stdout, real.stdout) == ("3 refused, 1 would_send\n", "3 refused, 1 sent\n")
     assert dry.stderr == real.stderr
     assert [line.split(": ")[1] for line in dry.stderr.splitlines()] == [
-        "unknown_repo", "unavailable", "invalid_request"
-    ]  # fmt: skip
+        "unknown_repo",
+        "unavailable",
+        "invalid_request",
+    ]
 
 
 @pytest.mark.parametrize(
@@ -102,7 +104,7 @@ def test_a_foreign_end(room: Room, tail: bytes) -> None:
     lines = capture.read_bytes().splitlines()
     assert [line for line in lines if b'"idempotency_key"' in line] == [
         line for line in lines if any(one.encode() in line for one in sent)
-    ]  # fmt: skip
+    ]
     assert [capture.read_bytes().count(one.encode()) for one in sent] == [1, 1, 1]
 
 

@@ -95,8 +95,10 @@ def test_an_adapter_that_lost_the_answer(daemon: Daemon) -> None:
     new = daemon.register("file", {"path": str(daemon.folder / "new.txt")}, name="new")
     moved = adapter.wake(waiting)
     assert (moved.message_id, moved.endpoint_id, moved.rebound) == (
-        second.message_id, new["endpoint_id"], True
-    )  # fmt: skip
+        second.message_id,
+        new["endpoint_id"],
+        True,
+    )
     daemon.until_state(second.message_id, "awaiting_ack")
     assert "\ndo it\n" in (daemon.folder / "new.txt").read_text()
     with pytest.raises(UnknownRepo, match="gita add"):
@@ -109,7 +111,7 @@ def test_an_adapter_that_lost_the_answer(daemon: Daemon) -> None:
         ({"protocols": ["1.0"], "capabilities": list(REQUIRED)}, ProtocolMismatch),
         ({"protocols": ["0.9"], "capabilities": ["idempotent_send_v1"]}, MissingCapability),
     ],
-)  # fmt: skip
+)
 def test_client_stops_before_admission(daemon: Daemon, pong: dict, refusal: type[Exception]) -> None:
     """Of a service with another major version or without a required capability, a client asks nothing
     more.

@@ -75,9 +75,14 @@ def test_a_session_is_what_an_open_terminal_shows(program: Codex, folder: Path) 
     assert (session.status, session.home, session.version) == ("idle", str(program.home), "0.177.3")
 
 
-@pytest.mark.parametrize(("status", "flags", "doing"), [
-    ("active", [], "busy"), ("active", ["waitingOnApproval"], "blocked"), ("systemError", [], "idle"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("status", "flags", "doing"),
+    [
+        ("active", [], "busy"),
+        ("active", ["waitingOnApproval"], "blocked"),
+        ("systemError", [], "idle"),
+    ],
+)
 def test_the_server_tells_what_a_session_is_doing(
     program: Codex, folder: Path, status: str, flags: list[str], doing: str
 ) -> None:
@@ -212,9 +217,10 @@ def test_an_earlier_codex_is_known_by_its_hook(program: Codex, daemon: Daemon) -
     folder = daemon.folder / "repos" / "api"
     payload = {"hook_event_name": "SessionStart", "session_id": "t", "cwd": str(folder)}
     environ = daemon.env | {
-        "HOOK": json.dumps(daemon.command("hook", "codex")), "PAYLOAD": json.dumps(payload),
+        "HOOK": json.dumps(daemon.command("hook", "codex")),
+        "PAYLOAD": json.dumps(payload),
         "PATH": f"{program.program.parent}:{os.environ['PATH']}",
-    }  # fmt: skip
+    }
     program.open("exec", "do it", folder=folder, **environ)
     assert daemon.client.call("endpoints")["endpoints"] == []
     program.open(folder=folder, **environ)

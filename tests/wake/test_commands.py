@@ -130,9 +130,13 @@ def test_somebody_types_in_the_pane(daemon: Daemon, tmux: Tmux) -> None:
     attach(daemon, tmux, pane, "--bracketed", "--ack-mode", "injected")
     master, slave = pty.openpty()
     client = subprocess.Popen(
-        ["tmux", "-u", "-S", tmux.socket, "attach", "-t", pane], stdin=slave, stdout=slave, stderr=slave,
-        env=os.environ | {"TERM": "xterm"}, start_new_session=True,
-    )  # fmt: skip
+        ["tmux", "-u", "-S", tmux.socket, "attach", "-t", pane],
+        stdin=slave,
+        stdout=slave,
+        stderr=slave,
+        env=os.environ | {"TERM": "xterm"},
+        start_new_session=True,
+    )
     os.close(slave)
     try:
         until(lambda: os.read(master, 65_536) and tmux("list-clients"), "the client")

@@ -22,15 +22,30 @@ from tessera.wake.endpoints.tmux import target_of
 WAKE = Path(tessera.__file__).parent / "wake"
 STEPS = {
     "deliver": [
-        "wake.register.read", "wake.register.written", "wake.send.read", "wake.send.written", "wake.capture",
-        "wake.claim.read", "wake.claim.written", "wake.typing", "wake.typed", "wake.report.read",
-        "wake.report.written", "wake.sweep.read", "wake.sweep.written", "wake.ack.read", "wake.ack.written",
-        "wake.commit.before:3", "wake.commit.before:9", "wake.commit.synced:3", "wake.commit.synced:9",
+        "wake.register.read",
+        "wake.register.written",
+        "wake.send.read",
+        "wake.send.written",
+        "wake.capture",
+        "wake.claim.read",
+        "wake.claim.written",
+        "wake.typing",
+        "wake.typed",
+        "wake.report.read",
+        "wake.report.written",
+        "wake.sweep.read",
+        "wake.sweep.written",
+        "wake.ack.read",
+        "wake.ack.written",
+        "wake.commit.before:3",
+        "wake.commit.before:9",
+        "wake.commit.synced:3",
+        "wake.commit.synced:9",
     ],
     "retry": ["wake.retry.read", "wake.retry.written"],
     "rebind": ["wake.rebind.read", "wake.rebind.written"],
     "defer": ["wake.defer.read", "wake.defer.written"],
-}  # fmt: skip
+}
 TMUX_POINTS = ["wake.tmux.pasted", "wake.tmux.entered"]
 
 
@@ -47,8 +62,12 @@ def test_death_in_a_step(folder: Path, world: World, what: str, point: str) -> N
     """
     died = subprocess.run(
         [sys.executable, str(Path(__file__).with_name("steps_to_death.py")), str(folder), what],
-        env=os.environ | {"TESSERA_CRASH_AT": point}, capture_output=True, text=True, timeout=60, check=False,
-    )  # fmt: skip
+        env=os.environ | {"TESSERA_CRASH_AT": point},
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )
     assert died.returncode == DEATH, died.stderr
     world.pass_seconds(7_200)
     room = Room(folder, world)
@@ -81,8 +100,12 @@ def test_death_around_the_enter(folder: Path, world: World, tmux: Tmux, point: s
     target = json.dumps(msgspec.to_builtins(target_of(tmux.socket, pane, bracketed=True)))
     died = subprocess.run(
         [sys.executable, str(Path(__file__).with_name("steps_to_death.py")), str(folder), "tmux", target],
-        env=os.environ | {"TESSERA_CRASH_AT": point}, capture_output=True, text=True, timeout=60, check=False,
-    )  # fmt: skip
+        env=os.environ | {"TESSERA_CRASH_AT": point},
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )
     assert died.returncode == DEATH, died.stderr
     room = Room(folder, world)
     try:

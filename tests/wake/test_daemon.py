@@ -83,7 +83,7 @@ print(own.makefile().readline())
     said = [
         subprocess.run([sys.executable, "-c", code, when], capture_output=True, text=True, check=True).stdout
         for when in ("now", "late")
-    ]  # fmt: skip
+    ]
     assert said[0] == "no way in\n"
     assert json.loads(said[1])["error"]["code"] == "forbidden"
 
@@ -93,8 +93,11 @@ def test_answers_in_order_on_one_connection(daemon: Daemon) -> None:
     it.
     """
     daemon.start()
-    answers = raw(daemon, b'{"op":"ping","id":1}\nnonsense\n{"op":"nope","protocol":"0.1","id":"x"}\n'
-                          b'{"op":"stats","protocol":"0.1","id":4}\n')  # fmt: skip
+    answers = raw(
+        daemon,
+        b'{"op":"ping","id":1}\nnonsense\n{"op":"nope","protocol":"0.1","id":"x"}\n'
+        b'{"op":"stats","protocol":"0.1","id":4}\n',
+    )
     assert [one.get("id") for one in answers] == [1, None, "x", 4]
     assert [one["ok"] for one in answers] == [True, False, False, True]
     assert [one["error"]["code"] for one in answers[1:3]] == ["invalid_json", "unknown_op"]
@@ -145,9 +148,13 @@ def test_handed_over_socket(daemon: Daemon) -> None:
         "os.execv(sys.executable, [sys.executable, '-m', 'tessera.cli.main', 'wake', 'serve'])"
     )
     process = subprocess.Popen(
-        [sys.executable, "-c", starter, str(own.fileno())], env=daemon.env, pass_fds=[own.fileno()],
-        stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-    )  # fmt: skip
+        [sys.executable, "-c", starter, str(own.fileno())],
+        env=daemon.env,
+        pass_fds=[own.fileno()],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
     daemon.process = process
     own.close()
     with early.makefile("rb") as lines:

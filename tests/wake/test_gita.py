@@ -19,9 +19,11 @@ from tessera.wake.gita_registry import Registry, registry_path
 def gita(home: Path, *words: str) -> None:
     """Run the real gita with a registry of its own."""
     subprocess.run(
-        [sys.executable, "-m", "gita", *words], check=True, capture_output=True,
+        [sys.executable, "-m", "gita", *words],
+        check=True,
+        capture_output=True,
         env=os.environ | {"GITA_PROJECT_HOME": str(home), "PYTHONWARNINGS": "ignore"},
-    )  # fmt: skip
+    )
 
 
 def git_repository(path: Path, *options: str) -> Path:

@@ -23,8 +23,12 @@ def message(daemon: Daemon, *words: str) -> subprocess.CompletedProcess[str]:
     """A command of `tessera message`."""
     return subprocess.run(
         [sys.executable, "-m", "tessera.cli.main", "message", *words],
-        env=daemon.env, text=True, capture_output=True, timeout=60, check=False,
-    )  # fmt: skip
+        env=daemon.env,
+        text=True,
+        capture_output=True,
+        timeout=60,
+        check=False,
+    )
 
 
 def test_a_message_rings(mail: Daemon) -> None:

@@ -18,8 +18,9 @@ class Seat(Agent):
     def __init__(self, room: Room) -> None:
         super().__init__()
         self.room = room
-        endpoint = room.call("register", name="p", repos=["api"], kind="pty", target={},
-                             delivery_ack_mode="injected")  # fmt: skip
+        endpoint = room.call(
+            "register", name="p", repos=["api"], kind="pty", target={}, delivery_ack_mode="injected"
+        )
         self.line = Line(self.tell)
         room.service.dispatcher.lines[endpoint["endpoint_id"]] = self.line
         room.service.dispatcher.forget(endpoint["endpoint_id"])

@@ -37,8 +37,12 @@ class Terminal:
         self.shown = b""
         self.master, slave = pty.openpty()
         command = command or (
-            sys.executable, str(HERE / "composer.py"), "--log", str(self.log.path), *options
-        )  # fmt: skip
+            sys.executable,
+            str(HERE / "composer.py"),
+            "--log",
+            str(self.log.path),
+            *options,
+        )
         fcntl.ioctl(slave, termios.TIOCSWINSZ, struct.pack("HHHH", 40, 120, 0, 0))
         words = ("run", "--repo", "api", "--ack-mode", "injected", *wake, "--", *command)
         self.process = subprocess.Popen(

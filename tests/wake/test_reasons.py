@@ -173,15 +173,21 @@ def test_the_guide_starts(folder: Path) -> None:
     home = folder / "work"
     home.mkdir()
     own = {name: str(folder) for name in ("HOME", "TMUX_TMPDIR", "GITA_PROJECT_HOME")} | {
-        "TESSERA_WAKE_HOME": str(folder / "run"), "TESSERA_WAKE_STATE": str(folder / "state"),
+        "TESSERA_WAKE_HOME": str(folder / "run"),
+        "TESSERA_WAKE_STATE": str(folder / "state"),
         "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
-    }  # fmt: skip
+    }
     strange = ("TMUX", "TMUX_PANE", "TESSERA_WAKE_GITA_DIR", "TESSERA_WAKE_SOCKET")
     env = {name: value for name, value in os.environ.items() if name not in strange} | own
     ran = subprocess.run(
         ["bash", "-euo", "pipefail", "-c", f"trap 'kill $!; tmux kill-server' EXIT\n{block}"],
-        cwd=home, env=env, capture_output=True, text=True, timeout=60, check=False,
-    )  # fmt: skip
+        cwd=home,
+        env=env,
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )
 
     assert ran.returncode == 0, (ran.stdout, ran.stderr)
     assert ran.stdout.count("got: [Tessera wake m_") == 1

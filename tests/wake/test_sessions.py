@@ -57,9 +57,11 @@ def begin(daemon: Daemon) -> Iterator[Callable[..., Agent]]:
     """
     home = daemon.folder / "claude"
     daemon.env |= {
-        "TESSERA_WAKE_FIND": "own", "CLAUDE_CONFIG_DIR": str(home),
-        "CODEX_HOME": str(daemon.folder / "codex"), "XDG_CONFIG_HOME": str(daemon.folder),
-    }  # fmt: skip
+        "TESSERA_WAKE_FIND": "own",
+        "CLAUDE_CONFIG_DIR": str(home),
+        "CODEX_HOME": str(daemon.folder / "codex"),
+        "XDG_CONFIG_HOME": str(daemon.folder),
+    }
     agents: list[Agent] = []
 
     def one(session_id: str, *options: str, home: Path = home, repo: str = "api") -> Agent:
@@ -187,8 +189,11 @@ def test_a_hook_acknowledges_for_its_session(daemon: Daemon, begin: Callable[...
     daemon.run("hook", "claude", given=json.dumps(payload))
     sent = daemon.send("k")
     daemon.until_state(sent["message_id"], "awaiting_ack")
-    payload = {"hook_event_name": "UserPromptSubmit", "session_id": "far",
-               "prompt": f"[Tessera wake {sent['message_id']} from x]"}  # fmt: skip
+    payload = {
+        "hook_event_name": "UserPromptSubmit",
+        "session_id": "far",
+        "prompt": f"[Tessera wake {sent['message_id']} from x]",
+    }
     daemon.run("hook", "claude", given=json.dumps(payload))
     assert daemon.message(sent["message_id"])["ack_source"] == "hook"
 

@@ -236,8 +236,9 @@ def test_a_restart_keeps_everything(room: Room) -> None:
     room.reopen()
     assert room.send("k1")["message_id"] == first["message_id"]
     assert [one["message_id"] for one in room.call("history")["messages"]] == [
-        first["message_id"], second["message_id"]
-    ]  # fmt: skip
+        first["message_id"],
+        second["message_id"],
+    ]
     room.pass_seconds(31)
     assert room.message(second["message_id"])["attempt_count"] == 2
 

@@ -143,8 +143,10 @@ def test_shell_is_refused(daemon: Daemon, tmux: Tmux) -> None:
     pane = tmux.pane("bash", "--norc", "--noprofile")
     until(lambda: "$" in tmux.screen(pane) or "#" in tmux.screen(pane), "a prompt")
     attach(daemon, tmux, pane)
-    shown = until(lambda: [one for one in daemon.client.call("endpoints")["endpoints"] if not one["live"]],
-                  "the endpoint to be stale")  # fmt: skip
+    shown = until(
+        lambda: [one for one in daemon.client.call("endpoints")["endpoints"] if not one["live"]],
+        "the endpoint to be stale",
+    )
     assert shown[0]["live_reason"] == "shell_in_front"
     attach(daemon, tmux, pane, "--replace", "--allow-shell", "--bracketed", "--ack-mode", "injected")
     daemon.until_state(daemon.send("k", "echo $((6*7)) # harmless")["message_id"], "injected")

@@ -125,7 +125,7 @@ def test_giving_back_counts_no_failure(holding, store) -> None:
 
 def test_a_worker_that_is_told_to_stop_keeps_its_result_while_the_lease_lives(
     store, outage, monkeypatch
-) -> None:  # fmt: skip
+) -> None:
     """A result that the store does not take is told at once, and handed in though the worker has to end."""
     monkeypatch.setattr("tessera.worker.attempt.GIVE_BACK_SECONDS", 0.01)
     monkeypatch.setattr("tessera.worker.held_lease.SILENCE_SECONDS", 0.01)

@@ -21,9 +21,14 @@ class Guarded:
     """
 
     def __init__(
-        self, verb: Verb, many: Verb | None, *, provisional: bool = False, patient: bool = False,
+        self,
+        verb: Verb,
+        many: Verb | None,
+        *,
+        provisional: bool = False,
+        patient: bool = False,
         presses: bool = False,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.verb = verb
         self._many = many
         self.provisional = provisional

@@ -41,9 +41,14 @@ def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, ask: IssueKeyBo
     if approval is not None:
         tx.write("consume_approval", approval_sha256=approval, key_id=key.key_id)
     tx.write(
-        "add_key", key_id=key.key_id, key_sha256=key_lookup.digest(secret), name=key.name,
-        grant_json=key.grant_json, now=tx.now, expires_at=key.expires_at,
-    )  # fmt: skip
+        "add_key",
+        key_id=key.key_id,
+        key_sha256=key_lookup.digest(secret),
+        name=key.name,
+        grant_json=key.grant_json,
+        now=tx.now,
+        expires_at=key.expires_at,
+    )
     tx.event("key_issued", key_id=caller.key_id, data=json_text({"key_id": key.key_id}))
     runtime.reach("issue_key.written")
     return IssuedKey(key=secret, grant=key_lookup.shown(key))
@@ -59,9 +64,12 @@ def issue_approval(tx: Transaction, runtime: Runtime, caller: Caller, ask: Appro
     runtime.reach("issue_approval.read")
 
     tx.write(
-        "add_approval", approval_sha256=key_lookup.digest(token), grant_json=_text(_normal(ask)), now=tx.now,
+        "add_approval",
+        approval_sha256=key_lookup.digest(token),
+        grant_json=_text(_normal(ask)),
+        now=tx.now,
         expires_at=expires_at,
-    )  # fmt: skip
+    )
     tx.event("approval_issued")
     runtime.reach("issue_approval.written")
     return Approval(approval=token, expires_at=rfc3339(expires_at))

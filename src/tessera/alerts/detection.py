@@ -138,7 +138,7 @@ def _questions(tx: Transaction, rules: Rules) -> list[Change]:
         return []
     found = tx.all(
         "questions_to_tell", queues=json_text(queues), chars=ALERT_CHARS_MAX + 1, limit=ALERTS_PER_LOOK
-    )  # fmt: skip
+    )
     return [Change(None, question_subject(row), QUESTION, asked(row), [row.serial]) for row in found]
 
 
@@ -216,9 +216,14 @@ def _served(happened: list[QueueInLog]) -> dict[str, int]:
 
 
 def _stillness(
-    tx: Transaction, rules: Rules, alerts: list[AlertRow], served: Mapping[str, int], since: int,
-    changes: list[Change], over: dict[str, str],
-) -> None:  # fmt: skip
+    tx: Transaction,
+    rules: Rules,
+    alerts: list[AlertRow],
+    served: Mapping[str, int],
+    since: int,
+    changes: list[Change],
+    over: dict[str, str],
+) -> None:
     """Queues with ready tasks from which nobody claims: which begin to stand still, and which go on."""
     queues = {queue.name: queue for queue in tx.all("all_queues")}
     known = {alert.subject: alert for alert in alerts if alert.about == STALLED}

@@ -30,9 +30,15 @@ class NotDelivered(Exception):
     """
 
     def __init__(
-        self, says: str, *, is_unknown: bool = False, was_reached: bool = True, is_near: bool = False,
-        is_gone: bool = False, retry_after_seconds: int = 0,
-    ) -> None:  # fmt: skip
+        self,
+        says: str,
+        *,
+        is_unknown: bool = False,
+        was_reached: bool = True,
+        is_near: bool = False,
+        is_gone: bool = False,
+        retry_after_seconds: int = 0,
+    ) -> None:
         super().__init__(says)
         self.is_unknown = is_unknown
         self.was_reached = was_reached

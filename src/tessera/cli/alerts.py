@@ -18,9 +18,14 @@ Body = Callable[..., None]
 def takes_file(body: Body) -> Body:
     """Add `--alerts`, as `tessera serve` has it."""
     return click.option(
-        "--alerts", "file", envvar="TESSERA_ALERTS", metavar="FILE", required=True, show_envvar=True,
+        "--alerts",
+        "file",
+        envvar="TESSERA_ALERTS",
+        metavar="FILE",
+        required=True,
+        show_envvar=True,
         help="The file with the rules, as `tessera serve` takes it.",
-    )(body)  # fmt: skip
+    )(body)
 
 
 @click.group()

@@ -32,16 +32,25 @@ def _known_encoding(_ctx: click.Context, _param: click.Parameter, name: str | No
 
 @click.command()
 @click.argument("name", metavar="FILE")
-@click.option("--encoding", metavar="NAME", callback=_known_encoding,
-              help="Of a file in an old code page, such as cp1252. Left out: UTF-8 or UTF-16.")  # fmt: skip
+@click.option(
+    "--encoding",
+    metavar="NAME",
+    callback=_known_encoding,
+    help="Of a file in an old code page, such as cp1252. Left out: UTF-8 or UTF-16.",
+)
 @click.option("--queue", shell_complete=options.complete_queues, help="The queue of tasks that name none.")
 @click.option("--kind", help="The kind of tasks that name none.")
 @click.option("--effect", "effect_class", type=options.EFFECT, help="What tasks may change that do not say.")
 @click.option(
     "--raw", is_flag=True, help="Read CSV that `tessera results --raw` wrote: keep every apostrophe."
 )
-@click.option("--continue", "mark", type=Mark(), metavar="MARK",
-              help="Go on after a run that was cut off, with the mark that it has printed.")  # fmt: skip
+@click.option(
+    "--continue",
+    "mark",
+    type=Mark(),
+    metavar="MARK",
+    help="Go on after a run that was cut off, with the mark that it has printed.",
+)
 @options.prints
 @options.takes_store
 def enqueue_batch(

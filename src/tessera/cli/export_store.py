@@ -22,13 +22,25 @@ if TYPE_CHECKING:
 
 @click.command("export")
 @click.argument("queues", metavar="[QUEUE]...", nargs=-1, shell_complete=options.complete_queues)
-@click.option("--output", "target", type=click.Path(dir_okay=False), default=files.STANDARD, metavar="FILE",
-              help="Where to write. Default: standard output.")  # fmt: skip
-@click.option("--records/--no-records", default=None,
-              help="Include records, or not. Default: only if no queue is named.")  # fmt: skip
-@click.option("--blobs/--no-blobs", default=None,
-              help="Include all blobs and objects, or not. With named queues, only the blobs that tasks and "
-                   "records refer to. Default: only if no queue is named.")  # fmt: skip
+@click.option(
+    "--output",
+    "target",
+    type=click.Path(dir_okay=False),
+    default=files.STANDARD,
+    metavar="FILE",
+    help="Where to write. Default: standard output.",
+)
+@click.option(
+    "--records/--no-records",
+    default=None,
+    help="Include records, or not. Default: only if no queue is named.",
+)
+@click.option(
+    "--blobs/--no-blobs",
+    default=None,
+    help="Include all blobs and objects, or not. With named queues, only the blobs that tasks and "
+    "records refer to. Default: only if no queue is named.",
+)
 @options.takes_store
 def export(
     store: Tessera, queues: tuple[str, ...], target: str, records: bool | None, blobs: bool | None

@@ -69,9 +69,7 @@ def publish(store: Tessera, say: Any, feed: str, payload: Any) -> None:
 @click.option("--follow", is_flag=True, help="Go on with what is published, until Ctrl-C.")
 @options.prints
 @options.takes_store
-def poll(
-    store: Tessera, say: Any, feed: str, after: int, limit: int, wait: float, follow: bool
-) -> None:  # fmt: skip
+def poll(store: Tessera, say: Any, feed: str, after: int, limit: int, wait: float, follow: bool) -> None:
     """Read the items of a feed after a cursor, or follow it.
 
     Prints a page of them, or with --follow one line an item without end.

@@ -22,9 +22,14 @@ _DIGITS: Final = re.compile("[0-9]{0,18}")
 
 source = click.argument("file", type=click.File("rb"))
 target = click.option(
-    "--output", "-o", "target", default=STANDARD, metavar="FILE", type=click.Path(dir_okay=False),
+    "--output",
+    "-o",
+    "target",
+    default=STANDARD,
+    metavar="FILE",
+    type=click.Path(dir_okay=False),
     help="Where the bytes go. Left out, or -: standard output.",
-)  # fmt: skip
+)
 
 
 class Slice(click.ParamType[tuple[int | None, int | None]]):

@@ -94,8 +94,12 @@ def questions() -> None:
 @options.task
 @options.token
 @click.argument("question", type=options.TEXT)
-@click.option("--answer-schema", type=options.DOCUMENT, metavar="JSON",
-              help="A JSON Schema that the answer must satisfy; may be @FILE or -.")  # fmt: skip
+@click.option(
+    "--answer-schema",
+    type=options.DOCUMENT,
+    metavar="JSON",
+    help="A JSON Schema that the answer must satisfy; may be @FILE or -.",
+)
 @options.prints
 @options.takes_store
 def ask(store: Tessera, say: Any, task_id: str, fencing_token: int, question: str, **terms: Any) -> None:

@@ -47,8 +47,12 @@ def register(store: Tessera, say: Any, task_id: str, fencing_token: int, job_id:
 @jobs.command()
 @job
 @click.option("--status", type=click.Choice(STATUSES), help="What the model lane says of it.")
-@click.option("--usage", type=options.DOCUMENT, metavar="JSON",
-              help="What it has used, a JSON object; may be @FILE or -.")  # fmt: skip
+@click.option(
+    "--usage",
+    type=options.DOCUMENT,
+    metavar="JSON",
+    help="What it has used, a JSON object; may be @FILE or -.",
+)
 @click.option("--cost-usd", type=options.Dollars(min=0), metavar="USD", help="What it has cost.")
 @options.prints
 @options.takes_store

@@ -16,13 +16,16 @@ if TYPE_CHECKING:
 
 @click.command()
 @options.queue
-@click.option("--check", metavar="COMMAND",
-              help="Must pass on the merged state, such as 'make test'.")  # fmt: skip
-@click.option("--into", metavar="BRANCH",
-              help="The target.  [default: the branch that is checked out]")  # fmt: skip
-@click.option("--repository", metavar="FOLDER", default=".", show_default=True,
-              type=click.Path(exists=True, file_okay=False, path_type=Path),
-              help="The git repository.")  # fmt: skip
+@click.option("--check", metavar="COMMAND", help="Must pass on the merged state, such as 'make test'.")
+@click.option("--into", metavar="BRANCH", help="The target.  [default: the branch that is checked out]")
+@click.option(
+    "--repository",
+    metavar="FOLDER",
+    default=".",
+    show_default=True,
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    help="The git repository.",
+)
 @click.option("--push", metavar="REMOTE", help="Push the target branch there after each landing.")
 @click.option("--force", is_flag=True, help="Push also if the branch was rewritten here.")
 @options.worker
@@ -31,9 +34,17 @@ if TYPE_CHECKING:
 @click.option("--quiet", is_flag=True, help="Say nothing about branches that have landed.")
 @options.takes_store
 def land(
-    store: Tessera, queue: str, worker: str, check: str | None, into: str | None, repository: Path,
-    quiet: bool, push: str | None, force: bool, **how: Any,
-) -> None:  # fmt: skip
+    store: Tessera,
+    queue: str,
+    worker: str,
+    check: str | None,
+    into: str | None,
+    repository: Path,
+    quiet: bool,
+    push: str | None,
+    force: bool,
+    **how: Any,
+) -> None:
     """Merge the branches that agents have finished, one at a time.
 
     A branch is merged in a worktree of its own. If the command of --check passes there, the target branch

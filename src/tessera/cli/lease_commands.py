@@ -22,22 +22,42 @@ PARTS: Final = (
 @options.queues
 @options.worker
 @options.kinds
-@click.option("--effect", "effect_classes", multiple=True, type=options.EFFECT,
-              help="Take only this effect class; may be repeated.")  # fmt: skip
-@click.option("--limit", type=int, metavar="N",
-              help="Take up to N tasks at once, at most 100; the answer is a list.")  # fmt: skip
-@click.option("--wait", "wait_seconds", type=options.Seconds(min=0, max=30), default=0, metavar="SECONDS",
-              help="Wait up to 30 seconds for a task. Left out: do not wait.")  # fmt: skip
+@click.option(
+    "--effect",
+    "effect_classes",
+    multiple=True,
+    type=options.EFFECT,
+    help="Take only this effect class; may be repeated.",
+)
+@click.option(
+    "--limit", type=int, metavar="N", help="Take up to N tasks at once, at most 100; the answer is a list."
+)
+@click.option(
+    "--wait",
+    "wait_seconds",
+    type=options.Seconds(min=0, max=30),
+    default=0,
+    metavar="SECONDS",
+    help="Wait up to 30 seconds for a task. Left out: do not wait.",
+)
 @click.option("--idempotency-key", metavar="KEY", help="The same key gives the same lease while it lives.")
-@click.option("--handover", is_flag=True,
-              help="Show what others pass on: instructions, notes, answers, a checkpoint.")  # fmt: skip
+@click.option(
+    "--handover", is_flag=True, help="Show what others pass on: instructions, notes, answers, a checkpoint."
+)
 @options.prints
 @options.takes_store
 def claim(
-    store: Tessera, say: Any, queues: tuple[str, ...], worker: str, kinds: tuple[str, ...],
-    effect_classes: tuple[str, ...], limit: int | None, wait_seconds: float, idempotency_key: str | None,
+    store: Tessera,
+    say: Any,
+    queues: tuple[str, ...],
+    worker: str,
+    kinds: tuple[str, ...],
+    effect_classes: tuple[str, ...],
+    limit: int | None,
+    wait_seconds: float,
+    idempotency_key: str | None,
     handover: bool,
-) -> None:  # fmt: skip
+) -> None:
     """Take the next task of one or more queues. Finding nothing is no failure: it says when to come back.
 
     Several queues are served in proportion to their weight.
@@ -50,9 +70,12 @@ def claim(
     from tessera import models
 
     asked: dict[str, Any] = {
-        "kinds": kinds or None, "effect_classes": effect_classes or None,
-        "idempotency_key": idempotency_key, "wait_seconds": wait_seconds, "handover": handover,
-    }  # fmt: skip
+        "kinds": kinds or None,
+        "effect_classes": effect_classes or None,
+        "idempotency_key": idempotency_key,
+        "wait_seconds": wait_seconds,
+        "handover": handover,
+    }
     answer: models.Lease | models.Leases | models.Empty
     if limit is None:
         answer = store.claim_or_wait(queues, worker, **asked)
@@ -87,10 +110,15 @@ def _explain_empty(store: Tessera, queues: Sequence[str]) -> None:
 @options.token
 @click.option("--progress", metavar="TEXT", help="What you are at, in a line; lists show it.")
 @click.option("--fraction", type=float, metavar="0..1", help="How much of the work is done.")
-@click.option("--checkpoint", type=options.DOCUMENT, metavar="JSON",
-              help="What the next attempt can go on from; may be @FILE or -.")  # fmt: skip
-@click.option("--renew", is_flag=True,
-              help="Go on under a new lease, with a new token: for work longer than a lease.")  # fmt: skip
+@click.option(
+    "--checkpoint",
+    type=options.DOCUMENT,
+    metavar="JSON",
+    help="What the next attempt can go on from; may be @FILE or -.",
+)
+@click.option(
+    "--renew", is_flag=True, help="Go on under a new lease, with a new token: for work longer than a lease."
+)
 @options.prints
 @options.takes_store
 def heartbeat(store: Tessera, say: Any, task_id: str, fencing_token: int, **told: Any) -> None:
@@ -128,17 +156,25 @@ def read_lease(
 @options.task
 @options.token
 @click.argument("output", type=options.DOCUMENT, required=False, default="null")
-@click.option("--idempotency-key", metavar="KEY",
-              help='The same key returns the first receipt. Left out: "TASK:TOKEN".')  # fmt: skip
+@click.option(
+    "--idempotency-key", metavar="KEY", help='The same key returns the first receipt. Left out: "TASK:TOKEN".'
+)
 @click.option("--failed", is_flag=True, help="The work failed: the task is retried, or dead after too many.")
 @click.option("--error", metavar="TEXT", help="What went wrong; goes with --failed.")
 @options.prints
 @options.takes_store
 @click.pass_context
 def submit(
-    ctx: click.Context, store: Tessera, say: Any, task_id: str, fencing_token: int, output: Any,
-    idempotency_key: str | None, failed: bool, error: str | None,
-) -> None:  # fmt: skip
+    ctx: click.Context,
+    store: Tessera,
+    say: Any,
+    task_id: str,
+    fencing_token: int,
+    output: Any,
+    idempotency_key: str | None,
+    failed: bool,
+    error: str | None,
+) -> None:
     """Hand in what came of a lease. OUTPUT is JSON, @FILE, or - for standard input.
 
     \b
@@ -182,10 +218,18 @@ def split(store: Tessera, say: Any, task_id: str, fencing_token: int, children: 
 @options.task
 @options.token
 @click.argument("reason")
-@click.option("--resume-within", type=options.SECONDS, metavar="SECONDS",
-              help="Come back by itself after this long, with the input {\"timed_out\": true}.")  # fmt: skip
-@click.option("--input-schema", type=options.DOCUMENT, metavar="JSON",
-              help="A JSON Schema that the input must satisfy; may be @FILE or -.")  # fmt: skip
+@click.option(
+    "--resume-within",
+    type=options.SECONDS,
+    metavar="SECONDS",
+    help='Come back by itself after this long, with the input {"timed_out": true}.',
+)
+@click.option(
+    "--input-schema",
+    type=options.DOCUMENT,
+    metavar="JSON",
+    help="A JSON Schema that the input must satisfy; may be @FILE or -.",
+)
 @options.prints
 @options.takes_store
 def park(store: Tessera, say: Any, task_id: str, fencing_token: int, reason: str, **terms: Any) -> None:

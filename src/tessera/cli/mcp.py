@@ -13,9 +13,12 @@ from tessera.cli.wake import common
 SETS: Final = click.Choice(["core", "all"])
 
 key_file = click.option(
-    "--key-file", envvar="TESSERA_KEY_FILE", metavar="FILE", type=click.Path(exists=True, dir_okay=False),
+    "--key-file",
+    envvar="TESSERA_KEY_FILE",
+    metavar="FILE",
+    type=click.Path(exists=True, dir_okay=False),
     help="Act under the key that this file holds.  [default: the key in TESSERA_KEY]",
-)  # fmt: skip
+)
 
 
 @click.group()
@@ -30,12 +33,19 @@ def mcp() -> None:
 
 @mcp.command()
 @click.argument("client", type=click.Choice(["claude", "codex"]))
-@click.option("--name", default="tessera", metavar="NAME", show_default=True,
-              help="What the client calls the server.")  # fmt: skip
-@click.option("--settings", "path", type=click.Path(path_type=Path), metavar="FILE",
-              help="The client's file. Left out: ./.mcp.json, or ~/.codex/config.toml.")  # fmt: skip
-@click.option("--skill", is_flag=True,
-              help="Not the tools, but the guide for workers, as a skill of this folder.")  # fmt: skip
+@click.option(
+    "--name", default="tessera", metavar="NAME", show_default=True, help="What the client calls the server."
+)
+@click.option(
+    "--settings",
+    "path",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="The client's file. Left out: ./.mcp.json, or ~/.codex/config.toml.",
+)
+@click.option(
+    "--skill", is_flag=True, help="Not the tools, but the guide for workers, as a skill of this folder."
+)
 @click.option("--remove", is_flag=True, help="Take the entry, or the skill, out again.")
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @common.prints
@@ -73,11 +83,17 @@ def install(
 
 
 @mcp.command()
-@click.option("--tools", type=SETS, default="core", envvar="TESSERA_MCP_TOOLS", show_envvar=True,
-              show_default=True, help="A worker's, or more for whoever hands out work.")  # fmt: skip
+@click.option(
+    "--tools",
+    type=SETS,
+    default="core",
+    envvar="TESSERA_MCP_TOOLS",
+    show_envvar=True,
+    show_default=True,
+    help="A worker's, or more for whoever hands out work.",
+)
 @click.option("--short", is_flag=True, help="In the short form, which costs a model less.")
-@click.option("--held", is_flag=True,
-              help="Without claim, submit and release, for an agent with a task.")  # fmt: skip
+@click.option("--held", is_flag=True, help="Without claim, submit and release, for an agent with a task.")
 @key_file
 @options.takes_url
 def stdio(url: str, key_file: str | None, tools: str, short: bool, held: bool) -> None:

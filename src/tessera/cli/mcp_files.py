@@ -42,9 +42,10 @@ def entry(client: str, url: str, key_file: str | None) -> Entry:
 
     if client == "codex" and is_service(url) and key_file is None:
         return {
-            "url": f"{url.rstrip('/')}/mcp/short", "bearer_token_env_var": KEY_VARIABLE,
+            "url": f"{url.rstrip('/')}/mcp/short",
+            "bearer_token_env_var": KEY_VARIABLE,
             "tool_timeout_sec": TOOL_SECONDS,
-        }  # fmt: skip
+        }
     store = url if "://" in url else str(Path(url).absolute())
     keyed = [] if key_file is None else ["--key-file", str(Path(key_file).absolute())]
     made: Entry = {"command": program(), "args": ["mcp", "stdio", "--short", "--store", store, *keyed]}

@@ -32,9 +32,7 @@ class _Store(Protocol):
         """Let go of it."""
 
 
-def serve(
-    url: str, key: str | None, form: tool_server.Form, without: frozenset[str] = frozenset()
-) -> None:  # fmt: skip
+def serve(url: str, key: str | None, form: tool_server.Form, without: frozenset[str] = frozenset()) -> None:
     """Serve until stdin ends, but for the tools of those names."""
     logging.basicConfig(stream=sys.stderr, level=logging.WARNING)
     asyncio.run(_serve(url, key, form, without))

@@ -25,9 +25,16 @@ if TYPE_CHECKING:
 @message_options.prints
 @message_options.takes_catalog
 def send(
-    mail: Mail, say: Any, as_: str | None, to: str | None, to_id: str | None, message: str | None,
-    tags: str | None, wake: bool, **draft: Any,
-) -> None:  # fmt: skip
+    mail: Mail,
+    say: Any,
+    as_: str | None,
+    to: str | None,
+    to_id: str | None,
+    message: str | None,
+    tags: str | None,
+    wake: bool,
+    **draft: Any,
+) -> None:
     """Send a message. Prints its filename once the recipient has it and the ledger says so.
 
     With --wake, `tessera wake` rings the recipient too; if it cannot, the message is sent all the same.
@@ -136,9 +143,15 @@ def _check_recipient(mail: Mail, sender: str, to: str) -> None:
 @message_options.prints
 @message_options.takes_catalog
 def ls(
-    mail: Mail, say: Any, address: str | None, id_: str | None, as_: str | None, archive: bool, count: bool,
+    mail: Mail,
+    say: Any,
+    address: str | None,
+    id_: str | None,
+    as_: str | None,
+    archive: bool,
+    count: bool,
     **only: Any,
-) -> None:  # fmt: skip
+) -> None:
     """List an agent's inbox, or its archive, oldest first.
 
     \b

@@ -24,14 +24,20 @@ if TYPE_CHECKING:
 
 Body = Callable[..., None]
 since = click.option(
-    "--since", type=Instant(any_integer=True), metavar="WHEN",
+    "--since",
+    type=Instant(any_integer=True),
+    metavar="WHEN",
     help="Only later ones: 2026-12-24, '2026-12-24 15:30', 2h for two hours ago, or a Unix time in ms.",
-)  # fmt: skip
+)
 
 acting = click.option(
-    "--as", "as_", envvar="TESSERA_AGENT", show_envvar=True, metavar="ADDRESS",
+    "--as",
+    "as_",
+    envvar="TESSERA_AGENT",
+    show_envvar=True,
+    metavar="ADDRESS",
     help="The acting agent. Left out: the one whose exact id is in ST_AGENT.",
-)  # fmt: skip
+)
 about = click.option("--id", "id_", metavar="ID", help="The agent, by its exact id instead of an address.")
 address = click.argument("address", metavar="[ADDRESS]", required=False)
 names = click.argument("names", metavar="[ADDRESS] FILENAME", nargs=-1, required=True)
@@ -46,9 +52,14 @@ def takes_catalog(command: Body) -> Body:
     """Add `--catalog`; the command gets the open `Mail` as its first argument and need not close it."""
 
     @click.option(
-        "--catalog", default=_default_catalog, envvar="TESSERA_CATALOG", metavar="PATH", show_envvar=True,
-        show_default="$XDG_STATE_HOME/tessera/catalog", help="The folder that holds the agents.",
-    )  # fmt: skip
+        "--catalog",
+        default=_default_catalog,
+        envvar="TESSERA_CATALOG",
+        metavar="PATH",
+        show_envvar=True,
+        show_default="$XDG_STATE_HOME/tessera/catalog",
+        help="The folder that holds the agents.",
+    )
     @functools.wraps(command)
     def wrapped(*args: Any, catalog: str, **options: Any) -> None:
         from tessera import messages

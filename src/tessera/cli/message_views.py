@@ -33,8 +33,9 @@ def coverage(of: json_rows.Coverage | None) -> str:
 def sent(agent: str, answer: json_rows.SentMessages) -> str:
     """What an agent has sent."""
     head = f"# {len(answer.messages)} sent message(s) for {agent} ({coverage(answer.coverage)})"
-    lines = [f"{row.filename}  to {_line(_recipient(row))}  {_subject(row.subject)}"
-             for row in answer.messages]  # fmt: skip
+    lines = [
+        f"{row.filename}  to {_line(_recipient(row))}  {_subject(row.subject)}" for row in answer.messages
+    ]
     return "\n".join([head, *lines])
 
 
@@ -47,8 +48,9 @@ def _recipient(row: json_rows.SentMessageRow) -> str:
 
 def listing(agent: str, box: str, rows: Sequence[json_rows.MessageRow]) -> str:
     """What is in a box."""
-    lines = [f"{row.filename}  from {_line(row.from_ or '<unknown>')}  {_subject(row.subject)}"
-             for row in rows]  # fmt: skip
+    lines = [
+        f"{row.filename}  from {_line(row.from_ or '<unknown>')}  {_subject(row.subject)}" for row in rows
+    ]
     return "\n".join([f"# {len(rows)} message(s) in {agent} {box}", *lines])
 
 
@@ -77,10 +79,15 @@ def thread(posts: Sequence[threads.Post], *, indent: bool) -> str:
 def thread_rows(posts: Sequence[threads.Post]) -> list[dict[str, Any]]:
     """The same as JSON."""
     return [
-        {"filename": post.filename, "from": post.from_, "subject": post.subject,
-         "inReplyTo": post.in_reply_to, "depth": post.depth}
+        {
+            "filename": post.filename,
+            "from": post.from_,
+            "subject": post.subject,
+            "inReplyTo": post.in_reply_to,
+            "depth": post.depth,
+        }
         for post in posts
-    ]  # fmt: skip
+    ]
 
 
 def lost(of: Lost) -> str:

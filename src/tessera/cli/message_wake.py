@@ -36,10 +36,14 @@ def _endpoint(client: Any, recipient: str) -> dict[str, Any]:
 
 def _wake(
     endpoint: dict[str, Any], recipient: str, sender: str, filename: str, subject: str | None
-) -> dict[str, Any]:  # fmt: skip
+) -> dict[str, Any]:
     about = f": {subject}" if subject else ""
     return {
-        "client_id": "message", "idempotency_key": filename, "sender_repo": "cli", "provenance": "message",
-        "target_repo": endpoint["repos"][0], "endpoint_id": endpoint["endpoint_id"],
+        "client_id": "message",
+        "idempotency_key": filename,
+        "sender_repo": "cli",
+        "provenance": "message",
+        "target_repo": endpoint["repos"][0],
+        "endpoint_id": endpoint["endpoint_id"],
         "body": f"Mail from {sender}{about}. Read it with: tessera message read {recipient} {filename}",
-    }  # fmt: skip
+    }

@@ -13,9 +13,10 @@ if TYPE_CHECKING:
 
 ref = click.argument("ref")
 home = click.option(
-    "--home", type=click.Choice(["store", "bucket"]),
+    "--home",
+    type=click.Choice(["store", "bucket"]),
     help="Which is meant, where a store and a bucket have the same name. Left out: the bucket first.",
-)  # fmt: skip
+)
 
 
 @click.group()
@@ -37,9 +38,7 @@ def nouns() -> None:
 @click.option("--limit", type=int, default=10, show_default=True, help="How many, at most 100.")
 @options.prints
 @options.takes_store
-def search(
-    store: Tessera, say: Any, query: str, among: str | None, bucket: str | None, limit: int
-) -> None:  # fmt: skip
+def search(store: Tessera, say: Any, query: str, among: str | None, bucket: str | None, limit: int) -> None:
     """List what has the words of a query, the best first.
 
     Each is told in at most 150 tokens. Every text is a query, in every language; nothing in it is an

@@ -72,8 +72,12 @@ def objects() -> None:
 @bucket
 @key
 @files.source
-@click.option("--expected-version", type=int, metavar="N",
-              help="The version that this one follows. Left out: the key must not exist.")  # fmt: skip
+@click.option(
+    "--expected-version",
+    type=int,
+    metavar="N",
+    help="The version that this one follows. Left out: the key must not exist.",
+)
 @click.option(
     "--content-type", metavar="TYPE", help="What the bytes are. Left out: application/octet-stream."
 )
@@ -103,9 +107,7 @@ def put(store: Tessera, say: Any, bucket: str, key: str, file: BinaryIO, **about
 @files.target
 @options.prints
 @options.takes_store
-def get(
-    store: Tessera, say: Any, bucket: str, key: str, version: int | None, part: Any, target: str
-) -> None:  # fmt: skip
+def get(store: Tessera, say: Any, bucket: str, key: str, version: int | None, part: Any, target: str) -> None:
     """Write an object's bytes to a file or standard output, verified.
 
     All of them are verified first, also when some of them are asked for.
@@ -142,9 +144,7 @@ def show(store: Tessera, say: Any, bucket: str, key: str, version: int | None) -
 @options.paged("key", "KEY")
 @options.prints
 @options.takes_store
-def list_objects(
-    store: Tessera, say: Any, bucket: str, prefix: str, limit: int, after: str | None
-) -> None:  # fmt: skip
+def list_objects(store: Tessera, say: Any, bucket: str, prefix: str, limit: int, after: str | None) -> None:
     """List a page of a bucket's objects by key, latest versions.
 
     \b

@@ -53,9 +53,12 @@ def takes_store_of_agents(body: Body) -> Body:
 
 def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agents: bool = False) -> Body:
     @click.option(
-        "--key-file", envvar="TESSERA_KEY_FILE", metavar="FILE", type=click.Path(exists=True, dir_okay=False),
+        "--key-file",
+        envvar="TESSERA_KEY_FILE",
+        metavar="FILE",
+        type=click.Path(exists=True, dir_okay=False),
         help="Act under the key that this file holds.",
-    )  # fmt: skip
+    )
     @takes_url
     @functools.wraps(body)
     def command(url: str, *args: Any, key_file: str | None, **options: Any) -> None:
@@ -132,10 +135,15 @@ def takes_url(body: Body) -> Body:
     """Add `--store`; the command gets its URL as its first argument, and opens nothing."""
 
     @click.option(
-        "--store", "url", default="./tessera.db", envvar="TESSERA_STORE", metavar="URL", show_default=True,
+        "--store",
+        "url",
+        default="./tessera.db",
+        envvar="TESSERA_STORE",
+        metavar="URL",
+        show_default=True,
         show_envvar=True,
         help="The store: a path, a database (postgresql://…, d1://…), or a service (key: TESSERA_KEY).",
-    )  # fmt: skip
+    )
     @functools.wraps(body)
     def command(*args: Any, url: str, **options: Any) -> None:
         ctx = click.get_current_context()
@@ -359,9 +367,13 @@ def paged(of: str, cursor: str, most: int = PAGE_MAX) -> Callable[[Body], Body]:
     def add(body: Body) -> Body:
         after = click.option("--after", metavar=cursor, help=f"The page after this {of}.", **number)
         limit = click.option(
-            "--limit", type=int, metavar="N", default=PAGE_DEFAULT, show_default=True,
+            "--limit",
+            type=int,
+            metavar="N",
+            default=PAGE_DEFAULT,
+            show_default=True,
             help=f"How many, at most {most}.",
-        )  # fmt: skip
+        )
         return limit(after(body))
 
     return add

@@ -31,8 +31,12 @@ def records() -> None:
 @store_name
 @key
 @click.argument("value", type=options.Document())
-@click.option("--expected-version", type=int, metavar="N",
-              help="The version that this one follows. Left out: the key must not exist.")  # fmt: skip
+@click.option(
+    "--expected-version",
+    type=int,
+    metavar="N",
+    help="The version that this one follows. Left out: the key must not exist.",
+)
 @options.prints
 @options.makes_store
 def put(store: Tessera, say: Any, name: str, key: str, value: Any, expected_version: int | None) -> None:

@@ -28,13 +28,15 @@ def reflex() -> None:
 @click.argument("key")
 @click.argument("trigger")
 @click.argument("step", type=options.Document())
-@click.option("--expected-version", type=int, metavar="N",
-              help="The version that this one follows. Left out: the key must not exist.")  # fmt: skip
+@click.option(
+    "--expected-version",
+    type=int,
+    metavar="N",
+    help="The version that this one follows. Left out: the key must not exist.",
+)
 @options.prints
 @options.makes_store
-def learn(
-    store: Tessera, say: Any, key: str, trigger: str, step: Any, expected_version: int | None
-) -> None:  # fmt: skip
+def learn(store: Tessera, say: Any, key: str, trigger: str, step: Any, expected_version: int | None) -> None:
     """Keep what to do when something comes up again. STEP is JSON, @FILE or - for standard input.
 
     \b

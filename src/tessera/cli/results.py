@@ -27,17 +27,28 @@ FORMATS: Final = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "
 
 @click.command()
 @options.queue
-@click.option("--state", "states", type=click.Choice(STATES), multiple=True,
-              help="Only this state; may be repeated. Left out: done, dead and cancelled.")  # fmt: skip
+@click.option(
+    "--state",
+    "states",
+    type=click.Choice(STATES),
+    multiple=True,
+    help="Only this state; may be repeated. Left out: done, dead and cancelled.",
+)
 @click.option("--kind", help="Only this kind.")
 @click.option("--csv", "form", flag_value="csv", help="Print CSV: the fields of the outputs are columns.")
 @click.option(
     "--raw", is_flag=True, help="Print CSV for programs: do not escape cells that look like formulas."
 )
 @click.option("--json", "form", flag_value="json", help="Print a line of JSON for each task.")
-@click.option("--output", "-o", "target", default=files.STANDARD, metavar="FILE",
-              type=click.Path(dir_okay=False),
-              help="Write to this file. Its name (.csv, .jsonl) chooses the form.")  # fmt: skip
+@click.option(
+    "--output",
+    "-o",
+    "target",
+    default=files.STANDARD,
+    metavar="FILE",
+    type=click.Path(dir_okay=False),
+    help="Write to this file. Its name (.csv, .jsonl) chooses the form.",
+)
 @options.takes_store
 def results(
     store: Tessera,
@@ -75,7 +86,7 @@ def results(
 
 def _all(
     store: Tessera, queue: str, states: tuple[str, ...] | list[str], kind: str | None
-) -> Iterator[TaskResult]:  # fmt: skip
+) -> Iterator[TaskResult]:
     """The tasks, state by state and oldest first, with no more than a page of them in memory. A service is
     asked for several results at once, for each is a request of its own.
     """
@@ -94,7 +105,7 @@ def _all(
 
 def _tasks(
     store: Tessera, queue: str, states: tuple[str, ...] | list[str], kind: str | None
-) -> Iterator[tuple[TaskView, TaskLine | None]]:  # fmt: skip
+) -> Iterator[tuple[TaskView, TaskLine | None]]:
     """The tasks, each with its line in the short list, which has the same pages."""
     for state in states:
         after: str | None = None

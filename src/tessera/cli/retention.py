@@ -130,8 +130,13 @@ def root(store: Tessera) -> None:
 
 @retention.command()
 @options.task
-@click.option("--root", "kept", type=click.File("rb"), metavar="FILE",
-              help="A signed root that was published: prove it by that one, not by today's.")  # fmt: skip
+@click.option(
+    "--root",
+    "kept",
+    type=click.File("rb"),
+    metavar="FILE",
+    help="A signed root that was published: prove it by that one, not by today's.",
+)
 @options.prints
 @options.takes_store
 def proof(store: Tessera, say: Any, task_id: str, kept: BinaryIO | None) -> None:

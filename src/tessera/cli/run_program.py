@@ -142,9 +142,14 @@ class Program:
         self._leash = Leash()
         self._files.callback(self._leash.let_go)
         self._process = subprocess.Popen(  # noqa: S603 - running the user's command is the purpose
-            self._command, stdin=stdin, stdout=self._stdout, stderr=self._stderr, start_new_session=True,
-            env={**self._env, "TESSERA_LEASE_FILE": str(self._home / "lease.json")}, cwd=self._cwd,
-        )  # fmt: skip
+            self._command,
+            stdin=stdin,
+            stdout=self._stdout,
+            stderr=self._stderr,
+            start_new_session=True,
+            env={**self._env, "TESSERA_LEASE_FILE": str(self._home / "lease.json")},
+            cwd=self._cwd,
+        )
         self._started = True
         self._leash.hold(self._process.pid)
 

@@ -43,18 +43,23 @@ def schedules() -> None:
 @click.option("--uses", multiple=True, metavar="NAME", help="What limits may be about; may be repeated.")
 @click.option("--alone", multiple=True, metavar="NAME", help="What no other task may use meanwhile.")
 @click.option(
-    "--cancel-after", "cancel_after_seconds", type=options.SECONDS, metavar="SECONDS",
+    "--cancel-after",
+    "cancel_after_seconds",
+    type=options.SECONDS,
+    metavar="SECONDS",
     help="Cancel a task that has not ended by then.",
-)  # fmt: skip
+)
 @click.option(
-    "--missed", type=click.Choice(["none", "last", "all"]),
+    "--missed",
+    type=click.Choice(["none", "last", "all"]),
     help="Slots that get a task late, if nothing ran when they came. New: last.",
-)  # fmt: skip
+)
 @click.option(
-    "--overlap", type=click.Choice(["wait", "skip", "cancel", "allow"]),
+    "--overlap",
+    type=click.Choice(["wait", "skip", "cancel", "allow"]),
     help="If the task before has not ended: wait for its end, skip the slot, cancel that task, or allow "
     "both. New: wait.",
-)  # fmt: skip
+)
 @options.prints
 @options.makes_store
 def define(store: Tessera, say: Any, name: str, **given: Any) -> None:

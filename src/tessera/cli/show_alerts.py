@@ -46,23 +46,32 @@ def shown(rules: Rules) -> RulesShown:
     return RulesShown(
         rules=[
             RuleShown(
-                rule.about, list(rule.queues), list(rule.channels), rule.after_us / SECOND_US,
+                rule.about,
+                list(rule.queues),
+                list(rule.channels),
+                rule.after_us / SECOND_US,
                 None if rule.repeat_us is None else rule.repeat_us / SECOND_US,
                 None if rule.quiet is None else str(rule.quiet),
             )
             for rule in rules.rules
         ],
         channels={name: channel.shown for name, channel in rules.channels.items()},
-    )  # fmt: skip
+    )
 
 
 def alerts(answer: models.Alerts) -> Shown:
     """A line for each alert."""
     rows = (
-        (one.alert_id, text_layout.moment(one.opened_at), one.title,
-         ", ".join(f"{sent.channel} {sent.times if sent.told_at else 'not taken yet'}" for sent in one.sent))
+        (
+            one.alert_id,
+            text_layout.moment(one.opened_at),
+            one.title,
+            ", ".join(
+                f"{sent.channel} {sent.times if sent.told_at else 'not taken yet'}" for sent in one.sent
+            ),
+        )
         for one in answer.alerts
-    )  # fmt: skip
+    )
     return text_layout.table("alert, since, what, messages", rows, none="No alerts.")
 
 
@@ -77,10 +86,16 @@ def rules(answer: RulesShown) -> Shown:
     from tessera.alerts.rules_file import NEVER
 
     rows = (
-        (rule.when, ", ".join(rule.queues), ", ".join(rule.tell), duration(rule.after),
-         NEVER if rule.repeat is None else duration(rule.repeat), rule.quiet or "")
+        (
+            rule.when,
+            ", ".join(rule.queues),
+            ", ".join(rule.tell),
+            duration(rule.after),
+            NEVER if rule.repeat is None else duration(rule.repeat),
+            rule.quiet or "",
+        )
         for rule in answer.rules
-    )  # fmt: skip
+    )
     drawn = text_layout.table("when, queues, tell, after, repeat, quiet", rows, none="")
     return Group(drawn, Text(), text_layout.table("channel, leads to", answer.channels.items(), none=""))
 

@@ -30,10 +30,18 @@ def enqueued(answer: models.EnqueuedBatch) -> Shown:
 def leases(answer: models.Leases) -> Shown:
     """A line for each lease, with what its holder needs to act on it."""
     rows = (
-        (one.task_id, one.fencing_token, one.queue, one.kind, one.priority, one.attempts,
-         text_layout.moment(one.expires_at), text_layout.short(one.brief))
+        (
+            one.task_id,
+            one.fencing_token,
+            one.queue,
+            one.kind,
+            one.priority,
+            one.attempts,
+            text_layout.moment(one.expires_at),
+            text_layout.short(one.brief),
+        )
         for one in answer.leases
-    )  # fmt: skip
+    )
     return text_layout.table("task, token, queue, kind, priority, attempt, lapses, brief", rows, none="")
 
 
@@ -64,10 +72,18 @@ def _dollars(cost: float | None) -> float | None:
 def jobs(answer: models.Jobs) -> Shown:
     """A line for each job."""
     rows = (
-        (j.job_id, j.task_id, j.fencing_token, j.model, j.status, _dollars(j.cost_usd),
-         text_layout.short(j.usage), text_layout.moment(j.updated_at))
+        (
+            j.job_id,
+            j.task_id,
+            j.fencing_token,
+            j.model,
+            j.status,
+            _dollars(j.cost_usd),
+            text_layout.short(j.usage),
+            text_layout.moment(j.updated_at),
+        )
         for j in answer.jobs
-    )  # fmt: skip
+    )
     return text_layout.table(
         "job, task, token, model, status, cost (USD), usage, updated", rows, "No such jobs."
     )

@@ -51,10 +51,17 @@ def _by(who: str | None, at: str | None) -> str | None:
 
 def _questions(answer: models.Questions) -> Shown:
     rows = (
-        (one.question_id, one.task_id, text_layout.moment(one.asked_at), one.asked_by or one.asked_key,
-         one.question, text_layout.short(one.answer) if one.answered_at else "open", one.answered_by)
+        (
+            one.question_id,
+            one.task_id,
+            text_layout.moment(one.asked_at),
+            one.asked_by or one.asked_key,
+            one.question,
+            text_layout.short(one.answer) if one.answered_at else "open",
+            one.answered_by,
+        )
         for one in answer.questions
-    )  # fmt: skip
+    )
     return text_layout.table(
         "question, task, asked, by, text, answer, answered by", rows, none="No questions."
     )
@@ -99,11 +106,17 @@ def _handover(answer: models.Handover) -> Shown:
 
 def _overview(answer: models.Overview) -> Shown:
     rows = (
-        (one.task_id, one.title, f"waits: {one.wait_reason}" if one.wait_reason else one.state, one.worker,
-         text_layout.moment(one.since), one.progress and _how_far(one.progress),
-         _last_word(one))
+        (
+            one.task_id,
+            one.title,
+            f"waits: {one.wait_reason}" if one.wait_reason else one.state,
+            one.worker,
+            text_layout.moment(one.since),
+            one.progress and _how_far(one.progress),
+            _last_word(one),
+        )
         for one in answer.tasks
-    )  # fmt: skip
+    )
     return text_layout.table(
         "task, title, state, worker, since, progress, last word", rows, none="No such tasks."
     )

@@ -18,10 +18,19 @@ def grant(answer: models.KeyGrant) -> Shown:
 def keys(answer: models.Keys) -> Shown:
     """A line for each key."""
     rows = (
-        (k.key_id, "revoked" if k.revoked_at else "issued", k.name, ", ".join(k.queues), ", ".join(k.kinds),
-         ", ".join(k.effect_classes), ", ".join(k.scopes), k.workspace_id, text_layout.moment(k.expires_at))
+        (
+            k.key_id,
+            "revoked" if k.revoked_at else "issued",
+            k.name,
+            ", ".join(k.queues),
+            ", ".join(k.kinds),
+            ", ".join(k.effect_classes),
+            ", ".join(k.scopes),
+            k.workspace_id,
+            text_layout.moment(k.expires_at),
+        )
         for k in answer.keys
-    )  # fmt: skip
+    )
     columns = "key, state, name, queues, kinds, effects, scopes, workspace, expires"
     return text_layout.table(columns, rows, none="Nothing here. Make a key: tessera keys issue --name NAME")
 

@@ -34,10 +34,16 @@ def held_back(count: int) -> str:
 def _limits(answer: models.Limits) -> Shown:
     limits = ((_named(one), one.at_once, one.per_minute) for one in answer.limits)
     used = (
-        (_named(one), one.leased, one.at_once, one.per_minute,
-         one.paused_until and text_layout.moment(one.paused_until), one.reason)
+        (
+            _named(one),
+            one.leased,
+            one.at_once,
+            one.per_minute,
+            one.paused_until and text_layout.moment(one.paused_until),
+            one.reason,
+        )
         for one in answer.used
-    )  # fmt: skip
+    )
     return Group(
         text_layout.table("limited, at once, per minute", limits, "No limits."),
         Text(),

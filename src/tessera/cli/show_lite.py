@@ -84,10 +84,20 @@ def rejected(answer: models.Rejected) -> Shown:
 def claims(answer: models.Claims) -> Shown:
     """A line for each claim."""
     rows = (
-        (one.claim_id, one.state, one.task_id, one.fencing_token, one.agent_id, one.role_id, one.queue_id,
-         _place(one.proof), one.proof and one.proof.status, text_layout.moment(one.reserved_at))
+        (
+            one.claim_id,
+            one.state,
+            one.task_id,
+            one.fencing_token,
+            one.agent_id,
+            one.role_id,
+            one.queue_id,
+            _place(one.proof),
+            one.proof and one.proof.status,
+            text_layout.moment(one.reserved_at),
+        )
         for one in answer.claims
-    )  # fmt: skip
+    )
     columns = "claim, state, task, token, agent, role, queue, in the log, proof, reserved"
     return text_layout.table(columns, rows, none="No such claims.")
 
@@ -101,10 +111,18 @@ def recovered(answer: models.Recovered) -> Shown:
 def topics_verified(answer: models.TopicsVerified) -> Shown:
     """A line a topic, then the first thing that is wrong in each."""
     rows = (
-        (one.topic_id, one.workspace_id, one.role_id, one.rows, one.contests, one.claims, one.unseen,
-         "not read" if one.unread else "holds" if one.finding is None else "BROKEN")
+        (
+            one.topic_id,
+            one.workspace_id,
+            one.role_id,
+            one.rows,
+            one.contests,
+            one.claims,
+            one.unseen,
+            "not read" if one.unread else "holds" if one.finding is None else "BROKEN",
+        )
         for one in answer.topics
-    )  # fmt: skip
+    )
     columns = "topic, workspace, role, rows, contests, claims, unseen, verdict"
     table = text_layout.table(columns, rows, none="No roles, so no topics.")
     if answer.ok:
@@ -135,10 +153,14 @@ def _roles(roles: list[models.Role]) -> Shown:
 
 def _agents(agents: list[models.Agent]) -> Shown:
     rows = (
-        (one.agent_id, "active" if one.active else "inactive", "\n".join(one.role_ids),
-         "\n".join(one.capabilities))
+        (
+            one.agent_id,
+            "active" if one.active else "inactive",
+            "\n".join(one.role_ids),
+            "\n".join(one.capabilities),
+        )
         for one in agents
-    )  # fmt: skip
+    )
     return text_layout.table("agent, state, roles, capabilities", rows, none="No agents.")
 
 

@@ -27,11 +27,18 @@ def _backlog(answer: models.Backlog) -> Shown:
 
 def _queues(answer: models.Queues) -> Shown:
     rows = (
-        (q.name, "paused" if q.paused else "open", f"{q.heartbeat_seconds} s", q.miss_limit,
-         f"{q.lease_seconds} s", q.max_attempts, f"{q.backoff_base_seconds} to {q.backoff_cap_seconds} s",
-         q.weight)
+        (
+            q.name,
+            "paused" if q.paused else "open",
+            f"{q.heartbeat_seconds} s",
+            q.miss_limit,
+            f"{q.lease_seconds} s",
+            q.max_attempts,
+            f"{q.backoff_base_seconds} to {q.backoff_cap_seconds} s",
+            q.weight,
+        )
         for q in answer.queues
-    )  # fmt: skip
+    )
     columns = "queue, state, heartbeat, misses, lease, attempts, backoff, weight"
     return text_layout.table(columns, rows, none="Nothing here. Make a queue: tessera queues define NAME")
 
@@ -46,10 +53,20 @@ def _children(answer: models.Children) -> Shown:
 
 def _tasks(answer: models.Tasks) -> Shown:
     rows = (
-        (t.task_id, t.queue, t.kind, t.state, t.wait_reason, t.priority, t.attempts, t.failures, t.worker,
-         text_layout.moment(t.updated_at))
+        (
+            t.task_id,
+            t.queue,
+            t.kind,
+            t.state,
+            t.wait_reason,
+            t.priority,
+            t.attempts,
+            t.failures,
+            t.worker,
+            text_layout.moment(t.updated_at),
+        )
         for t in answer.tasks
-    )  # fmt: skip
+    )
     columns = "task, queue, kind, state, waits for, priority, attempts, failures, worker, updated"
     return text_layout.table(columns, rows, none="No such tasks.")
 
@@ -192,10 +209,19 @@ def _counts(answer: models.Counts) -> Shown:
 
 def _health(answer: models.Health) -> Shown:
     rows = (
-        (name, queue.ready, queue.leased, queue.waiting, queue.done, queue.dead, queue.cancelled,
-         text_layout.seconds(queue.oldest_ready_age_seconds), queue.expired_leases)
+        (
+            name,
+            queue.ready,
+            queue.leased,
+            queue.waiting,
+            queue.done,
+            queue.dead,
+            queue.cancelled,
+            text_layout.seconds(queue.oldest_ready_age_seconds),
+            queue.expired_leases,
+        )
         for name, queue in sorted(answer.queues.items())
-    )  # fmt: skip
+    )
     verdict = _verdict(answer.db_ok, "The store answers.", "The database is NOT well.")
     facts = Text(f"version {answer.version}, {answer.time}, last reaped {answer.reaper_last_run or 'never'}")
     table = text_layout.table(f"queue, {STATES}, oldest ready, expired leases", rows, none="No queues yet.")
@@ -204,10 +230,19 @@ def _health(answer: models.Health) -> Shown:
 
 def _events(answer: models.Events) -> Shown:
     rows = (
-        (e.seq, text_layout.moment(e.at), e.type, e.queue, e.task_id, e.worker, e.fencing_token, e.key_id,
-         text_layout.short_or_none(e.data))
+        (
+            e.seq,
+            text_layout.moment(e.at),
+            e.type,
+            e.queue,
+            e.task_id,
+            e.worker,
+            e.fencing_token,
+            e.key_id,
+            text_layout.short_or_none(e.data),
+        )
         for e in answer.events
-    )  # fmt: skip
+    )
     columns = "seq, at, type, queue, task, worker, token, key, data"
     return text_layout.table(columns, rows, none="Nothing has happened since.")
 
@@ -215,9 +250,16 @@ def _events(answer: models.Events) -> Shown:
 def _event(answer: models.Event) -> Shown:
     token = "" if answer.fencing_token is None else f"token {answer.fencing_token}"
     words = (
-        answer.seq, answer.at, answer.type, answer.queue, answer.task_id, answer.worker, token, answer.key_id,
+        answer.seq,
+        answer.at,
+        answer.type,
+        answer.queue,
+        answer.task_id,
+        answer.worker,
+        token,
+        answer.key_id,
         text_layout.short_or_none(answer.data),
-    )  # fmt: skip
+    )
     return Text("  ".join(visible(str(word)) for word in words if word))
 
 

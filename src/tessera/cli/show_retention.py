@@ -52,6 +52,9 @@ def _days(days: float | None) -> str:
 
 
 VIEWS: Final[dict[type, Callable[[Any], Shown]]] = {
-    models.Retention: retention, models.Term: term, models.Expired: expired, models.Removed: removed,
+    models.Retention: retention,
+    models.Term: term,
+    models.Expired: expired,
+    models.Removed: removed,
     models.RemovedTaskView: removed_task,
-}  # fmt: skip
+}

@@ -19,10 +19,9 @@ def schedule(answer: models.Schedule) -> Shown:
 def schedules(answer: models.Schedules) -> Shown:
     """A line for each schedule."""
     rows = (
-        (one.name, described(one), one.task["queue"], one.task["kind"],
-         _next(one), one.last_task_id)
+        (one.name, described(one), one.task["queue"], one.task["kind"], _next(one), one.last_task_id)
         for one in answer.schedules
-    )  # fmt: skip
+    )
     columns = "schedule, when, queue, kind, next (UTC), latest task"
     return text_layout.table(
         columns, rows, none="Nothing here. Make a schedule: tessera schedules define --help"

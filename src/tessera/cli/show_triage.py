@@ -19,10 +19,17 @@ ERROR: Final = 70
 def found(answer: models.FoundTasks) -> Shown:
     """A line for each task."""
     rows = (
-        (t.task_id, shortened(t.title, TITLE), t.queue, t.state, t.worker, text_layout.moment(t.updated_at),
-         _last_word(t))
+        (
+            t.task_id,
+            shortened(t.title, TITLE),
+            t.queue,
+            t.state,
+            t.worker,
+            text_layout.moment(t.updated_at),
+            _last_word(t),
+        )
         for t in answer.tasks
-    )  # fmt: skip
+    )
     columns = "task, title, queue, state, worker, changed, last word"
     return text_layout.table(columns, rows, none=f"No such tasks among {answer.looked}.")
 
@@ -71,9 +78,11 @@ def edited(answer: models.Edited) -> Shown:
 def undone(answer: models.Undone) -> Shown:
     """What was taken back."""
     parts = (
-        (len(answer.cancelled), "cancelled"), (len(answer.requeued), "requeued"),
-        (len(answer.recalled), "recalled"), (len(answer.restored), "restored"),
-    )  # fmt: skip
+        (len(answer.cancelled), "cancelled"),
+        (len(answer.requeued), "requeued"),
+        (len(answer.recalled), "recalled"),
+        (len(answer.restored), "restored"),
+    )
     said = ", ".join(f"{number} {word}" for number, word in parts if number) or "nothing was left to undo"
     return Text("\n".join([f"Undone: {said}.", *_passed_over(answer.passed_over)]))
 
@@ -81,10 +90,18 @@ def undone(answer: models.Undone) -> Shown:
 def workers(answer: models.Workers) -> Shown:
     """A line for each task that somebody holds, and for each worker that fell silent."""
     held = (
-        (w.worker, t.task_id, t.queue, shortened(t.title, TITLE), text_layout.moment(t.claimed_at),
-         text_layout.moment(t.heard_at), text_layout.moment(t.expires_at))
-        for w in answer.workers for t in w.tasks
-    )  # fmt: skip
+        (
+            w.worker,
+            t.task_id,
+            t.queue,
+            shortened(t.title, TITLE),
+            text_layout.moment(t.claimed_at),
+            text_layout.moment(t.heard_at),
+            text_layout.moment(t.expires_at),
+        )
+        for w in answer.workers
+        for t in w.tasks
+    )
     columns = "worker, task, queue, title, since, last heard, lapses"
     table = text_layout.table(columns, held, none="Nobody holds a task.")
     silent = [
@@ -100,8 +117,12 @@ def costs(answer: models.Costs) -> Shown:
     parts: list[Shown] = [
         Text(f"{answer.total_usd:.2f} USD for {answer.looked} model jobs, with {answer.tokens:,} tokens.")
     ]
-    for name, several in (("queue", answer.queues), ("worker", answer.workers), ("model", answer.models),
-                          ("day", answer.days)):  # fmt: skip
+    for name, several in (
+        ("queue", answer.queues),
+        ("worker", answer.workers),
+        ("model", answer.models),
+        ("day", answer.days),
+    ):
         if several:
             parts.append(text_layout.table(f"{name}, USD, jobs, without a price", _rows(several), none=""))
     return Group(*parts)

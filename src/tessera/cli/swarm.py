@@ -16,12 +16,26 @@ if TYPE_CHECKING:
 
 
 @click.command()
-@click.option("--agent", "agents", multiple=True, metavar="PROGRAM",
-              help="Repeatable.  [default: claude, codex and opencode, as far as installed]")  # fmt: skip
-@click.option("--count", type=click.IntRange(1, 100), default=2, show_default=True, metavar="N",
-              help="How many agents of each program.")  # fmt: skip
-@click.option("--check", metavar="COMMAND",
-              help="Must pass before a branch lands.  [default: how the repository's tests run]")  # fmt: skip
+@click.option(
+    "--agent",
+    "agents",
+    multiple=True,
+    metavar="PROGRAM",
+    help="Repeatable.  [default: claude, codex and opencode, as far as installed]",
+)
+@click.option(
+    "--count",
+    type=click.IntRange(1, 100),
+    default=2,
+    show_default=True,
+    metavar="N",
+    help="How many agents of each program.",
+)
+@click.option(
+    "--check",
+    metavar="COMMAND",
+    help="Must pass before a branch lands.  [default: how the repository's tests run]",
+)
 @click.option("--live", is_flag=True, help="Sessions in terminals that you can sit down at.")
 def init(agents: tuple[str, ...], count: int, check: str | None, live: bool) -> None:
     """Write `swarm.toml`, which says which agents work on this repository.
@@ -128,8 +142,9 @@ def _place(url: str) -> str:
 
 @click.command()
 @click.option("--finish", is_flag=True, help="Let them finish the tasks at hand first, and land these.")
-@click.option("--undo", is_flag=True,
-              help="Remove `swarm.toml` and whatever else `init` and `up` have set here.")  # fmt: skip
+@click.option(
+    "--undo", is_flag=True, help="Remove `swarm.toml` and whatever else `init` and `up` have set here."
+)
 @options.takes_url
 def down(url: str, finish: bool, undo: bool) -> None:
     """End the agents of this repository.

@@ -26,8 +26,14 @@ SEPARATORS: Final = ",;\t|"
 TITLE_ROWS_MAX: Final = 50  # above the names of the columns
 NEEDED: Final = frozenset({"queue", "kind"})
 FIELDS: Final = NEEDED | {
-    "brief", "effect_class", "priority", "task_id", "depends_on", "delay_seconds", "traceparent"
-}  # fmt: skip
+    "brief",
+    "effect_class",
+    "priority",
+    "task_id",
+    "depends_on",
+    "delay_seconds",
+    "traceparent",
+}
 _JOINTS: Final = re.compile(r"[\s_-]+")
 _FAILED_FORMULA: Final = re.compile(r"#(?:N/A|[A-Z]+(?:/0)?[!?])")  # #REF!, #DIV/0!, #NAME?, #N/A
 _WHOLE: Final = re.compile(r"([+-]?\d+)(?:[.,]0{1,2})?", re.ASCII)  # a spreadsheet may add decimals to it
@@ -225,6 +231,8 @@ def _brief(cell: str) -> dict[str, Any]:
 
 
 _READERS: Final[dict[str, Any]] = {
-    "priority": _whole, "delay_seconds": seconds, "brief": _brief,
+    "priority": _whole,
+    "delay_seconds": seconds,
+    "brief": _brief,
     "depends_on": lambda cell: [one for one in _BETWEEN_IDS.split(cell) if one],
-}  # fmt: skip
+}

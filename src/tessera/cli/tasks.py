@@ -51,8 +51,13 @@ _follow = click.option(
     "--task-id", metavar="ID", help="The task's id; one that the queue has already changes nothing."
 )
 @click.option("--delay", "delay_seconds", type=options.SECONDS, metavar="SECONDS", help="Not before.")
-@click.option("--cancel-after", "cancel_after_seconds", type=options.SECONDS, metavar="SECONDS",
-              help="Cancel it then, if it has not ended.")  # fmt: skip
+@click.option(
+    "--cancel-after",
+    "cancel_after_seconds",
+    type=options.SECONDS,
+    metavar="SECONDS",
+    help="Cancel it then, if it has not ended.",
+)
 @click.option("--title", help="What lists call it. Left out: what the brief calls it.")
 @click.option(
     "--uses",
@@ -60,8 +65,12 @@ _follow = click.option(
     metavar="NAME",
     help="What limits may be about, as account:acme; may be repeated.",
 )
-@click.option("--alone", multiple=True, metavar="NAME",
-              help="What no other task may use meanwhile, as path:src; may be repeated.")  # fmt: skip
+@click.option(
+    "--alone",
+    multiple=True,
+    metavar="NAME",
+    help="What no other task may use meanwhile, as path:src; may be repeated.",
+)
 @click.option("--traceparent", help="W3C trace context to carry along.")
 @click.option(
     "--unique-key", metavar="KEY", help="Make no second task with this key while the queue has one."

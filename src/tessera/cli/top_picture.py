@@ -103,13 +103,21 @@ def picture(store: Tessera, root: Path | None = None) -> Picture:
         f"{costs.total_usd:.2f} USD in 24 h, {time}",
         parts=(
             Part("Waits for you", ("", "what", "since", "worker", "queue"), waiting, "Nothing."),
-            Part("Working", ("worker", "what", "since", "progress", "USD", "queue"), working,
-                 "Nobody holds a task."),
-            Part("Queues", ("queue", "", "leased", "ready", "waiting", "dead", "done", "USD in 24 h"),
-                 list(_queues(queues, counts, costs, stalled))[:LINES_MAX], "No queue is defined."),
+            Part(
+                "Working",
+                ("worker", "what", "since", "progress", "USD", "queue"),
+                working,
+                "Nobody holds a task.",
+            ),
+            Part(
+                "Queues",
+                ("queue", "", "leased", "ready", "waiting", "dead", "done", "USD in 24 h"),
+                list(_queues(queues, counts, costs, stalled))[:LINES_MAX],
+                "No queue is defined.",
+            ),
         ),
         paused=frozenset(queue.name for queue in queues if queue.paused),
-    )  # fmt: skip
+    )
 
 
 def _without(ending: str | None, line: Line) -> Line:
@@ -162,9 +170,13 @@ def _working(store: Tessera, workers: Sequence[models.WorkerView], now_us: int) 
             share = "" if task.fraction is None else f"{task.fraction:.0%} "
             spent = sum(job.cost_usd or 0 for job in store.jobs(task.task_id, limit=PAGE_MAX).jobs)
             cells = (
-                one.worker, _short(task.title or task.kind), _age(task.claimed_at, now_us),
-                _short(share + (task.progress or "")), _dollars(spent), task.queue,
-            )  # fmt: skip
+                one.worker,
+                _short(task.title or task.kind),
+                _age(task.claimed_at, now_us),
+                _short(share + (task.progress or "")),
+                _dollars(spent),
+                task.queue,
+            )
             yield Line(f"{task.task_id} {one.worker}", cells, task.queue, task.task_id)
         if one.lapsed_at and not one.tasks:
             yield Line(

@@ -47,15 +47,19 @@ def filters(body: options.Body) -> options.Body:
 @click.command()
 @filters
 @click.option("--unresolved", is_flag=True, help="Without dead tasks whose work was requeued.")
-@click.option("--sort", type=click.Choice(("newest", "oldest", "changed", "priority")), default="newest",
-              help="What comes first; by change or priority of what one look finds.")  # fmt: skip
+@click.option(
+    "--sort",
+    type=click.Choice(("newest", "oldest", "changed", "priority")),
+    default="newest",
+    help="What comes first; by change or priority of what one look finds.",
+)
 @click.option("--count", is_flag=True, help="Print only how many there are.")
 @options.paged("task", "ID")
 @options.prints
 @options.takes_store
 def find(
     store: Tessera, say: Any, sort: str, count: bool, limit: int, after: str | None, **which: Any
-) -> None:  # fmt: skip
+) -> None:
     """Find tasks by error, worker, time and words.
 
     \b
@@ -113,9 +117,15 @@ def requeue_options(command: Any) -> Any:
 @options.prints
 @options.takes_store
 def requeue_found(
-    store: Tessera, say: Any, task_ids: tuple[str, ...], downstream: bool, from_scratch: bool, dry_run: bool,
-    yes: bool, **which: Any,
-) -> None:  # fmt: skip
+    store: Tessera,
+    say: Any,
+    task_ids: tuple[str, ...],
+    downstream: bool,
+    from_scratch: bool,
+    dry_run: bool,
+    yes: bool,
+    **which: Any,
+) -> None:
     """Requeue dead tasks: some, or all that are found.
 
     Without --state they are the dead ones whose work nobody has requeued. Cancelled ones can
@@ -173,8 +183,9 @@ def cancel_found(
 
     state = which.pop("state")
     states = UNFINISHED if state is None else (state,)
-    found = _meant(store, task_ids, [{**which, "state": one} for one in states], "cancel",
-                   dry_run=dry_run, yes=yes)  # fmt: skip
+    found = _meant(
+        store, task_ids, [{**which, "state": one} for one in states], "cancel", dry_run=dry_run, yes=yes
+    )
     done = models.CancelledTasks(change_id="", cancelled=[], descendants=0, passed_over={})
     for some in found:
         part = store.cancel_tasks(some, reason, change_id=done.change_id or None)
@@ -229,19 +240,38 @@ def dismiss_found(
 @click.option("--title", help="What lists call it.")
 @click.option("--priority", type=int, help="High goes first, -1000 to 1000.")
 @click.option("--to-queue", metavar="NAME", help="Move it to this queue.")
-@click.option("--delay", "delay_seconds", type=options.SECONDS, metavar="SECONDS",
-              help="Not before, from now on; 0: at once.")  # fmt: skip
-@click.option("--cancel-after", "cancel_after_seconds", type=options.SECONDS, metavar="SECONDS",
-              help="Cancel it by itself, from now on; 0: never.")  # fmt: skip
+@click.option(
+    "--delay",
+    "delay_seconds",
+    type=options.SECONDS,
+    metavar="SECONDS",
+    help="Not before, from now on; 0: at once.",
+)
+@click.option(
+    "--cancel-after",
+    "cancel_after_seconds",
+    type=options.SECONDS,
+    metavar="SECONDS",
+    help="Cancel it by itself, from now on; 0: never.",
+)
 @_dry_run
 @_yes
 @options.prints
 @options.takes_store
 def edit_found(
-    store: Tessera, say: Any, task_ids: tuple[str, ...], dry_run: bool, yes: bool, brief: Any,
-    title: str | None, priority: int | None, to_queue: str | None, delay_seconds: float | None,
-    cancel_after_seconds: float | None, **which: Any,
-) -> None:  # fmt: skip
+    store: Tessera,
+    say: Any,
+    task_ids: tuple[str, ...],
+    dry_run: bool,
+    yes: bool,
+    brief: Any,
+    title: str | None,
+    priority: int | None,
+    to_queue: str | None,
+    delay_seconds: float | None,
+    cancel_after_seconds: float | None,
+    **which: Any,
+) -> None:
     """Edit tasks that wait for their turn: some, or all that are found.
 
     Without --state they are all that are ready or waiting. On a terminal it asks first.
@@ -254,15 +284,20 @@ def edit_found(
     from tessera import models
 
     new = options.given(
-        brief=brief, title=title, priority=priority, queue=to_queue, delay_seconds=delay_seconds,
+        brief=brief,
+        title=title,
+        priority=priority,
+        queue=to_queue,
+        delay_seconds=delay_seconds,
         cancel_after_seconds=cancel_after_seconds,
-    )  # fmt: skip
+    )
     if not new:
         raise click.UsageError("say what to change: --priority, --to-queue, --delay, --cancel-after, --brief")
     state = which.pop("state")
     states = ("waiting", "ready") if state is None else (state,)
-    found = _meant(store, task_ids, [{**which, "state": one} for one in states], "edit", dry_run=dry_run,
-                   yes=yes)  # fmt: skip
+    found = _meant(
+        store, task_ids, [{**which, "state": one} for one in states], "edit", dry_run=dry_run, yes=yes
+    )
     done = models.Edited(change_id="", edited=[], passed_over={})
     for some in found:
         part = store.edit_tasks(some, change_id=done.change_id or None, **new)
@@ -334,9 +369,14 @@ def _stamp(milliseconds: int | None) -> str | None:
 
 
 def _meant(
-    store: Tessera, task_ids: tuple[str, ...], filters: list[dict[str, Any]], act: str, *, dry_run: bool,
+    store: Tessera,
+    task_ids: tuple[str, ...],
+    filters: list[dict[str, Any]],
+    act: str,
+    *,
+    dry_run: bool,
     yes: bool,
-) -> Iterator[list[str]]:  # fmt: skip
+) -> Iterator[list[str]]:
     """The ids of the tasks that are meant, some at a time, once they were counted, shown and agreed to."""
     meant = _all_meant(store, task_ids, filters, act, dry_run=dry_run, yes=yes)
     for place in range(0, len(meant), PAGE_MAX):
@@ -346,9 +386,14 @@ def _meant(
 
 
 def _all_meant(
-    store: Tessera, task_ids: tuple[str, ...], filters: list[dict[str, Any]], act: str, *, dry_run: bool,
+    store: Tessera,
+    task_ids: tuple[str, ...],
+    filters: list[dict[str, Any]],
+    act: str,
+    *,
+    dry_run: bool,
     yes: bool,
-) -> list[str]:  # fmt: skip
+) -> list[str]:
     several = [_which(**one) for one in filters]
     asked = {name for one in several for name in one} - {"state", "unresolved"}
     if task_ids and asked:
@@ -360,9 +405,7 @@ def _all_meant(
     return _found(store, several, act, dry_run=dry_run, yes=yes)
 
 
-def _found(
-    store: Tessera, several: list[dict[str, Any]], act: str, *, dry_run: bool, yes: bool
-) -> list[str]:  # fmt: skip
+def _found(store: Tessera, several: list[dict[str, Any]], act: str, *, dry_run: bool, yes: bool) -> list[str]:
     from tessera.triage.full_pages import full_page
 
     seen_until = store.counts().as_of  # what happens from here on was not agreed to

@@ -26,9 +26,12 @@ def progress() -> Iterator[Tell]:
     columns = TextColumn("{task.description}"), BarColumn(), TaskProgressColumn()
     console = Console(stderr=True)
     with Progress(
-        *columns, console=console, transient=True, disable=not console.is_terminal,
+        *columns,
+        console=console,
+        transient=True,
+        disable=not console.is_terminal,
         redirect_stdout=sys.stdout.isatty(),  # what is printed meanwhile goes above the bar, or into its file
-    ) as progress:  # fmt: skip
+    ) as progress:
         bar = progress.add_task("", total=None)
         yield lambda what, done, of: progress.update(bar, description=what, completed=done, total=of)
 
@@ -46,9 +49,13 @@ def _existing(url: str) -> Iterator[Tessera]:
 
 @click.command()
 @click.option(
-    "--root", "roots", type=click.File(encoding="utf-8", errors="replace"), multiple=True, metavar="FILE",
+    "--root",
+    "roots",
+    type=click.File(encoding="utf-8", errors="replace"),
+    multiple=True,
+    metavar="FILE",
     help="A signed root that you kept: the receipts of removed tasks must still lead to it. May be repeated.",
-)  # fmt: skip
+)
 @options.prints
 @options.takes_url
 def verify(url: str, say: Any, roots: tuple[TextIO, ...]) -> None:

@@ -41,61 +41,123 @@ def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, 
     help="Take tasks of this queue too. Repeatable.",
 )
 @options.kinds
-@click.option("--effect", "effect_classes", multiple=True, type=options.EFFECT,
-              help="Take only tasks of this effect class. Repeatable.  [default: all that the key"
-              " holds]")  # fmt: skip
-@click.option("--parallel", type=click.IntRange(min=1), default=1, show_default=True, metavar="N",
-              help="How many commands to run at once.")  # fmt: skip
+@click.option(
+    "--effect",
+    "effect_classes",
+    multiple=True,
+    type=options.EFFECT,
+    help="Take only tasks of this effect class. Repeatable.  [default: all that the key holds]",
+)
+@click.option(
+    "--parallel",
+    type=click.IntRange(min=1),
+    default=1,
+    show_default=True,
+    metavar="N",
+    help="How many commands to run at once.",
+)
 @click.option("--once", is_flag=True, help="Wait for a task, carry it, then end.")
 @click.option("--drain", is_flag=True, help="End when nothing of the queue is ready, leased or waiting.")
-@click.option("--poll", "poll_seconds", type=options.Seconds(min=0.01), default=1, show_default=True,
-              metavar="SECONDS", help="Longest wait between two claims that find nothing.")  # fmt: skip
-@click.option("--text", is_flag=True,
-              help="The output is the text that the command prints, not JSON.")  # fmt: skip
-@click.option("--keep-going", is_flag=True,
-              help="Fail every task that the command fails for, however many there are.")  # fmt: skip
+@click.option(
+    "--poll",
+    "poll_seconds",
+    type=options.Seconds(min=0.01),
+    default=1,
+    show_default=True,
+    metavar="SECONDS",
+    help="Longest wait between two claims that find nothing.",
+)
+@click.option("--text", is_flag=True, help="The output is the text that the command prints, not JSON.")
+@click.option(
+    "--keep-going", is_flag=True, help="Fail every task that the command fails for, however many there are."
+)
 @click.option("--quiet", is_flag=True, help="Say nothing about tasks that went as they should.")
-@click.option("--agent", metavar="PROGRAM", is_eager=True,
-              help="An agent for each task: claude, codex, opencode, gemini, or any command line that speaks"
-              " the Agent Client Protocol.")  # fmt: skip
-@click.option("--live", is_flag=True,
-              help="One session of the agent for all tasks, in a terminal: see `tessera open`.")  # fmt: skip
-@click.option("--worktree", is_flag=True,
-              help="Run the command as an agent: on a branch, with a prompt on standard input.")  # fmt: skip
-@click.option("--resume", multiple=True, metavar="JSON",
-              help="Agents: go on with the conversations of these [[agents]] too. Repeatable.")  # fmt: skip
-@click.option("--repository", metavar="FOLDER", default=".", show_default=True,
-              type=click.Path(exists=True, file_okay=False, path_type=Path),
-              help="Agents: the git repository that they work on.")  # fmt: skip
-@click.option("--base", metavar="BRANCH",
-              help="Agents: where their branches begin.  [default: what is checked out]")  # fmt: skip
+@click.option(
+    "--agent",
+    metavar="PROGRAM",
+    is_eager=True,
+    help="An agent for each task: claude, codex, opencode, gemini, or any command line that speaks"
+    " the Agent Client Protocol.",
+)
+@click.option(
+    "--live", is_flag=True, help="One session of the agent for all tasks, in a terminal: see `tessera open`."
+)
+@click.option(
+    "--worktree",
+    is_flag=True,
+    help="Run the command as an agent: on a branch, with a prompt on standard input.",
+)
+@click.option(
+    "--resume",
+    multiple=True,
+    metavar="JSON",
+    help="Agents: go on with the conversations of these [[agents]] too. Repeatable.",
+)
+@click.option(
+    "--repository",
+    metavar="FOLDER",
+    default=".",
+    show_default=True,
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    help="Agents: the git repository that they work on.",
+)
+@click.option(
+    "--base", metavar="BRANCH", help="Agents: where their branches begin.  [default: what is checked out]"
+)
 @click.option("--prompt", default="", metavar="TEXT", help="Agents: what each is told before its task.")
-@click.option("--allow", multiple=True, metavar="RULE",
-              help="Agents: what needs no answer of a person, such as 'execute make *', 'fetch' or 'all'."
-              " Repeatable.")  # fmt: skip
+@click.option(
+    "--allow",
+    multiple=True,
+    metavar="RULE",
+    help="Agents: what needs no answer of a person, such as 'execute make *', 'fetch' or 'all'. Repeatable.",
+)
 @click.option("--mode", metavar="NAME", help="Agents: the program's own mode, such as acceptEdits.")
-@click.option("--task-usd", type=click.FloatRange(min=0, min_open=True), metavar="DOLLARS",
-              help="Agents: what a task may cost before a person is asked.")  # fmt: skip
+@click.option(
+    "--task-usd",
+    type=click.FloatRange(min=0, min_open=True),
+    metavar="DOLLARS",
+    help="Agents: what a task may cost before a person is asked.",
+)
 @click.option("--task-tokens", type=click.IntRange(min=1), metavar="N", help="Agents: the same in tokens.")
-@click.option("--day-usd", type=click.FloatRange(min=0, min_open=True), metavar="DOLLARS",
-              help="Agents: what the queue's tasks may cost in a day before a person is asked.")  # fmt: skip
-@click.option("--day-tokens", type=click.IntRange(min=1), metavar="N",
-              help="Agents: the same in tokens.")  # fmt: skip
-@click.option("--budget", multiple=True, metavar="[QUEUE.]NAME=N",
-              help="Agents: a bound of a queue: day_usd, day_tokens, or usd and tokens for all days."
-              " Repeatable.")  # fmt: skip
-@click.option("--account", metavar="NAME",
-              help="Agents: the account that they use. At its limit all agents of that name pause."
-              "  [default: the program's name]")  # fmt: skip
+@click.option(
+    "--day-usd",
+    type=click.FloatRange(min=0, min_open=True),
+    metavar="DOLLARS",
+    help="Agents: what the queue's tasks may cost in a day before a person is asked.",
+)
+@click.option("--day-tokens", type=click.IntRange(min=1), metavar="N", help="Agents: the same in tokens.")
+@click.option(
+    "--budget",
+    multiple=True,
+    metavar="[QUEUE.]NAME=N",
+    help="Agents: a bound of a queue: day_usd, day_tokens, or usd and tokens for all days. Repeatable.",
+)
+@click.option(
+    "--account",
+    metavar="NAME",
+    help="Agents: the account that they use. At its limit all agents of that name pause."
+    "  [default: the program's name]",
+)
 @click.option("--land", is_flag=True, help="Agents: have finished branches merged by `tessera land`.")
-@click.argument("command", metavar="-- COMMAND...", nargs=-1, type=click.UNPROCESSED,
-                callback=_must_exist)  # fmt: skip
+@click.argument("command", metavar="-- COMMAND...", nargs=-1, type=click.UNPROCESSED, callback=_must_exist)
 @options.takes_store
 def work(
-    store: Tessera, queue: str, worker: str, kinds: tuple[str, ...], effect_classes: tuple[str, ...],
-    also: tuple[str, ...], command: tuple[str, ...], parallel: int, poll_seconds: float, text: bool,
-    keep_going: bool, quiet: bool, once: bool, drain: bool, **agents: Any,
-) -> None:  # fmt: skip
+    store: Tessera,
+    queue: str,
+    worker: str,
+    kinds: tuple[str, ...],
+    effect_classes: tuple[str, ...],
+    also: tuple[str, ...],
+    command: tuple[str, ...],
+    parallel: int,
+    poll_seconds: float,
+    text: bool,
+    keep_going: bool,
+    quiet: bool,
+    once: bool,
+    drain: bool,
+    **agents: Any,
+) -> None:
     """Run a command, or an agent, for each task of a queue, with heartbeats meanwhile.
 
     The brief comes on the command's standard input as JSON. Exit code 0 with one JSON document on its
@@ -153,10 +215,16 @@ def work(
     given = click.get_current_context().params
     lines, queues = Lines(quiet), [queue, *also]
     swarm = Worker(
-        queues, store, name=worker, parallel=parallel, poll_seconds=poll_seconds,
-        grace_seconds=GRACE_SECONDS + 1, listener=lines, effect_classes=effect_classes or None,
+        queues,
+        store,
+        name=worker,
+        parallel=parallel,
+        poll_seconds=poll_seconds,
+        grace_seconds=GRACE_SECONDS + 1,
+        listener=lines,
+        effect_classes=effect_classes or None,
         **options.given(wait_seconds=0 if agents["live"] else None),  # a session may not stay idle
-    )  # fmt: skip
+    )
     env = _env(str(given["url"]), given["key_file"])
     breaker = None if keep_going or once else CircuitBreaker()
     with ExitStack() as stack:
@@ -167,10 +235,16 @@ def work(
 
             handler, may_claim = stack.enter_context(
                 handler_for(
-                    Options(**agents), store, queues, worker, env, command=command, breaker=breaker,
+                    Options(**agents),
+                    store,
+                    queues,
+                    worker,
+                    env,
+                    command=command,
+                    breaker=breaker,
                     poll_seconds=poll_seconds,
                 )
-            )  # fmt: skip
+            )
             swarm.handles(*kinds)(handler if agents["agent"] is None else lines.of_agent(handler))
             swarm.ask_before_claims(may_claim)
         if threading.current_thread() is threading.main_thread():

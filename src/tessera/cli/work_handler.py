@@ -35,9 +35,13 @@ class Carry:
     """A handler that gives a lease to the command and answers with what the command said."""
 
     def __init__(
-        self, command: tuple[str, ...], env: dict[str, str], *, text: bool = False,
+        self,
+        command: tuple[str, ...],
+        env: dict[str, str],
+        *,
+        text: bool = False,
         breaker: CircuitBreaker | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Without a `breaker`, every failure of the command is its task's."""
         self._command = command
         self._env = env
@@ -75,9 +79,7 @@ class Carry:
         raise Failed(verdict.error or "")
 
     @staticmethod
-    async def _is_spared(
-        breaker: CircuitBreaker, lease: Lease, context: Context, verdict: Verdict
-    ) -> bool:  # fmt: skip
+    async def _is_spared(breaker: CircuitBreaker, lease: Lease, context: Context, verdict: Verdict) -> bool:
         """Whether a failure is not the task's. Raises `Unfit` when the worker has to stop."""
         if verdict.setup is not None and not await asyncio.to_thread(_is_live, context.store, context.lease):
             return False  # the command has ended its lease by itself: what it printed is no output

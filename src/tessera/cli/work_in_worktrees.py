@@ -90,9 +90,16 @@ class CommandHandler(WorktreeHandler):
 
 @contextmanager
 def handler_for(
-    given: Options, store: Tessera, queues: Sequence[str], worker: str, env: Mapping[str, str], *,
-    command: tuple[str, ...], breaker: CircuitBreaker | None, poll_seconds: float,
-) -> Iterator[tuple[WorktreeHandler, MayClaim]]:  # fmt: skip
+    given: Options,
+    store: Tessera,
+    queues: Sequence[str],
+    worker: str,
+    env: Mapping[str, str],
+    *,
+    command: tuple[str, ...],
+    breaker: CircuitBreaker | None,
+    poll_seconds: float,
+) -> Iterator[tuple[WorktreeHandler, MayClaim]]:
     """The handler, and what says whether a task may be claimed. Refuses wrong settings with
     `invalid_request`. Ends what agents of a worker that was killed have left running.
     """
@@ -127,9 +134,12 @@ def handler_for(
 def _blocks(given: Options) -> list[Agents]:
     """The worker's own program with its settings, then those that it resumes."""
     own = Agents(
-        given.agent, allow=tuple(given.allow), mode=given.mode, task_usd=given.task_usd,
+        given.agent,
+        allow=tuple(given.allow),
+        mode=given.mode,
+        task_usd=given.task_usd,
         task_tokens=given.task_tokens,
-    )  # fmt: skip
+    )
     try:
         return [own, *(msgspec.json.decode(text, type=Agents) for text in given.resume)]
     except msgspec.DecodeError as error:
@@ -143,7 +153,7 @@ def _program(block: Agents) -> Program:
 
 def _settings(
     given: Options, store: Tessera, queues: Sequence[str], worker: str, env: Mapping[str, str], name: str
-) -> Settings:  # fmt: skip
+) -> Settings:
     repository, runtime = Repository(given.repository), real_runtime()
     base = given.base or repository.current_branch()
     repository.commit_of(base)

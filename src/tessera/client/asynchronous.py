@@ -63,7 +63,7 @@ class AsyncHttpDoor:
 
     def __init__(
         self, wire: Wire, patience: Patience, runtime: Runtime, connections: Connections[httpx.AsyncClient]
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.wire = wire
         self.patience = patience
         self.runtime = runtime
@@ -97,9 +97,12 @@ class AsyncHttpDoor:
             raise Unavailable("the client is closed", definite=True)
         try:
             got = await http.request(
-                sent.method, url_of(self.wire, sent), headers=sent.headers, content=sent.content,
+                sent.method,
+                url_of(self.wire, sent),
+                headers=sent.headers,
+                content=sent.content,
                 timeout=timeout(sent),
-            )  # fmt: skip
+            )
         except (httpx.HTTPError, httpx.InvalidURL) as error:
             raise failure(error, self.wire.url) from error
         return self.wire.answer(sent, Received(got.status_code, got.headers, got.content))
@@ -109,9 +112,13 @@ class AsyncClient(AsyncTessera):
     """A running service, for an event loop: the methods of `Tessera`, to be awaited. See `tessera.Client`."""
 
     def __init__(
-        self, url: str, key: str | None = None, *, retries: int = RETRIES,
+        self,
+        url: str,
+        key: str | None = None,
+        *,
+        retries: int = RETRIES,
         runtime: Runtime | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """As `tessera.Client`: `key` is by default that in TESSERA_KEY; a URL that is no service's is refused
         with `invalid_request`.
         """

@@ -53,8 +53,10 @@ _PLAIN: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:-]*")
 _PATH_FIELD: Final = re.compile(r"\{(\w+)\}")
 _WAITS: Final = ("wait_seconds", "wait")
 _HEADER_NAMES: Final = {
-    "idempotency_key": "Idempotency-Key", "range": "Range", "content_type": "Content-Type",
-}  # fmt: skip
+    "idempotency_key": "Idempotency-Key",
+    "range": "Range",
+    "content_type": "Content-Type",
+}
 
 
 class Key:
@@ -271,10 +273,18 @@ def _content(sent: Sent, headers: Mapping[str, str], content: bytes, *, partial:
         raise Unavailable("the bytes that came are not those of the hash", definite=True)
     version = headers.get("x-version")
     return models.Content(
-        sha256=sha256, size=size, first=first, length=len(content), partial=partial, pieces=[content],
-        content_type=headers["content-type"], bucket=sent.named.get("bucket"), key=sent.named.get("key"),
-        version=None if version is None else int(version), created_at=headers.get("x-created-at"),
-    )  # fmt: skip
+        sha256=sha256,
+        size=size,
+        first=first,
+        length=len(content),
+        partial=partial,
+        pieces=[content],
+        content_type=headers["content-type"],
+        bucket=sent.named.get("bucket"),
+        key=sent.named.get("key"),
+        version=None if version is None else int(version),
+        created_at=headers.get("x-created-at"),
+    )
 
 
 def _hash_of(content: bytes) -> str:

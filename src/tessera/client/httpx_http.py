@@ -75,9 +75,12 @@ class HttpxHttp:
         """Send a request and return what came back. Raises the refusal that stands for no answer."""
         try:
             got = self._http.request(
-                sent.method, url_of(self._wire, sent), headers=sent.headers, content=sent.content,
+                sent.method,
+                url_of(self._wire, sent),
+                headers=sent.headers,
+                content=sent.content,
                 timeout=timeout(sent),
-            )  # fmt: skip
+            )
         except (httpx.HTTPError, httpx.InvalidURL) as error:
             raise failure(error, self._wire.url) from error
         return Received(got.status_code, got.headers, got.content)

@@ -36,7 +36,7 @@ class HttpDoor:
 
     def __init__(
         self, wire: Wire, patience: Patience, runtime: Runtime, connections: Connections[Http]
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.wire = wire
         self.patience = patience
         self.runtime = runtime
@@ -77,9 +77,13 @@ class Client(Tessera):
     """
 
     def __init__(
-        self, url: str, key: str | None = None, *, retries: int = RETRIES,
+        self,
+        url: str,
+        key: str | None = None,
+        *,
+        retries: int = RETRIES,
         runtime: Runtime | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Connects when first used. `key` is the bearer secret, by default that in TESSERA_KEY. `retries` is
         how often a request is sent again that certainly did nothing, or may safely be carried out twice.
         Refuses a URL that is no service's with `invalid_request`.

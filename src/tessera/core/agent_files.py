@@ -55,9 +55,7 @@ def with_json(path: Path, after: dict[str, Any]) -> str:
 def difference(path: Path, after: str) -> str:
     """What writing a text would change, as a diff; empty if nothing."""
     before = text_of(path)
-    lines = difflib.unified_diff(
-        before.splitlines(), after.splitlines(), str(path), str(path), lineterm=""
-    )  # fmt: skip
+    lines = difflib.unified_diff(before.splitlines(), after.splitlines(), str(path), str(path), lineterm="")
     return "\n".join(lines) if before != after else ""
 
 

@@ -20,9 +20,12 @@ _SHORTHANDS: Final = {
 }  # fmt: skip
 # Each field's name, its number of values, and the unit of the equivalent interval.
 _FIELDS: Final = (
-    ("minute", 60, "m"), ("hour", 24, "h"), ("day-of-month", 31, "d"), ("month", 12, None),
+    ("minute", 60, "m"),
+    ("hour", 24, "h"),
+    ("day-of-month", 31, "d"),
+    ("month", 12, None),
     ("day-of-week", 7, "d"),
-)  # fmt: skip
+)
 _RANGE_TO_SUNDAY: Final = re.compile(r"\b(MON|TUE|WED|THU|FRI|SAT|0?[1-7])-(?:SUN|0+)\b", re.IGNORECASE)
 _STEP: Final = re.compile(r"/([0-9]+)")
 _ANY_DATE: Final = datetime(1970, 1, 1, tzinfo=UTC)

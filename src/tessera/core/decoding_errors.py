@@ -40,7 +40,7 @@ _KINDS = {
 
 def expected(
     error: Exception, model: type[Struct], *, of_text: bool = False, elsewhere: Collection[str] = ()
-) -> tuple[str, str]:  # fmt: skip
+) -> tuple[str, str]:
     """What a msgspec error says was expected, and the path of the field, empty if it is none of a field's.
     With `of_text` the fields came as strings, so that one was a string is no news. Fields that belong
     `elsewhere`, into a path or a header, are not told as some that are taken here.
@@ -92,9 +92,7 @@ def _kinds(kinds: str) -> str:
     return " or ".join(_KINDS.get(kind, kind) for kind in kinds.split(" | "))
 
 
-def _no_such_field(
-    model: type[Struct], name: str, path: str, elsewhere: Collection[str]
-) -> tuple[str, str]:  # fmt: skip
+def _no_such_field(model: type[Struct], name: str, path: str, elsewhere: Collection[str]) -> tuple[str, str]:
     """That there is no field of this name at a path, with the one that was likely meant or all there are; and
     the path. One that leads nowhere is an odd name's end.
     """
@@ -113,9 +111,12 @@ def nearest(name: str, names: list[str]) -> str | None:
     from rapidfuzz.distance import JaroWinkler
 
     found = process.extractOne(
-        name, sorted(names), scorer=JaroWinkler.similarity, score_cutoff=_ALIKE_MIN,
+        name,
+        sorted(names),
+        scorer=JaroWinkler.similarity,
+        score_cutoff=_ALIKE_MIN,
         processor=lambda text: text.lower().replace("_", "").replace("-", ""),
-    )  # fmt: skip
+    )
     return found and found[0]
 
 

@@ -20,9 +20,13 @@ class Leash:
     def __init__(self) -> None:
         """Raises OSError when this machine cannot start a process more."""
         self._watcher = subprocess.Popen(  # noqa: S603 - a script of our own
-            ["/bin/sh", "-c", _WATCH], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL, start_new_session=True, bufsize=0,
-        )  # fmt: skip
+            ["/bin/sh", "-c", _WATCH],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            start_new_session=True,
+            bufsize=0,
+        )
 
     def hold(self, group: int) -> None:
         """Let this process group end with this process. Raises OSError when the helper is gone."""

@@ -151,7 +151,7 @@ def list_objects(tx: Transaction, runtime: Runtime, caller: Caller, ask: ListObj
     bucket = stored.bucket_known(tx, ask.bucket)
     rows: list[ObjectRow] = tx.all(
         "objects_page", bucket=bucket.bucket, limit=ask.limit + 1, **key_prefixes.page(ask.prefix, ask.after)
-    )  # fmt: skip
+    )
     page, after = page_of(rows, ask.limit, "key")
     return Objects(objects=[stored.shown(bucket.name, row) for row in page], next=after)
 
@@ -171,9 +171,15 @@ def object_history(tx: Transaction, runtime: Runtime, caller: Caller, ask: Objec
 def _add(tx: Transaction, bucket: int, head: ObjectRow | None, version: ObjectRow) -> None:
     """Write a version and its head, and add it to its bucket's totals."""
     tx.write(
-        "add_object", bucket=bucket, key=version.key, version=version.version, sha256=version.sha256,
-        size=version.size, content_type=version.content_type, now=version.created_at,
-    )  # fmt: skip
+        "add_object",
+        bucket=bucket,
+        key=version.key,
+        version=version.version,
+        sha256=version.sha256,
+        size=version.size,
+        content_type=version.content_type,
+        now=version.created_at,
+    )
     if head is None:
         tx.write("add_object_head", bucket=bucket, key=version.key)
         tx.write("change_bucket", bucket=bucket, objects=1, bytes=version.size)

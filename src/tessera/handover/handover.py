@@ -94,9 +94,14 @@ def instructions(queue: QueueRow, row: InstructionsRow) -> Instructions:
 def note(row: NoteRow) -> Note:
     """A note as it is shown."""
     return Note(
-        note_id=row.note_id, queue=row.queue, task_id=row.task_id, worker=row.worker, key_id=row.key_id,
-        text=row.text, created_at=rfc3339(row.created_at),
-    )  # fmt: skip
+        note_id=row.note_id,
+        queue=row.queue,
+        task_id=row.task_id,
+        worker=row.worker,
+        key_id=row.key_id,
+        text=row.text,
+        created_at=rfc3339(row.created_at),
+    )
 
 
 def progress(row: ProgressRow | None) -> Progress | None:

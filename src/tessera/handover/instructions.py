@@ -15,9 +15,7 @@ from tessera.queue import tasks
 from tessera.storage.port import Transaction
 
 
-def set_instructions(
-    tx: Transaction, runtime: Runtime, caller: Caller, ask: SetInstructions
-) -> Instructions:  # fmt: skip
+def set_instructions(tx: Transaction, runtime: Runtime, caller: Caller, ask: SetInstructions) -> Instructions:
     """Say what whoever works on a queue has to know, or on one kind of its tasks. The text comes with the
     next lease of each worker, once; an empty one takes it back. The same text again changes nothing.
     """
@@ -43,7 +41,7 @@ def set_instructions(
 
 def instructions(
     tx: Transaction, runtime: Runtime, caller: Caller, ask: AskInstructions
-) -> QueueInstructions:  # fmt: skip
+) -> QueueInstructions:
     """A queue's instructions: those for every kind first, then those for one kind each."""
     queue = tasks.queue_known(tx, caller, ask.queue)
     grants.covers_queue(caller, queue.name)

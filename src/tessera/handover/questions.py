@@ -61,11 +61,21 @@ def ask(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskQuestion) -> 
     tx.event("asked", task.queue, task.task_id, task.worker, task.fencing_token, caller.key_id, data)
     runtime.reach("ask.written")
     return Question(
-        question_id=question_id, task_id=task.task_id, queue=queue.name, kind=task.kind,
-        question=ask.question, answer_schema=NULL if schema is None else Raw(schema.encode()), park=None,
-        asked_by=task.worker, asked_key=caller.key_id, asked_at=rfc3339(tx.now), timed_out=False, answer=NULL,
-        answered_by=None, answered_at=None,
-    )  # fmt: skip
+        question_id=question_id,
+        task_id=task.task_id,
+        queue=queue.name,
+        kind=task.kind,
+        question=ask.question,
+        answer_schema=NULL if schema is None else Raw(schema.encode()),
+        park=None,
+        asked_by=task.worker,
+        asked_key=caller.key_id,
+        asked_at=rfc3339(tx.now),
+        timed_out=False,
+        answer=NULL,
+        answered_by=None,
+        answered_at=None,
+    )
 
 
 def answer(tx: Transaction, runtime: Runtime, caller: Caller, ask: AnswerQuestion) -> Question:

@@ -28,9 +28,15 @@ def asked(
 ) -> dict[str, object]:
     """What is kept of a question that a task's holder asks."""
     return dict(
-        serial=task.serial, queue=task.queue, park=park, fencing_token=task.fencing_token, worker=task.worker,
-        key_id=caller.key_id, text=text, answer_schema=schema,
-    )  # fmt: skip
+        serial=task.serial,
+        queue=task.queue,
+        park=park,
+        fencing_token=task.fencing_token,
+        worker=task.worker,
+        key_id=caller.key_id,
+        text=text,
+        answer_schema=schema,
+    )
 
 
 def resumption(
@@ -54,9 +60,15 @@ def write_resumption(tx: Transaction, caller: Caller, resumed: Resumption, worke
     tx.write("insert_input", input=resumed.document, **answer)
     if not resumed.is_kept:
         parked = dict(
-            serial=task.serial, queue=task.queue, park=task.parks, fencing_token=task.fencing_token,
-            worker=None, key_id=task.parked_by, text=task.park_reason or "", answer_schema=None,
-        )  # fmt: skip
+            serial=task.serial,
+            queue=task.queue,
+            park=task.parks,
+            fencing_token=task.fencing_token,
+            worker=None,
+            key_id=task.parked_by,
+            text=task.park_reason or "",
+            answer_schema=None,
+        )
         tx.write("insert_question", question_id=resumed.question_id, now=task.updated_at, **parked)
     write_answer(tx, caller, resumed.question_id, None, worker)
     tasks.move(tx, task, resumed.after, "resumed", caller.key_id, park=task.parks)

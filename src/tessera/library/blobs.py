@@ -58,28 +58,47 @@ class BlobVerbs:
         return self._ask("buckets", limit=limit, after=after)
 
     def put_object(
-        self, bucket: str, key: str, data: bytes | BinaryIO, expected_version: int | None = None, *,
+        self,
+        bucket: str,
+        key: str,
+        data: bytes | BinaryIO,
+        expected_version: int | None = None,
+        *,
         content_type: str = OCTETS,
-    ) -> models.ObjectMeta:  # fmt: skip
+    ) -> models.ObjectMeta:
         """Store bytes as the next version of an object, if its latest is `expected_version`; None expects
         that the key does not exist. Otherwise `version_conflict`, with `current_version`.
         """
         return self._put(
-            "put_object", data, bucket=bucket, key=key, expected_version=expected_version,
+            "put_object",
+            data,
+            bucket=bucket,
+            key=key,
+            expected_version=expected_version,
             content_type=content_type,
-        )  # fmt: skip
+        )
 
     def get_object(
-        self, bucket: str, key: str, version: int | None = None, *, start: int | None = None,
+        self,
+        bucket: str,
+        key: str,
+        version: int | None = None,
+        *,
+        start: int | None = None,
         stop: int | None = None,
-    ) -> bytes:  # fmt: skip
+    ) -> bytes:
         """The bytes of an object's latest version or of a given one, or a slice of them, verified first."""
         return _joined(self.object_content(bucket, key, version, start=start, stop=stop))
 
     def object_content(
-        self, bucket: str, key: str, version: int | None = None, *, start: int | None = None,
+        self,
+        bucket: str,
+        key: str,
+        version: int | None = None,
+        *,
+        start: int | None = None,
         stop: int | None = None,
-    ) -> models.Content:  # fmt: skip
+    ) -> models.Content:
         """The same in pieces, with what they are."""
         return self._ask("get_object", bucket=bucket, key=key, version=version, range=_range(start, stop))
 

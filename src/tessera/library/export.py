@@ -14,9 +14,14 @@ class ExportVerbs:
     _call: Callable[..., Any]
 
     def export_entries(
-        self, what: str = "tasks", queues: Iterable[str] | None = None, *, limit: int = 1_000,
-        after: str | None = None, format: int = 1,
-    ) -> models.Exported:  # fmt: skip
+        self,
+        what: str = "tasks",
+        queues: Iterable[str] | None = None,
+        *,
+        limit: int = 1_000,
+        after: str | None = None,
+        format: int = 1,
+    ) -> models.Exported:
         """A page of `tasks` with all that belongs to them, of `notes` about queues or of `records`, as JSON
         values. Pass `next` as `after` for the page that follows. `export` gives all of it. Format 1 omits
         what its readers would reject; format 2 is complete, and also has `queues`, `removed`, `costs`,
@@ -27,9 +32,13 @@ class ExportVerbs:
         return self._call("export_entries", what=what, queues=names, limit=limit, after=after, **newer)
 
     def import_entries(
-        self, entries: Iterable[Mapping[str, Any]], *, finish: bool = False,
-        queues: Iterable[str] | None = None, conflicts: Iterable[str] = (),
-    ) -> models.Imported:  # fmt: skip
+        self,
+        entries: Iterable[Mapping[str, Any]],
+        *,
+        finish: bool = False,
+        queues: Iterable[str] | None = None,
+        conflicts: Iterable[str] = (),
+    ) -> models.Imported:
         """Import some entries of an export, in its order, all in one transaction. `finish` goes alone behind
         the last ones, and again while there is something `left`. It applies to `queues`, by default to all.
         Pass the `conflicts` of earlier calls. `import_lines` does all of that.

@@ -16,9 +16,14 @@ class HandoverVerbs:
     # Handover
 
     def overview(
-        self, queue: str | None = None, state: str | None = None, kind: str | None = None, *,
-        limit: int = 100, after: str | None = None,
-    ) -> models.Overview:  # fmt: skip
+        self,
+        queue: str | None = None,
+        state: str | None = None,
+        kind: str | None = None,
+        *,
+        limit: int = 100,
+        after: str | None = None,
+    ) -> models.Overview:
         """A page of tasks in short, oldest first: title, state, who works on it since when and how far that
         is, the last note, the open question. Pass its `next` as `after` for the page that follows.
         """
@@ -77,9 +82,14 @@ class HandoverVerbs:
         return self._call("question", question_id=question_id)
 
     def questions(
-        self, task_id: str | None = None, queue: str | None = None, *, open: bool = False, limit: int = 100,
+        self,
+        task_id: str | None = None,
+        queue: str | None = None,
+        *,
+        open: bool = False,
+        limit: int = 100,
         after: str | None = None,
-    ) -> models.Questions:  # fmt: skip
+    ) -> models.Questions:
         """A page of questions with their answers, oldest first, those of parks too; with `open` only those
         that wait for an answer. Pass its `next` as `after` for more.
         """

@@ -16,9 +16,14 @@ class LimitVerbs:
     # Limits
 
     def define_limit(
-        self, queue: str, *, kind: str | None = None, resource: str | None = None, at_once: int | None = None,
+        self,
+        queue: str,
+        *,
+        kind: str | None = None,
+        resource: str | None = None,
+        at_once: int | None = None,
         per_minute: int | None = None,
-    ) -> models.QueueLimit:  # fmt: skip
+    ) -> models.QueueLimit:
         """Let at most `at_once` tasks of a queue be leased at once, and at most `per_minute` start in any
         minute; without both, limit it no more. With `kind` this counts for its tasks together, with
         `resource` for those that use it: `account:*` stands for each resource whose name begins with
@@ -35,9 +40,14 @@ class LimitVerbs:
         return self._call("limits", queue=queue, limit=limit, after=after)
 
     def pause_starts(
-        self, queue: str, seconds: float, *, kind: str | None = None, resource: str | None = None,
+        self,
+        queue: str,
+        seconds: float,
+        *,
+        kind: str | None = None,
+        resource: str | None = None,
         reason: str | None = None,
-    ) -> models.PausedStarts:  # fmt: skip
+    ) -> models.PausedStarts:
         """Let nothing of a queue, of a kind or of what uses a resource start for some seconds, as when a
         provider has said "too many requests". 0 ends the pause.
         """

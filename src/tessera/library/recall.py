@@ -33,15 +33,18 @@ class RecallVerbs:
         return self._call("noun", home=home, **_halves(ref))
 
     def read_noun(
-        self, ref: str, first: int = 0, length: int = 4096, *, version: int | None = None,
+        self,
+        ref: str,
+        first: int = 0,
+        length: int = 4096,
+        *,
+        version: int | None = None,
         home: str | None = None,
-    ) -> models.NounText:  # fmt: skip
+    ) -> models.NounText:
         """Some of a noun's text, from a byte on, at most 65,536 of them; pass its `next` as `first` to go on.
         What is no text is refused: `get_object` gives bytes.
         """
-        return self._call(
-            "read_noun", first=first, length=length, version=version, home=home, **_halves(ref)
-        )  # fmt: skip
+        return self._call("read_noun", first=first, length=length, version=version, home=home, **_halves(ref))
 
     def match_reflex(self, query: str, *, limit: int = 10) -> models.Recalled:
         """What was learned for something like it (`matches`, the records of `tessera.reflexes`), and tasks

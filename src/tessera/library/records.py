@@ -69,7 +69,7 @@ class RecordVerbs:
 
     def poll_feed(
         self, feed: str, after: int = 0, *, limit: int = 100, wait_seconds: float = 0
-    ) -> models.FeedPage:  # fmt: skip
+    ) -> models.FeedPage:
         """The items of a feed after a cursor, at most 10,000; pass its `next` as `after` to go on. With
         `wait_seconds` (0 to 30) an empty answer is given only when nothing has come in that time.
         """

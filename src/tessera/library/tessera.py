@@ -148,9 +148,14 @@ class Tessera(
         return self._call("task", task_id=task_id, wait=wait_seconds, **_if_asked(follow=follow))
 
     def tasks(
-        self, queue: str | None = None, state: str | None = None, kind: str | None = None, *,
-        limit: int = 100, after: str | None = None,
-    ) -> models.Tasks:  # fmt: skip
+        self,
+        queue: str | None = None,
+        state: str | None = None,
+        kind: str | None = None,
+        *,
+        limit: int = 100,
+        after: str | None = None,
+    ) -> models.Tasks:
         """A page of tasks, oldest first; pass its `next` as `after` for the page that follows."""
         return self._call("tasks", queue=queue, state=state, kind=kind, limit=limit, after=after)
 
@@ -159,9 +164,14 @@ class Tessera(
         return self._call("results", task_id=task_id).results
 
     def queue_results(
-        self, queue: str, state: str = "done", kind: str | None = None, *, limit: int = 100,
+        self,
+        queue: str,
+        state: str = "done",
+        kind: str | None = None,
+        *,
+        limit: int = 100,
         after: str | None = None,
-    ) -> QueueResults:  # fmt: skip
+    ) -> QueueResults:
         """A page of what became of a queue's tasks, oldest first; pass its `next` as `after` for the page
         that follows. Each task is asked for by itself: a page of a service costs a request for each.
         """
@@ -204,60 +214,114 @@ class Tessera(
     # Leases
 
     def claim(
-        self, queue: str | Iterable[str], worker: str, kinds: Iterable[str] | None = None,
-        effect_classes: Iterable[str] | None = None, *, idempotency_key: str | None = None,
-        wait_seconds: float = 0, handover: bool = False,
-    ) -> models.Lease | None:  # fmt: skip
+        self,
+        queue: str | Iterable[str],
+        worker: str,
+        kinds: Iterable[str] | None = None,
+        effect_classes: Iterable[str] | None = None,
+        *,
+        idempotency_key: str | None = None,
+        wait_seconds: float = 0,
+        handover: bool = False,
+    ) -> models.Lease | None:
         """The next lease, or None when nothing is ready, nor becomes so within `wait_seconds` (0 to 30).
         Several queues are served in proportion to their weight. The same idempotency key gives the same lease
         while it lives. With `handover` the lease brings what others pass on: notes, answers, a checkpoint.
         """
         answer = self.claim_or_wait(
-            queue, worker, kinds, effect_classes, idempotency_key=idempotency_key, wait_seconds=wait_seconds,
+            queue,
+            worker,
+            kinds,
+            effect_classes,
+            idempotency_key=idempotency_key,
+            wait_seconds=wait_seconds,
             handover=handover,
-        )  # fmt: skip
+        )
         return answer if isinstance(answer, models.Lease) else None
 
     def claim_or_wait(
-        self, queue: str | Iterable[str], worker: str, kinds: Iterable[str] | None = None,
-        effect_classes: Iterable[str] | None = None, *, idempotency_key: str | None = None,
-        wait_seconds: float = 0, handover: bool = False,
-    ) -> models.Lease | models.Empty:  # fmt: skip
+        self,
+        queue: str | Iterable[str],
+        worker: str,
+        kinds: Iterable[str] | None = None,
+        effect_classes: Iterable[str] | None = None,
+        *,
+        idempotency_key: str | None = None,
+        wait_seconds: float = 0,
+        handover: bool = False,
+    ) -> models.Lease | models.Empty:
         """The same, but an empty answer says when to come back."""
         return self._call(
-            "claim", worker=worker, kinds=_listed(kinds), effect_classes=_listed(effect_classes),
-            idempotency_key=idempotency_key, wait_seconds=wait_seconds, **_one_or_more(queue),
+            "claim",
+            worker=worker,
+            kinds=_listed(kinds),
+            effect_classes=_listed(effect_classes),
+            idempotency_key=idempotency_key,
+            wait_seconds=wait_seconds,
+            **_one_or_more(queue),
             **_if_asked(handover=handover),
-        )  # fmt: skip
+        )
 
     def claim_batch(
-        self, queue: str | Iterable[str], worker: str, limit: int, kinds: Iterable[str] | None = None,
-        effect_classes: Iterable[str] | None = None, *, idempotency_key: str | None = None,
-        wait_seconds: float = 0, handover: bool = False,
-    ) -> list[models.Lease]:  # fmt: skip
+        self,
+        queue: str | Iterable[str],
+        worker: str,
+        limit: int,
+        kinds: Iterable[str] | None = None,
+        effect_classes: Iterable[str] | None = None,
+        *,
+        idempotency_key: str | None = None,
+        wait_seconds: float = 0,
+        handover: bool = False,
+    ) -> list[models.Lease]:
         """Up to `limit` leases (at most 100), or none. The same idempotency key gives those that live on."""
         answer = self.claim_batch_or_wait(
-            queue, worker, limit, kinds, effect_classes, idempotency_key=idempotency_key,
-            wait_seconds=wait_seconds, handover=handover,
-        )  # fmt: skip
+            queue,
+            worker,
+            limit,
+            kinds,
+            effect_classes,
+            idempotency_key=idempotency_key,
+            wait_seconds=wait_seconds,
+            handover=handover,
+        )
         return answer.leases if isinstance(answer, models.Leases) else []
 
     def claim_batch_or_wait(
-        self, queue: str | Iterable[str], worker: str, limit: int, kinds: Iterable[str] | None = None,
-        effect_classes: Iterable[str] | None = None, *, idempotency_key: str | None = None,
-        wait_seconds: float = 0, handover: bool = False,
-    ) -> models.Leases | models.Empty:  # fmt: skip
+        self,
+        queue: str | Iterable[str],
+        worker: str,
+        limit: int,
+        kinds: Iterable[str] | None = None,
+        effect_classes: Iterable[str] | None = None,
+        *,
+        idempotency_key: str | None = None,
+        wait_seconds: float = 0,
+        handover: bool = False,
+    ) -> models.Leases | models.Empty:
         """The same, but an empty answer says when to come back."""
         return self._call(
-            "claim_batch", worker=worker, limit=limit, kinds=_listed(kinds),
-            effect_classes=_listed(effect_classes), idempotency_key=idempotency_key,
-            wait_seconds=wait_seconds, **_one_or_more(queue), **_if_asked(handover=handover),
-        )  # fmt: skip
+            "claim_batch",
+            worker=worker,
+            limit=limit,
+            kinds=_listed(kinds),
+            effect_classes=_listed(effect_classes),
+            idempotency_key=idempotency_key,
+            wait_seconds=wait_seconds,
+            **_one_or_more(queue),
+            **_if_asked(handover=handover),
+        )
 
     def heartbeat(
-        self, task_id: str, fencing_token: int, *, progress: str | None = None, fraction: float | None = None,
-        checkpoint: Any = None, renew: bool = False,
-    ) -> models.Lease:  # fmt: skip
+        self,
+        task_id: str,
+        fencing_token: int,
+        *,
+        progress: str | None = None,
+        fraction: float | None = None,
+        checkpoint: Any = None,
+        renew: bool = False,
+    ) -> models.Lease:
         """Keep a lease alive, never past its hard deadline. One that has lapsed, or another token than the
         latest, is `stale_lease`: stop the work, it is no longer yours. `progress` (a line) and `fraction` (0
         to 1) are shown in lists; `checkpoint`, any JSON of up to 64 KiB, is what the next attempt can go on
@@ -265,22 +329,37 @@ class Tessera(
         deadline and a new token: use that one from then on.
         """
         return self._call(
-            "heartbeat", task_id=task_id, fencing_token=fencing_token, progress=progress, fraction=fraction,
-            checkpoint=checkpoint, **_if_asked(renew=renew),
-        )  # fmt: skip
+            "heartbeat",
+            task_id=task_id,
+            fencing_token=fencing_token,
+            progress=progress,
+            fraction=fraction,
+            checkpoint=checkpoint,
+            **_if_asked(renew=renew),
+        )
 
     def submit(
-        self, task_id: str, fencing_token: int, output: Any, idempotency_key: str, ok: bool = True,
+        self,
+        task_id: str,
+        fencing_token: int,
+        output: Any,
+        idempotency_key: str,
+        ok: bool = True,
         error: str | None = None,
-    ) -> models.Receipt:  # fmt: skip
+    ) -> models.Receipt:
         """Hand in what came of a lease: `output` is any JSON of up to 1 MiB; with `ok` False the task is
         tried again, or dead after too many failures, and `error` says why. The same key again returns the
         first receipt and stores nothing. A lease that has ended is `stale_lease`. (Specification §5.4.)
         """
         return self._call(
-            "submit", task_id=task_id, fencing_token=fencing_token, output=output,
-            idempotency_key=idempotency_key, ok=ok, error=error,
-        )  # fmt: skip
+            "submit",
+            task_id=task_id,
+            fencing_token=fencing_token,
+            output=output,
+            idempotency_key=idempotency_key,
+            ok=ok,
+            error=error,
+        )
 
     def submit_batch(self, submits: Iterable[Mapping[str, Any]]) -> list[models.Receipt | TesseraError]:
         """Hand in up to 100 outcomes, each standing alone: its receipt, or its refusal as a value."""
@@ -294,16 +373,25 @@ class Tessera(
         ).children
 
     def park(
-        self, task_id: str, fencing_token: int, reason: str, resume_within: float | None = None, *,
+        self,
+        task_id: str,
+        fencing_token: int,
+        reason: str,
+        resume_within: float | None = None,
+        *,
         input_schema: Mapping[str, Any] | None = None,
-    ) -> models.TaskView:  # fmt: skip
+    ) -> models.TaskView:
         """Give a lease back, without a failure, until somebody resumes the task or `resume_within` seconds
         have passed.
         """
         return self._call(
-            "park", task_id=task_id, fencing_token=fencing_token, reason=reason, resume_within=resume_within,
+            "park",
+            task_id=task_id,
+            fencing_token=fencing_token,
+            reason=reason,
+            resume_within=resume_within,
             input_schema=input_schema,
-        )  # fmt: skip
+        )
 
     def resume(self, task_id: str, input: Any, park: int | None = None) -> models.TaskView:
         """Supply what a parked task waits for."""
@@ -311,7 +399,7 @@ class Tessera(
 
     def read_lease(
         self, task_id: str, fencing_token: int, part: str, first: int = 0, length: int = 4096
-    ) -> models.LeaseText:  # fmt: skip
+    ) -> models.LeaseText:
         """Some of the JSON text of a part (`brief`, `children`, `dependencies` or `inputs`) of a lease that
         you hold, from a byte on, at most 65,536 of them; pass its `next` as `first` to go on.
         """
@@ -320,16 +408,24 @@ class Tessera(
         )
 
     def release(
-        self, task_id: str, fencing_token: int, delay_seconds: float = 0, *, pause_seconds: float = 0,
+        self,
+        task_id: str,
+        fencing_token: int,
+        delay_seconds: float = 0,
+        *,
+        pause_seconds: float = 0,
         resource: str | None = None,
-    ) -> models.TaskView:  # fmt: skip
+    ) -> models.TaskView:
         """Give a lease back unharmed: no failure is counted. For `pause_seconds` nothing starts that uses
         the same resources, or `resource`: for when a provider has said "too many requests".
         """
         return self._call(
-            "release", task_id=task_id, fencing_token=fencing_token, delay_seconds=delay_seconds,
+            "release",
+            task_id=task_id,
+            fencing_token=fencing_token,
+            delay_seconds=delay_seconds,
             **_if_asked(pause_seconds=pause_seconds, resource=resource),
-        )  # fmt: skip
+        )
 
     def reap(self) -> int:
         """Settle everything that has fallen due: lapses, retries, parks. Returns how many there were."""
@@ -343,9 +439,12 @@ class Tessera(
         return models.Job(**asdict(self._call("register_job", **fields)))  # new or known, the same
 
     def update_job(
-        self, job_id: str, status: str | None = None, usage: Mapping[str, Any] | None = None,
+        self,
+        job_id: str,
+        status: str | None = None,
+        usage: Mapping[str, Any] | None = None,
         cost_usd: float | None = None,
-    ) -> models.Job:  # fmt: skip
+    ) -> models.Job:
         """Note what the model lane says of a job. One cancelled under its live lease fails its task."""
         return self._call("update_job", job_id=job_id, status=status, usage=usage, cost_usd=cost_usd)
 

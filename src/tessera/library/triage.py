@@ -17,9 +17,13 @@ class TriageVerbs:
     _call: Callable[..., Any]
 
     def find_tasks(
-        self, *, sort: str = "newest", limit: int = 100, after: str | None = None,
+        self,
+        *,
+        sort: str = "newest",
+        limit: int = 100,
+        after: str | None = None,
         **which: Unpack[TaskFilterFields],
-    ) -> models.FoundTasks:  # fmt: skip
+    ) -> models.FoundTasks:
         """A page of tasks in a few words each; `sort` has the `newest` first, the `oldest`, those that
         `changed` last, or the highest `priority`. They are found by `queue`, `kind`, `state`,
         `effect_class`, `worker`, a part of the last `error`, words of the `text` of brief, output, error and
@@ -51,9 +55,14 @@ class TriageVerbs:
         return merged(groups)
 
     def requeue_tasks(
-        self, task_ids: Iterable[str], *, change_id: str | None = None, downstream: bool = False,
-        from_scratch: bool = False, progress: Callable[[int], object] | None = None,
-    ) -> models.Requeued:  # fmt: skip
+        self,
+        task_ids: Iterable[str],
+        *,
+        change_id: str | None = None,
+        downstream: bool = False,
+        from_scratch: bool = False,
+        progress: Callable[[int], object] | None = None,
+    ) -> models.Requeued:
         """Requeue any number of dead or cancelled tasks, in any order, 200 per transaction.
 
         Args:
@@ -113,10 +122,18 @@ class TriageVerbs:
         return models.Dismissed(change_id=change_id or "", dismissed=done, passed_over=passed_over)
 
     def edit_tasks(
-        self, task_ids: Iterable[str], *, brief: Mapping[str, Any] | None = None, title: str | None = None,
-        priority: int | None = None, queue: str | None = None, delay_seconds: float | None = None,
-        cancel_after_seconds: float | None = None, undo: str | None = None, change_id: str | None = None,
-    ) -> models.Edited:  # fmt: skip
+        self,
+        task_ids: Iterable[str],
+        *,
+        brief: Mapping[str, Any] | None = None,
+        title: str | None = None,
+        priority: int | None = None,
+        queue: str | None = None,
+        delay_seconds: float | None = None,
+        cancel_after_seconds: float | None = None,
+        undo: str | None = None,
+        change_id: str | None = None,
+    ) -> models.Edited:
         """Change tasks that are ready or waiting, however many: their brief, title, priority or queue, the
         seconds from now until they may start (0: at once) or end by themselves (0: never). What is left out
         stays. `undo` takes back the edits of an earlier change instead. The answer is like that of
@@ -126,10 +143,17 @@ class TriageVerbs:
         passed_over: dict[str, str] = {}
         for some in _batches(task_ids):
             answer = self._call(
-                "edit_tasks", task_ids=some, brief=brief, title=title, priority=priority, queue=queue,
-                delay_seconds=delay_seconds, cancel_after_seconds=cancel_after_seconds, undo=undo,
+                "edit_tasks",
+                task_ids=some,
+                brief=brief,
+                title=title,
+                priority=priority,
+                queue=queue,
+                delay_seconds=delay_seconds,
+                cancel_after_seconds=cancel_after_seconds,
+                undo=undo,
                 change_id=change_id,
-            )  # fmt: skip
+            )
             change_id = answer.change_id
             done += answer.edited
             passed_over |= answer.passed_over
@@ -149,9 +173,13 @@ class TriageVerbs:
             dismissed += part.dismissed
             edited += part.edited
         return models.Change(
-            change_id=change_id, requeued=requeued, cancelled=cancelled, dismissed=dismissed, next=None,
+            change_id=change_id,
+            requeued=requeued,
+            cancelled=cancelled,
+            dismissed=dismissed,
+            next=None,
             edited=edited,
-        )  # fmt: skip
+        )
 
     def undo_change(self, change_id: str) -> models.Undone:
         """Cancel the new tasks of a change that nobody has claimed, put the work of those that it has

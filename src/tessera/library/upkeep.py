@@ -52,9 +52,13 @@ class UpkeepVerbs:
         return self._keeper().backup(fsdecode(file), force=force, unsound=unsound, tell=tell)
 
     def export(
-        self, queues: Iterable[str] | None = None, *, records: bool | None = None, blobs: bool | None = None,
+        self,
+        queues: Iterable[str] | None = None,
+        *,
+        records: bool | None = None,
+        blobs: bool | None = None,
         tell: Tell = quietly,
-    ) -> Iterator[dict[str, Any]]:  # fmt: skip
+    ) -> Iterator[dict[str, Any]]:
         """Yield the lines of an export as dictionaries. Others may work meanwhile.
 
         Without `queues`, export the whole store: queues with their tasks, records, feeds, buckets, objects
@@ -67,8 +71,13 @@ class UpkeepVerbs:
         from tessera.upkeep.export_lines import exported
 
         is_whole = queues is None
-        return exported(self, queues, records=is_whole if records is None else records,
-                        blobs=is_whole if blobs is None else blobs, tell=tell)  # fmt: skip
+        return exported(
+            self,
+            queues,
+            records=is_whole if records is None else records,
+            blobs=is_whole if blobs is None else blobs,
+            tell=tell,
+        )
 
     def import_lines(
         self, lines: Iterable[Mapping[str, Any]], *, tell: Callable[[int], None] = lambda lines: None

@@ -345,7 +345,7 @@ class Openings:
 
     def _admitted(
         self, name: str, usage: Usage, first: dict[str, str], lanes: str | None
-    ) -> Iterator[Reopening]:  # fmt: skip
+    ) -> Iterator[Reopening]:
         """The held groups of a resource that neither its usage nor a reservation of it blocks."""
         for hold in self._with_room(name, usage):
             if hold.key in first:

@@ -61,9 +61,13 @@ def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, ask: DefineL
     limit = QueueLimit(queue.name, ask.kind, ask.resource, ask.at_once, ask.per_minute)
     if not removes:
         tx.write(
-            "define_limit", queue=queue.queue, kind=kind, resource=resource, at_once=ask.at_once,
+            "define_limit",
+            queue=queue.queue,
+            kind=kind,
+            resource=resource,
+            at_once=ask.at_once,
             per_minute=ask.per_minute,
-        )  # fmt: skip
+        )
     elif known:
         tx.write("remove_limit", queue=queue.queue, kind=kind, resource=resource)
     if not resource:
@@ -120,9 +124,13 @@ def things_of(task: TaskRow, resource: str | None) -> list[tuple[str, str]]:
 
 
 def planned(
-    tx: Transaction, caller: Caller, queue: QueueRow, things: list[tuple[str, str]], seconds: float,
+    tx: Transaction,
+    caller: Caller,
+    queue: QueueRow,
+    things: list[tuple[str, str]],
+    seconds: float,
     reason: str | None,
-) -> list[Pause]:  # fmt: skip
+) -> list[Pause]:
     """Pauses to be written: none ends earlier than before, unless an admin key says so."""
     until = tx.now + int(seconds * SECOND_US)
     pauses = []

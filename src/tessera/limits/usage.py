@@ -131,18 +131,31 @@ class Usage:
         row = self.row
         started = json_text(self.starts) if self.limit.per_minute is not None else "[]"
         return Used(
-            row.queue, row.resource, self.leased - row.leased, self.alone - row.alone,
-            self.inside - row.inside, started, self.due, row.leased, row.alone, row.inside,
-        )  # fmt: skip
+            row.queue,
+            row.resource,
+            self.leased - row.leased,
+            self.alone - row.alone,
+            self.inside - row.inside,
+            started,
+            self.due,
+            row.leased,
+            row.alone,
+            row.inside,
+        )
 
     def after(self) -> LimitStateRow:
         """The row as it becomes. The leases of a queue and of its kinds are counted, not kept."""
         counted = not self.row.resource
         started = json_text(self.starts) if self.limit.per_minute is not None else "[]"
         return structs.replace(
-            self.row, leased=0 if counted else self.leased, alone=self.alone, inside=self.inside,
-            started=started, due=self.due, more=self.more,
-        )  # fmt: skip
+            self.row,
+            leased=0 if counted else self.leased,
+            alone=self.alone,
+            inside=self.inside,
+            started=started,
+            due=self.due,
+            more=self.more,
+        )
 
 
 def usage_of(tx: Transaction, rules: Rules, row: LimitStateRow) -> Usage:

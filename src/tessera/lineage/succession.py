@@ -102,9 +102,11 @@ class Succession:
             else:
                 self._link(_NewLink(new_id, later.new.task_id, 0), is_pending=True)
         return replace(
-            selected.new, pending_children=self._pending[new_id, True],
-            pending_deps=self._pending[new_id, False], depth=self._depths.setdefault(new_id, 0),
-        )  # fmt: skip
+            selected.new,
+            pending_children=self._pending[new_id, True],
+            pending_deps=self._pending[new_id, False],
+            depth=self._depths.setdefault(new_id, 0),
+        )
 
     def _adopt(self, parent_id: str, child_id: str) -> None:
         if child_id in self._parents or child_id in self._depths:  # it already has its place in a family

@@ -88,9 +88,19 @@ def _commitment(secret: bytes, kind: str, name: str) -> str:
 
 
 def claim_message(
-    names: Commitments, *, claim_id: str, workspace_id: str, queue_id: str, role_id: str, task_id: str,
-    agent_id: str, fencing_token: int, lease_seconds: int, idempotency_key: str, created_at: str,
-) -> bytes:  # fmt: skip
+    names: Commitments,
+    *,
+    claim_id: str,
+    workspace_id: str,
+    queue_id: str,
+    role_id: str,
+    task_id: str,
+    agent_id: str,
+    fencing_token: int,
+    lease_seconds: int,
+    idempotency_key: str,
+    created_at: str,
+) -> bytes:
     """The message of a claim. Raises `invalid_request` for what it cannot express."""
     return encode(
         LiteClaim(

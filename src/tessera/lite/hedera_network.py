@@ -36,9 +36,13 @@ LOOK_SECONDS: Final = 0.5  # between two looks whether there is a receipt
 VALID_SECONDS: Final = 120  # in which the network may take a signed message
 _NAMED: Final = ("mainnet", "testnet", "previewnet")
 _LATER: Final = frozenset(  # not taken, but it may be the next time
-    {ResponseCode.BUSY, ResponseCode.PLATFORM_NOT_ACTIVE, ResponseCode.PLATFORM_TRANSACTION_NOT_CREATED,
-     ResponseCode.INVALID_NODE_ACCOUNT}
-)  # fmt: skip
+    {
+        ResponseCode.BUSY,
+        ResponseCode.PLATFORM_NOT_ACTIVE,
+        ResponseCode.PLATFORM_TRANSACTION_NOT_CREATED,
+        ResponseCode.INVALID_NODE_ACCOUNT,
+    }
+)
 
 
 logging.getLogger("hiero_sdk_python").addHandler(logging.NullHandler())  # else it writes to standard output
@@ -72,9 +76,14 @@ class Network:
     """A network, and the account that pays. Safe from any thread; nothing is reached before it is needed."""
 
     def __init__(
-        self, network: str | Mapping[str, str], account: str, key: str, *, submit_key: str | None = None,
+        self,
+        network: str | Mapping[str, str],
+        account: str,
+        key: str,
+        *,
+        submit_key: str | None = None,
         fee_hbar_max: float = 1.0,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """`network` is a public one's name, or accounts of nodes by `host:port`. `key` and `submit_key` are
         private keys in hex, DER or raw; without a submit key topics are written with the account's.
         """

@@ -147,9 +147,11 @@ class _End:
     def save(self, tx: Transaction) -> None:
         """Write where it ends now."""
         last = dict(
-            topic_id=self._topic_id, sequence_number=self._number, consensus_ns=self._consensus_ns,
+            topic_id=self._topic_id,
+            sequence_number=self._number,
+            consensus_ns=self._consensus_ns,
             running_hash=self._running_hash,
-        )  # fmt: skip
+        )
         if self._before:
             tx.write("move_topic", before=self._before, **last)
         else:

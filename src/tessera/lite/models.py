@@ -33,9 +33,16 @@ Capabilities = Annotated[list[Name], Meta(max_length=limits.CAPABILITIES_MAX)]
 LeaseSeconds = Annotated[int, Meta(ge=1, le=limits.LEASE_SECONDS_MAX)]
 Number = Annotated[int, Meta(ge=-limits.INTEGER_MAX, le=limits.INTEGER_MAX)]
 Reason = Literal[
-    "inactive_agent", "unauthorized_scope", "queue_not_found", "agent_not_in_workspace", "role_not_assigned",
-    "missing_capability", "invalid_lease", "rate_limited", "idempotency_conflict",
-]  # fmt: skip
+    "inactive_agent",
+    "unauthorized_scope",
+    "queue_not_found",
+    "agent_not_in_workspace",
+    "role_not_assigned",
+    "missing_capability",
+    "invalid_lease",
+    "rate_limited",
+    "idempotency_conflict",
+]
 ClaimState = Literal["reserved", "claimed", "missed", "void"]
 
 

@@ -60,9 +60,12 @@ def before(
     the claim with which the same call began: then it is this call's turn.
     """
     request: RequestRow | None = tx.one(
-        "request_keyed", workspace_id=place.workspace_id, agent_id=ask.agent_id, target=place.target,
+        "request_keyed",
+        workspace_id=place.workspace_id,
+        agent_id=ask.agent_id,
+        target=place.target,
         idempotency_sha256=key_hash(ask),
-    )  # fmt: skip
+    )
     if request is None:
         return None
     claim: ClaimRow | None = None

@@ -204,17 +204,41 @@ def _reserved(
     lease_seconds = ask.lease_seconds or role.lease_seconds or place.queue.lease_seconds
     claim_id, key_sha256 = runtime.new_id("clm_"), repeated_requests.key_hash(ask)
     message = claim_message(
-        commitments, claim_id=claim_id, workspace_id=place.workspace_id, queue_id=place.queue.name,
-        role_id=role.role_id, task_id=task.task_id, agent_id=ask.agent_id, fencing_token=token,
-        lease_seconds=lease_seconds, idempotency_key=key_sha256, created_at=rfc3339(tx.now),
-    )  # fmt: skip
+        commitments,
+        claim_id=claim_id,
+        workspace_id=place.workspace_id,
+        queue_id=place.queue.name,
+        role_id=role.role_id,
+        task_id=task.task_id,
+        agent_id=ask.agent_id,
+        fencing_token=token,
+        lease_seconds=lease_seconds,
+        idempotency_key=key_sha256,
+        created_at=rfc3339(tx.now),
+    )
     after = tx.one("contest_starts_after", serial=task.serial, fencing_token=token, topic_id=role.topic_id)
     claim = ClaimRow(
-        claim_id=claim_id, workspace_id=place.workspace_id, serial=task.serial, fencing_token=token,
-        role_id=role.role_id, agent_id=ask.agent_id, key_id=caller.key_id, target=place.target,
-        lease_seconds=lease_seconds, idempotency_sha256=key_sha256, state=RESERVED, reserved_at=tx.now,
-        settled_at=None, event_id=None, message=message.decode(), topic_id=role.topic_id,
-        after_sequence=after.value, sequence_number=None, consensus_timestamp=None, running_hash=None,
-        transaction_id=None, proof_status=None,
-    )  # fmt: skip
+        claim_id=claim_id,
+        workspace_id=place.workspace_id,
+        serial=task.serial,
+        fencing_token=token,
+        role_id=role.role_id,
+        agent_id=ask.agent_id,
+        key_id=caller.key_id,
+        target=place.target,
+        lease_seconds=lease_seconds,
+        idempotency_sha256=key_sha256,
+        state=RESERVED,
+        reserved_at=tx.now,
+        settled_at=None,
+        event_id=None,
+        message=message.decode(),
+        topic_id=role.topic_id,
+        after_sequence=after.value,
+        sequence_number=None,
+        consensus_timestamp=None,
+        running_hash=None,
+        transaction_id=None,
+        proof_status=None,
+    )
     return Reserved(claim, commitments.of("task", task.task_id), names(role.accounts))

@@ -70,9 +70,14 @@ def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, ask: Settle)
     tx.save("settle_claim", after)
     if ask.proof is not None:
         tx.write(
-            "add_usage_event", event_id=after.event_id, workspace_id=claim.workspace_id,
-            claim_id=claim.claim_id, agent_id=claim.agent_id, type=WRITE, at=tx.now,
-        )  # fmt: skip
+            "add_usage_event",
+            event_id=after.event_id,
+            workspace_id=claim.workspace_id,
+            claim_id=claim.claim_id,
+            agent_id=claim.agent_id,
+            type=WRITE,
+            at=tx.now,
+        )
     if answer is not None:
         assert request is not None
         tx.save("save_request", replace(request, until=tx.now + CLAIM_REPLAY_SECONDS * SECOND_US))
@@ -103,9 +108,12 @@ def _why_not(
 def _request(tx: Transaction, claim: ClaimRow) -> RequestRow | None:
     """The call that the claim was made for, unless it has gone on with another claim since."""
     request: RequestRow | None = tx.one(
-        "request_keyed", workspace_id=claim.workspace_id, agent_id=claim.agent_id, target=claim.target,
+        "request_keyed",
+        workspace_id=claim.workspace_id,
+        agent_id=claim.agent_id,
+        target=claim.target,
         idempotency_sha256=claim.idempotency_sha256,
-    )  # fmt: skip
+    )
     return request if request is not None and request.claim_id == claim.claim_id else None
 
 

@@ -68,9 +68,16 @@ def verify_topics(topic_id: str | None, log: OrderedLog, tell: Tell) -> Operatio
 
 def _unread(topic: RoleTopic) -> TopicVerified:
     return TopicVerified(
-        topic_id=topic.topic_id, role_id=topic.role_id, workspace_id=topic.workspace_id, rows=0, contests=0,
-        claims=0, unseen=0, finding=None, unread=_UNREAD,
-    )  # fmt: skip
+        topic_id=topic.topic_id,
+        role_id=topic.role_id,
+        workspace_id=topic.workspace_id,
+        rows=0,
+        contests=0,
+        claims=0,
+        unseen=0,
+        finding=None,
+        unread=_UNREAD,
+    )
 
 
 def _verified(topic: RoleTopic, log: OrderedLog, tell: Tell) -> Operation[TopicVerified]:

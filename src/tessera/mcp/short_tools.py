@@ -194,9 +194,16 @@ def _held(lease: models.Lease) -> Held:
         else:
             room -= len(document)
     return Held(
-        lease.task_id, lease.fencing_token, lease.expires_at, lease.heartbeat_seconds, lease.kind,
-        lease.effect_class, lease.attempts, to_read, **parts,
-    )  # fmt: skip
+        lease.task_id,
+        lease.fencing_token,
+        lease.expires_at,
+        lease.heartbeat_seconds,
+        lease.kind,
+        lease.effect_class,
+        lease.attempts,
+        to_read,
+        **parts,
+    )
 
 
 def _passed_on(lease: models.Lease) -> dict[str, Any]:
@@ -291,9 +298,12 @@ async def _with_backlog(answer: Any, arguments: dict[str, Any], carry: Carry) ->
     except TesseraError:
         return empty  # a service of an earlier version does not tell it
     return Claimed(
-        None, answer.retry_after_seconds, sum(one.leased for one in found),
-        sum(one.ready + one.waiting for one in found), sum(one.parked for one in found),
-    )  # fmt: skip
+        None,
+        answer.retry_after_seconds,
+        sum(one.leased for one in found),
+        sum(one.ready + one.waiting for one in found),
+        sum(one.parked for one in found),
+    )
 
 
 def _queues(arguments: dict[str, Any]) -> list[str]:
@@ -423,6 +433,15 @@ def _tool(row: Row) -> ShortTool:
     )
     gives = {} if row.gives is None else shortened(output_schema(row.gives))
     return ShortTool(
-        verb, row.name or row.verb, "", row.says, shortened(takes, row.takes.keys()), gives,
-        verb.reads, verb.reads or row.verb in ("heartbeat", "submit"), False, frozenset(), row,
-    )  # fmt: skip
+        verb,
+        row.name or row.verb,
+        "",
+        row.says,
+        shortened(takes, row.takes.keys()),
+        gives,
+        verb.reads,
+        verb.reads or row.verb in ("heartbeat", "submit"),
+        False,
+        frozenset(),
+        row,
+    )

@@ -73,13 +73,18 @@ class Tool(Struct, frozen=True):
     def listed(self) -> dict[str, Any]:
         """What a client is told of it."""
         return {
-            "name": self.name, "title": self.title, "description": self.description,
-            "inputSchema": self.takes, "outputSchema": self.gives,
+            "name": self.name,
+            "title": self.title,
+            "description": self.description,
+            "inputSchema": self.takes,
+            "outputSchema": self.gives,
             "annotations": {
-                "readOnlyHint": self.reads, "destructiveHint": self.ending, "idempotentHint": self.repeatable,
+                "readOnlyHint": self.reads,
+                "destructiveHint": self.ending,
+                "idempotentHint": self.repeatable,
                 "openWorldHint": False,
             },
-        }  # fmt: skip
+        }
 
     def answer(self, answer: Any) -> bytes:
         """The result's JSON: what a service answers over HTTP; a claim's says in words that there is none."""
@@ -120,7 +125,14 @@ def tool_of(row: Row, hidden: frozenset[str] = frozenset()) -> Tool:
         if wait in takes["properties"]:
             takes["properties"][wait]["maximum"] = TOOL_WAIT_SECONDS_MAX
     return Tool(
-        row, name, tool_texts.TITLES[name], tool_texts.DESCRIPTIONS[name], takes,
-        output_schema(answer, NEWER.get(name, frozenset())), row.reads, row.reads or name in _REPEATABLE,
-        name in _ENDING, hidden,
-    )  # fmt: skip
+        row,
+        name,
+        tool_texts.TITLES[name],
+        tool_texts.DESCRIPTIONS[name],
+        takes,
+        output_schema(answer, NEWER.get(name, frozenset())),
+        row.reads,
+        row.reads or name in _REPEATABLE,
+        name in _ENDING,
+        hidden,
+    )

@@ -49,9 +49,10 @@ def shortened(schema: Schema, offered: Collection[str] | None = None, where: str
         short["items"] = shortened(schema["items"], offered, where)
     if "properties" in schema:
         told = {
-            name: shortened(field, offered, f"{where}{name}.") for name, field in schema["properties"].items()
+            name: shortened(field, offered, f"{where}{name}.")
+            for name, field in schema["properties"].items()
             if offered is None or f"{where}{name}" in offered
-        }  # fmt: skip
+        }
         short["properties"] = told
         if offered is not None:
             short["required"] = [name for name in schema.get("required", ()) if name in told]
@@ -64,7 +65,7 @@ class _Writer:
 
     def __init__(
         self, texts: Mapping[str, str], required: frozenset[str], hidden: frozenset[str], asked: bool
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._texts = texts
         self._required = required
         self._hidden = hidden

@@ -29,8 +29,9 @@ def add(catalog: Catalog, bus_address: str, name: str | None = None, id: str | N
     with _changing(catalog) as (root, book):
         _require_free(book, host, address)
         new_id = id or name_forms.dashed(catalog.runtime.new_id(""))
-        agent = Agent(id=new_id, host=host, identity=_identity(book, host, address),
-                      address=address, name=name)  # fmt: skip
+        agent = Agent(
+            id=new_id, host=host, identity=_identity(book, host, address), address=address, name=name
+        )
         if (fault := agent.fault()) is not None:
             raise InvalidRequest(fault)
         if any(one.agent.known_id == new_id for one in book.subjects):
@@ -138,8 +139,9 @@ def _fresh_ids(catalog: Catalog, book: Book, contested: legacy_identities.Contes
     used = {one.agent.id for one in book.subjects if one.agent.id is not None}
     fresh: dict[Subject, str] = {}
     for legacy in sorted({one.agent.legacy_identity for one in book.subjects if one.agent.id is None}):
-        without = [one for one in book.subjects if one.agent.id is None
-                   and one.agent.legacy_identity == legacy]  # fmt: skip
+        without = [
+            one for one in book.subjects if one.agent.id is None and one.agent.legacy_identity == legacy
+        ]
         live = [one for one in without if not one.agent.retired]
         keepers = live or ([] if legacy in used or legacy in contested else without)
         if len(keepers) > 1 or (live and legacy in used):

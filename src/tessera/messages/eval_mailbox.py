@@ -66,9 +66,13 @@ def _rendered(sender: Subject | str, draft: Draft) -> bytes:
     else:
         from_, from_id = sender, None
     return message_text.render(
-        from_, draft.body, from_id=from_id, subject=draft.subject, in_reply_to=draft.in_reply_to,
+        from_,
+        draft.body,
+        from_id=from_id,
+        subject=draft.subject,
+        in_reply_to=draft.in_reply_to,
         tags=[tag.strip() for tag in draft.tags],
-    ).encode()  # fmt: skip
+    ).encode()
 
 
 def _deliver(catalog: Catalog, boxes: Boxes, content: bytes) -> str:

@@ -188,9 +188,11 @@ def strict_object(raw: bytes) -> object:
     """
     value = json.loads(
         raw.decode("utf-8"),
-        object_pairs_hook=_without_repeats, parse_float=_no_number, parse_constant=_no_number,
+        object_pairs_hook=_without_repeats,
+        parse_float=_no_number,
+        parse_constant=_no_number,
         parse_int=_integer,
-    )  # fmt: skip
+    )
     _encode(value)  # a lone surrogate cannot be written
     return value
 

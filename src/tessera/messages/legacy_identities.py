@@ -25,8 +25,9 @@ MIGRATION: Final = "agent-id-migration.json"
 Contested: TypeAlias = dict[str, frozenset[str]]  # legacy identity -> the ids given in its stead
 
 
-class Collision(Struct, frozen=True, forbid_unknown_fields=True,
-                rename={"legacy_bus_identity": "legacyBusIdentity"}):  # fmt: skip
+class Collision(
+    Struct, frozen=True, forbid_unknown_fields=True, rename={"legacy_bus_identity": "legacyBusIdentity"}
+):
     """One legacy identity, the agent that kept it, and the ids that others got."""
 
     legacy_bus_identity: str
@@ -53,8 +54,7 @@ class Reassigned(Struct, frozen=True, forbid_unknown_fields=True, rename="camel"
     reassigned_plane: str
 
 
-class Migration(Struct, frozen=True, forbid_unknown_fields=True,
-                rename={"migrated_at_ms": "migratedAtMs"}):  # fmt: skip
+class Migration(Struct, frozen=True, forbid_unknown_fields=True, rename={"migrated_at_ms": "migratedAtMs"}):
     """`agent-id-migration.json`, the other public form of the same."""
 
     schema: Literal["st2.agent-id-migration.v1"]
@@ -100,10 +100,13 @@ def read(root: Folder) -> Contested:
     except OSError as error:
         raise LedgerDamaged(f"reading collision metadata: {error.strerror}") from error
     pairs = [
-        *((one.legacy_bus_identity, given) for one in getattr(collisions, "entries", ())
-          for given in one.reassigned),
+        *(
+            (one.legacy_bus_identity, given)
+            for one in getattr(collisions, "entries", ())
+            for given in one.reassigned
+        ),
         *((one.legacy_bus_identity, one.reassigned_agent_id) for one in getattr(migration, "reassigned", ())),
-    ]  # fmt: skip
+    ]
     contested: dict[str, set[str]] = {}
     for legacy, given in pairs:
         if not (name_forms.is_id(legacy) and name_forms.is_id(given)):

@@ -74,9 +74,16 @@ class Mail:
         self.catalog.close()
 
     def send(
-        self, sender: str, to: str, body: str, *, subject: str | None = None, in_reply_to: str | None = None,
-        tags: Sequence[str] = (), idempotency_key: str | None = None,
-    ) -> str:  # fmt: skip
+        self,
+        sender: str,
+        to: str,
+        body: str,
+        *,
+        subject: str | None = None,
+        in_reply_to: str | None = None,
+        tags: Sequence[str] = (),
+        idempotency_key: str | None = None,
+    ) -> str:
         """Send a message and give its filename; see `sending.send`."""
         draft = Draft(body, subject, in_reply_to, tags, idempotency_key)
         draft.checked()
@@ -84,9 +91,14 @@ class Mail:
         return self._send(book, self._endpoint(book, sender), self._endpoint(book, to), draft)
 
     def reply(
-        self, sender: str, filename: str, body: str, *, subject: str | None = None,
+        self,
+        sender: str,
+        filename: str,
+        body: str,
+        *,
+        subject: str | None = None,
         idempotency_key: str | None = None,
-    ) -> str:  # fmt: skip
+    ) -> str:
         """Answer a message of one's own inbox or archive; its sender is found by id, wherever it lives now.
 
         Without a subject the answer takes the message's, after `re: `. Raises `Unattributed` if nobody can
@@ -109,14 +121,22 @@ class Mail:
         """
         contested = self.catalog.contested()
         history = read_ledger.read(self.catalog, self.catalog.find(wanted))
-        rows = [_sent_row(record, include_body, contested) for record in history.rows
-                if since is None or record.ts > since]  # fmt: skip
+        rows = [
+            _sent_row(record, include_body, contested)
+            for record in history.rows
+            if since is None or record.ts > since
+        ]
         return json_rows.SentMessages(history.coverage, [row for row in rows if to is None or row.to == to])
 
     def ls(
-        self, wanted: str, *, archive: bool = False, include_body: bool = False, from_: str | None = None,
+        self,
+        wanted: str,
+        *,
+        archive: bool = False,
+        include_body: bool = False,
+        from_: str | None = None,
         since: int | None = None,
-    ) -> list[json_rows.MessageRow]:  # fmt: skip
+    ) -> list[json_rows.MessageRow]:
         """What is in an agent's inbox, or archive, oldest first. `since` (ms) is strict.
 
         `from_` is a sender's address, the one of the message or the present one, or its id.
@@ -268,18 +288,36 @@ def _sent_row(
 ) -> json_rows.SentMessageRow:
     party = legacy_identities.attribute(record.to, record.to_kind, record.version, None, contested)
     return json_rows.SentMessageRow(
-        record.filename, record.ts, party.shown, record.subject, record.in_reply_to, record.tags,
-        record.priority, _present(record.idempotency_key), record.body if include_body else UNSET,
-        record.to_address if party.id is not None else record.to, record.to_kind,
-    )  # fmt: skip
+        record.filename,
+        record.ts,
+        party.shown,
+        record.subject,
+        record.in_reply_to,
+        record.tags,
+        record.priority,
+        _present(record.idempotency_key),
+        record.body if include_body else UNSET,
+        record.to_address if party.id is not None else record.to,
+        record.to_kind,
+    )
 
 
 def _row(filename: str, says: message_text.Parsed, include_body: bool) -> json_rows.MessageRow:
     return json_rows.MessageRow(
-        filename, name_forms.filename_ms(filename), says.from_, says.subject, says.in_reply_to, says.tags,
-        says.priority, _present(says.from_id), _present(says.idempotency_key), _present(says.stream),
-        _present(says.event_id), _present(says.event_key), says.body if include_body else UNSET,
-    )  # fmt: skip
+        filename,
+        name_forms.filename_ms(filename),
+        says.from_,
+        says.subject,
+        says.in_reply_to,
+        says.tags,
+        says.priority,
+        _present(says.from_id),
+        _present(says.idempotency_key),
+        _present(says.stream),
+        _present(says.event_id),
+        _present(says.event_key),
+        says.body if include_body else UNSET,
+    )
 
 
 def _present(value: str | None) -> str | UnsetType:

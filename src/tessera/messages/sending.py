@@ -173,19 +173,34 @@ def _record(at_work: Sender, to: Subject, draft: Draft, boxes: Boxes) -> Record:
     """
     agent, recipient = at_work.subject.agent, to.agent
     rendered = message_text.render(
-        agent.shown, draft.body, from_id=agent.id, subject=draft.subject, in_reply_to=draft.in_reply_to,
-        tags=[tag.strip() for tag in draft.tags], idempotency_key=draft.idempotency_key,
-    )  # fmt: skip
+        agent.shown,
+        draft.body,
+        from_id=agent.id,
+        subject=draft.subject,
+        in_reply_to=draft.in_reply_to,
+        tags=[tag.strip() for tag in draft.tags],
+        idempotency_key=draft.idempotency_key,
+    )
     says = message_text.parse(rendered)
     filename = _unused_filename(at_work, boxes)
     return Record(
-        version=2, filename=filename, ts=name_forms.filename_ms(filename),
-        from_=agent.known_id, to=recipient.known_id,
-        subject=says.subject, in_reply_to=says.in_reply_to, tags=says.tags, priority=says.priority,
-        idempotency_key=says.idempotency_key, body=says.body, rendered_message=rendered,
-        from_address=agent.bus_address or UNSET, to_address=recipient.bus_address or UNSET,
-        from_kind="agent", to_kind="agent",
-    )  # fmt: skip
+        version=2,
+        filename=filename,
+        ts=name_forms.filename_ms(filename),
+        from_=agent.known_id,
+        to=recipient.known_id,
+        subject=says.subject,
+        in_reply_to=says.in_reply_to,
+        tags=says.tags,
+        priority=says.priority,
+        idempotency_key=says.idempotency_key,
+        body=says.body,
+        rendered_message=rendered,
+        from_address=agent.bus_address or UNSET,
+        to_address=recipient.bus_address or UNSET,
+        from_kind="agent",
+        to_kind="agent",
+    )
 
 
 def _unused_filename(at_work: Sender, boxes: Boxes) -> str:
@@ -232,5 +247,10 @@ def _operation(at_work: Sender, record: Record) -> tuple[object, ...]:
     return (
         legacy_identities.attribute(record.from_, record.from_kind, record.version, owner, contested),
         legacy_identities.attribute(record.to, record.to_kind, record.version, None, contested),
-        record.subject, record.in_reply_to, record.tags, record.priority, record.idempotency_key, record.body,
-    )  # fmt: skip
+        record.subject,
+        record.in_reply_to,
+        record.tags,
+        record.priority,
+        record.idempotency_key,
+        record.body,
+    )

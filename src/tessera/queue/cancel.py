@@ -69,7 +69,7 @@ def plan_cancellation(tx: Transaction, rows: Sequence[TaskRow]) -> Cancellation:
 
 def carry_out(
     tx: Transaction, planned: Cancellation, reason: str, key_id: str | None, **data: object
-) -> None:  # fmt: skip
+) -> None:
     """Cancel the tasks, and all that is unfinished under them."""
     for row in planned.roots:
         tasks.move(tx, row, transitions.cancelled(row, tx.now, reason), "cancelled", key_id, **data)
@@ -81,7 +81,7 @@ def carry_out(
 
 def _cancel_under(
     tx: Transaction, key_id: str | None, under: list[Descendant], reason: str, root: str
-) -> None:  # fmt: skip
+) -> None:
     """Descendants are cancelled by sets, whatever their number; each gets its own event, like a move's."""
     tx.write("cancel_tasks", serials=json_text([one.serial for one in under]), reason=reason, now=tx.now)
     if leased := [one.serial for one in under if one.state == LEASED]:

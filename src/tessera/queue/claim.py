@@ -274,9 +274,13 @@ def _sources(tx: Transaction, runtime: Runtime, caller: Caller, ask: Claim) -> S
 
 
 def _picked(
-    runtime: Runtime, caller: Caller, ask: Claim, queues: list[QueueRow],
-    filters: Filters, heads: Heads,
-) -> list[tuple[TaskRow, QueueRow]]:  # fmt: skip
+    runtime: Runtime,
+    caller: Caller,
+    ask: Claim,
+    queues: list[QueueRow],
+    filters: Filters,
+    heads: Heads,
+) -> list[tuple[TaskRow, QueueRow]]:
     """The tasks that go first. Of several queues each draw serves one, in proportion to their weights."""
     if len(queues) == 1:
         line = [] if queues[0].paused else heads.first(queues[0], filters, caller, ask)
@@ -366,8 +370,12 @@ def _order(task: TaskRow) -> tuple[object, ...]:
 
 
 def _empty(
-    tx: Transaction, runtime: Runtime, queues: list[QueueRow], filters: Filters, heads: Heads,
-) -> Empty:  # fmt: skip
+    tx: Transaction,
+    runtime: Runtime,
+    queues: list[QueueRow],
+    filters: Filters,
+    heads: Heads,
+) -> Empty:
     """Come back when the next thing falls due, at the latest in half a minute; soon, if there is something
     that others hold and may let go of.
     """

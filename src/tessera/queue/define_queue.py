@@ -14,9 +14,16 @@ from tessera.queue.rows import QueueRow
 from tessera.storage.port import Transaction
 
 DEFAULTS = QueueConfig(
-    name="", heartbeat_seconds=60, miss_limit=3, lease_seconds=600, max_attempts=3, backoff_base_seconds=30,
-    backoff_cap_seconds=900, weight=1, paused=False,
-)  # fmt: skip
+    name="",
+    heartbeat_seconds=60,
+    miss_limit=3,
+    lease_seconds=600,
+    max_attempts=3,
+    backoff_base_seconds=30,
+    backoff_cap_seconds=900,
+    weight=1,
+    paused=False,
+)
 
 
 def define_queue(tx: Transaction, runtime: Runtime, caller: Caller, ask: DefineQueue) -> QueueConfig:

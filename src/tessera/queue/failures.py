@@ -64,9 +64,14 @@ def _buried(tx: Transaction, before: TaskRow, after: TaskRow) -> Failure:
 def _tombstone(tx: Transaction, after: TaskRow) -> str:
     sha256 = tx.one("brief_hash_of", serial=after.serial)
     return tombstone(
-        tasks.queue_of(tx, after), after.task_id, after.kind, None if sha256 is None else sha256.value,
-        after.failures, after.last_error, tx.now,
-    )  # fmt: skip
+        tasks.queue_of(tx, after),
+        after.task_id,
+        after.kind,
+        None if sha256 is None else sha256.value,
+        after.failures,
+        after.last_error,
+        tx.now,
+    )
 
 
 def tombstone(

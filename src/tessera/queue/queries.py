@@ -90,9 +90,13 @@ def page_of_tasks(tx: Transaction, caller: Caller, ask: ListTasks) -> list[TaskR
     else:
         states = range(len(STATES)) if ask.state is None else [STATE_NUMBER[ask.state]]
         rows = tx.all(
-            "tasks_page_of", after=after, limit=ask.limit + 1, queues=queues, kind=ask.kind,
+            "tasks_page_of",
+            after=after,
+            limit=ask.limit + 1,
+            queues=queues,
+            kind=ask.kind,
             states=json_text([*states]),
-        )  # fmt: skip
+        )
     return rows
 
 

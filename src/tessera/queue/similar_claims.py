@@ -9,9 +9,12 @@ from tessera.queue.models import Claim, ClaimBatch
 def looks(caller: Caller, ask: Claim) -> tuple[object, ...]:
     """What claims have in common that look at the same tasks."""
     return (
-        caller.key_id, ask.queue, tuple(ask.queues or ()), tuple(ask.kinds or ()),
+        caller.key_id,
+        ask.queue,
+        tuple(ask.queues or ()),
+        tuple(ask.kinds or ()),
         tuple(ask.effect_classes or ()),
-    )  # fmt: skip
+    )
 
 
 def limit(ask: Claim) -> int:

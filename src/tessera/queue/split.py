@@ -78,9 +78,16 @@ def _refuse_too_many(tx: Transaction, parent: TaskRow, children: int) -> None:
 
 
 def _child(
-    tx: Transaction, caller: Caller, parent: TaskRow, queue: QueueRow, task_ids: tuple[str, ...], index: int,
-    child: Child, brief: str, trace: str | None,
-) -> NewTask:  # fmt: skip
+    tx: Transaction,
+    caller: Caller,
+    parent: TaskRow,
+    queue: QueueRow,
+    task_ids: tuple[str, ...],
+    index: int,
+    child: Child,
+    brief: str,
+    trace: str | None,
+) -> NewTask:
     """Fill in what the parent supplies, and refuse what it may not hand on."""
     effect = parent.effect if child.effect_class is None else EFFECT_RANK[child.effect_class]
     home, queue = queue, queue if child.queue is None else tasks.queue_known(tx, caller, child.queue)

@@ -28,9 +28,12 @@ from tessera.storage.port import Transaction
 
 
 def known(
-    tx: Transaction, caller: Caller, task_id: str, *,
+    tx: Transaction,
+    caller: Caller,
+    task_id: str,
+    *,
     refuse_removed: Callable[[Transaction, Caller, str], None] = removed_tasks.refuse,
-) -> TaskRow:  # fmt: skip
+) -> TaskRow:
     """The task's row, or `not_found`: also for one of a workspace that the caller knows nothing of."""
     task: TaskRow | None = tx.one("task_named", task_id=task_id)
     if task is None:
@@ -121,9 +124,13 @@ def move(
 
 
 def move_all(
-    tx: Transaction, before: Sequence[TaskRow], after: Sequence[TaskRow], event: str,
-    key_ids: Sequence[str | None], **data: object,
-) -> None:  # fmt: skip
+    tx: Transaction,
+    before: Sequence[TaskRow],
+    after: Sequence[TaskRow],
+    event: str,
+    key_ids: Sequence[str | None],
+    **data: object,
+) -> None:
     """Move tasks, all from one state to one other, from the rows as read to the rows they become: state,
     lease, count, timer and event together. Each event names the lease that began or ended, and whose key
     acted.

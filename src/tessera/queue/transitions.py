@@ -73,10 +73,20 @@ def leased(
     """Ready, then held by a worker: one more attempt, one token higher."""
     expires_at, hard_expires_at = lease_deadlines.deadlines(queue, now, task.cancel_at)
     return replace(
-        task, revision=task.revision + 1, updated_at=now, state=LEASED, not_before=None,
-        fencing_token=task.fencing_token + 1, attempts=task.attempts + 1, worker=worker, key_id=key_id,
-        claim_key=claim_key, claimed_at=now, expires_at=expires_at, hard_expires_at=hard_expires_at,
-    )  # fmt: skip
+        task,
+        revision=task.revision + 1,
+        updated_at=now,
+        state=LEASED,
+        not_before=None,
+        fencing_token=task.fencing_token + 1,
+        attempts=task.attempts + 1,
+        worker=worker,
+        key_id=key_id,
+        claim_key=claim_key,
+        claimed_at=now,
+        expires_at=expires_at,
+        hard_expires_at=hard_expires_at,
+    )
 
 
 def extended(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
@@ -97,19 +107,33 @@ def renewed(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
     """
     expires_at, hard_expires_at = lease_deadlines.deadlines(queue, now, task.cancel_at)
     return replace(
-        task, revision=task.revision + 1, updated_at=now, fencing_token=task.fencing_token + 1,
-        expires_at=expires_at, hard_expires_at=hard_expires_at,
-    )  # fmt: skip
+        task,
+        revision=task.revision + 1,
+        updated_at=now,
+        fencing_token=task.fencing_token + 1,
+        expires_at=expires_at,
+        hard_expires_at=hard_expires_at,
+    )
 
 
 def won(task: TaskRow, now: int, agent_id: str, key_id: str | None, lease_seconds: int) -> TaskRow:
     """Ready, then held by the agent that the ordered log has named, for the time that it asked for."""
     until = now + lease_seconds * SECOND_US
     return replace(
-        task, revision=task.revision + 1, updated_at=now, state=LEASED, not_before=None,
-        fencing_token=task.fencing_token + 1, attempts=task.attempts + 1, worker=agent_id, key_id=key_id,
-        claim_key=None, claimed_at=now, expires_at=until, hard_expires_at=until,
-    )  # fmt: skip
+        task,
+        revision=task.revision + 1,
+        updated_at=now,
+        state=LEASED,
+        not_before=None,
+        fencing_token=task.fencing_token + 1,
+        attempts=task.attempts + 1,
+        worker=agent_id,
+        key_id=key_id,
+        claim_key=None,
+        claimed_at=now,
+        expires_at=until,
+        hard_expires_at=until,
+    )
 
 
 def voided(task: TaskRow, now: int) -> TaskRow:
@@ -143,17 +167,23 @@ def parked(task: TaskRow, now: int, reason: str, by: str | None, resume_within: 
     """A lease given back until somebody supplies input, or until its time is up."""
     due = None if resume_within is None else now + int(resume_within * SECOND_US)
     return replace(
-        _free(task, now, WAITING), wait_reason=INPUT, due=due, parks=task.parks + 1,
-        park_reason=reason, parked_by=by,
-    )  # fmt: skip
+        _free(task, now, WAITING),
+        wait_reason=INPUT,
+        due=due,
+        parks=task.parks + 1,
+        park_reason=reason,
+        parked_by=by,
+    )
 
 
 def split(task: TaskRow, now: int, children: int) -> TaskRow:
     """A lease given back until its children have ended."""
     return replace(
-        _free(task, now, WAITING), wait_reason=CHILDREN, pending_children=children,
+        _free(task, now, WAITING),
+        wait_reason=CHILDREN,
+        pending_children=children,
         children=task.children + children,
-    )  # fmt: skip
+    )
 
 
 def resolved(task: TaskRow, now: int, children: int, dependencies: int) -> TaskRow:
@@ -168,9 +198,11 @@ def resolved(task: TaskRow, now: int, children: int, dependencies: int) -> TaskR
 def held_back(task: TaskRow, children: int, dependencies: int) -> TaskRow:
     """A waiting task that now also waits for the successors of some failed children and dependencies."""
     more = replace(
-        task, revision=task.revision + 1, pending_children=task.pending_children + children,
+        task,
+        revision=task.revision + 1,
+        pending_children=task.pending_children + children,
         pending_deps=task.pending_deps + dependencies,
-    )  # fmt: skip
+    )
     return more if task.wait_reason == INPUT else replace(more, wait_reason=_awaited(more))
 
 
@@ -193,9 +225,15 @@ def edited(
     if task.state == READY and not_before != task.not_before:
         due = None if not_before is None else _later(not_before, now)
     return replace(
-        task, revision=task.revision + 1, updated_at=now if moves else task.updated_at, queue=queue,
-        priority=priority, not_before=not_before, cancel_at=cancel_at, due=due,
-    )  # fmt: skip
+        task,
+        revision=task.revision + 1,
+        updated_at=now if moves else task.updated_at,
+        queue=queue,
+        priority=priority,
+        not_before=not_before,
+        cancel_at=cancel_at,
+        due=due,
+    )
 
 
 def cancelled(task: TaskRow, now: int, reason: str) -> TaskRow:
@@ -216,10 +254,21 @@ def unreadable(task: TaskRow, now: int, error: str) -> TaskRow:
 def _free(task: TaskRow, now: int, state: int) -> TaskRow:
     """A task that nobody holds and that waits for nothing: where most moves begin."""
     return replace(
-        task, revision=task.revision + 1, updated_at=now, state=state, due=None, wait_reason=None,
-        park_reason=None, parked_by=None, worker=None, key_id=None, claim_key=None, claimed_at=None,
-        expires_at=None, hard_expires_at=None,
-    )  # fmt: skip
+        task,
+        revision=task.revision + 1,
+        updated_at=now,
+        state=state,
+        due=None,
+        wait_reason=None,
+        park_reason=None,
+        parked_by=None,
+        worker=None,
+        key_id=None,
+        claim_key=None,
+        claimed_at=None,
+        expires_at=None,
+        hard_expires_at=None,
+    )
 
 
 def _awaited(task: TaskRow | NewTask) -> int | None:

@@ -123,9 +123,14 @@ def _beginning(tx: Transaction, upload: str | None) -> bytes:
 
 
 def _keep_value(
-    tx: Transaction, store: str, key: str, version: int, document: bytes, brief: str,
+    tx: Transaction,
+    store: str,
+    key: str,
+    version: int,
+    document: bytes,
+    brief: str,
     bytes_max: int = NOUN_TEXT_BYTES_MAX,
-) -> None:  # fmt: skip
+) -> None:
     try:
         value = msgspec.json.decode(document)
         told = plain_text.of_value(value, key, bytes_max)

@@ -127,7 +127,7 @@ def read_noun(tx: Transaction, runtime: Runtime, caller: Caller, ask: ReadNoun) 
     end = ask.first + told
     return NounText(
         f"{ask.place}/{ask.key}", version, size, ask.first, told, text, end if end < size else None
-    )  # fmt: skip
+    )
 
 
 def match_reflex(tx: Transaction, runtime: Runtime, caller: Caller, ask: MatchReflex) -> Recalled:
@@ -152,9 +152,14 @@ def match_reflex(tx: Transaction, runtime: Runtime, caller: Caller, ask: MatchRe
 
 def _found(tx: Transaction, ask: SearchNouns, wanted: Sequence[Phrase], *, every: bool) -> list[FoundNoun]:
     return tx.all(
-        "find_nouns", phrases=_asked(wanted), every=int(every), store=ask.store, bucket=ask.bucket,
-        anywhere=int(ask.store is None and ask.bucket is None), limit=ask.limit,
-    )  # fmt: skip
+        "find_nouns",
+        phrases=_asked(wanted),
+        every=int(every),
+        store=ask.store,
+        bucket=ask.bucket,
+        anywhere=int(ask.store is None and ask.bucket is None),
+        limit=ask.limit,
+    )
 
 
 def _asked(wanted: Sequence[Phrase]) -> str:
@@ -193,7 +198,7 @@ def _head(tx: Transaction, ask: NounRef | ReadNoun) -> tuple[BucketRow | None, i
 
 def _alike(
     tx: Transaction, by_words: str, found: Sequence[Phrase], by_parts: str, misspelt: list[str]
-) -> list[ReflexRow]:  # fmt: skip
+) -> list[ReflexRow]:
     """Candidates: what has any of the words and, for words that nothing has, what is spelt a little so."""
     rows: list[ReflexRow] = []
     if found:

@@ -66,9 +66,12 @@ def remove_items(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
 def remove_records(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
     """Remove versions of a page of a store's records that were replaced long enough ago."""
     page: list[Replaced] = tx.all(
-        "replaced_records", store=sweep.name, after=sweep.place, until=sweep.cutoff(tx.now),
+        "replaced_records",
+        store=sweep.name,
+        after=sweep.place,
+        until=sweep.cutoff(tx.now),
         limit=REMOVED_TASKS_PAGE,
-    )  # fmt: skip
+    )
     found = _some(page)
     runtime.reach("remove_records.read")
 
@@ -84,9 +87,12 @@ def remove_objects(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
     them, unless another version has them or they were stored as a blob of their own.
     """
     page: list[Replaced] = tx.all(
-        "replaced_objects", bucket=sweep.number, after=sweep.place, until=sweep.cutoff(tx.now),
+        "replaced_objects",
+        bucket=sweep.number,
+        after=sweep.place,
+        until=sweep.cutoff(tx.now),
         limit=REMOVED_TASKS_PAGE,
-    )  # fmt: skip
+    )
     found = _some(page)[:1]  # the bytes of two could be the same
     blobs: list[BlobLeft] = []
     for one in found:
@@ -134,6 +140,7 @@ def _move_on(tx: Transaction, sweep: Sweep, page: list[Replaced], found: list[Re
 
 def _tell(tx: Transaction, sweep: Sweep, number: int, **more: str) -> None:
     tx.event(
-        "removed", queue=sweep.number if sweep.what in sweeps.OF_QUEUES and sweep.number else None,
+        "removed",
+        queue=sweep.number if sweep.what in sweeps.OF_QUEUES and sweep.number else None,
         data=json_text({"what": sweep.what, "number": number, **more}),
-    )  # fmt: skip
+    )

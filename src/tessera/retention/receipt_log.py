@@ -58,17 +58,30 @@ class Additions:
         self._day = tx.now // removed_tasks.DAY_US
 
     def add(
-        self, task_id: str, lane: int, fencing_token: int, state: int, at: int, sha256: str | None = None,
+        self,
+        task_id: str,
+        lane: int,
+        fencing_token: int,
+        state: int,
+        at: int,
+        sha256: str | None = None,
         idempotency_key: str | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Add one result, or the end of a task that no result brought."""
         key_hash = removed_tasks.key_hash(task_id, fencing_token, idempotency_key)
         self.add_kept(task_id, lane, fencing_token, state, at, sha256, key_hash, self._day)
 
     def add_kept(
-        self, task_id: str, lane: int, fencing_token: int, state: int, at: int, sha256: str | None,
-        key_hash: str | None, removed_on: int,
-    ) -> None:  # fmt: skip
+        self,
+        task_id: str,
+        lane: int,
+        fencing_token: int,
+        state: int,
+        at: int,
+        sha256: str | None,
+        key_hash: str | None,
+        removed_on: int,
+    ) -> None:
         """Add a receipt in its stored form: with the hash of its idempotency key and its day of removal."""
         leaf = self._tree.size
         if key_hash is not None:

@@ -90,9 +90,14 @@ def move_on(tx: Transaction, sweep: Sweep, place: str, removed: int, *, is_over:
     """
     rest_us = REMOVAL_LOOK_SECONDS * SECOND_US if is_over else 0
     tx.write(
-        "put_retention_progress", what=sweep.what, name=sweep.name, place=place, look_at=tx.now + rest_us,
-        begun_at=sweep.begun_at, removed=removed,
-    )  # fmt: skip
+        "put_retention_progress",
+        what=sweep.what,
+        name=sweep.name,
+        place=place,
+        look_at=tx.now + rest_us,
+        begun_at=sweep.begun_at,
+        removed=removed,
+    )
 
 
 def _at_its_place(sweep: Sweep, progress: Mapping[tuple[str, str], SweepRow], now: int) -> Sweep:

@@ -160,9 +160,14 @@ def _keep(additions: Additions, gone: Sequence[EndedTask], results: Sequence[Kep
 
 def _add(additions: Additions, task: EndedTask, result: KeptResult) -> None:
     additions.add(
-        task.task_id, task.lane, result.fencing_token, result.state, result.submitted_at, result.sha256,
+        task.task_id,
+        task.lane,
+        result.fencing_token,
+        result.state,
+        result.submitted_at,
+        result.sha256,
         result.idempotency_key,
-    )  # fmt: skip
+    )
 
 
 def _tell(tx: Transaction, sweep: Sweep, number: int, additions: Additions) -> None:

@@ -40,9 +40,13 @@ def settle_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
     """Create the tasks for one page of a queue's due schedules. Return the number of new tasks."""
     now = wall_clock(runtime)
     due: list[ScheduleRow] = tx.all(
-        "schedules_due", queue=queue, now=now, ahead=now + LATE_US, limit=DUE_PER_SETTLE_MAX,
+        "schedules_due",
+        queue=queue,
+        now=now,
+        ahead=now + LATE_US,
+        limit=DUE_PER_SETTLE_MAX,
         chars=_PAGE_CHARS_MAX,
-    )  # fmt: skip
+    )
     page: list[Slots] = []
     invalid: list[tuple[ScheduleRow, InvalidRequest]] = []
     room = DUE_PER_SETTLE_MAX

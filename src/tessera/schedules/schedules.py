@@ -106,9 +106,20 @@ def _changed(before: ScheduleRow | None, ask: DefineSchedule, now: int) -> Sched
             needs = "a task (queue, kind, brief), and cron or every_seconds"
             raise NotFound(f"no schedule {ask.name}: a new one needs {needs}")
         before = ScheduleRow(
-            name=ask.name, revision=-1, queue=0, task="{}", cron=None, timezone="UTC", every_seconds=None,
-            missed="last", overlap="wait", paused=0, settled_at=now, next_at=None, last_task_id=None,
-        )  # fmt: skip
+            name=ask.name,
+            revision=-1,
+            queue=0,
+            task="{}",
+            cron=None,
+            timezone="UTC",
+            every_seconds=None,
+            missed="last",
+            overlap="wait",
+            paused=0,
+            settled_at=now,
+            next_at=None,
+            last_task_id=None,
+        )
     times = making.times_of(before)
     if ask.cron is not None or ask.every_seconds is not None:
         times = replace(times, cron=ask.cron, every_seconds=ask.every_seconds)
@@ -123,9 +134,14 @@ def _changed(before: ScheduleRow | None, ask: DefineSchedule, now: int) -> Sched
     if before.paused or times != making.times_of(before):
         given |= {"settled_at": now, "next_at": next_slot(times, now)}
     return replace(
-        before, revision=before.revision + 1, task=_merged(before.task, ask.task), cron=times.cron,
-        timezone=times.timezone, every_seconds=times.every_seconds, **given,
-    )  # fmt: skip
+        before,
+        revision=before.revision + 1,
+        task=_merged(before.task, ask.task),
+        cron=times.cron,
+        timezone=times.timezone,
+        every_seconds=times.every_seconds,
+        **given,
+    )
 
 
 def _merged(before: str, given: Raw) -> str:

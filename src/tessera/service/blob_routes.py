@@ -61,9 +61,13 @@ class BlobRoutes:
         return answered(target.row, answer)
 
     async def get(
-        self, route: Route, target: Target, caller: Caller, said: tuple[dict[str, str], dict[str, str]],
+        self,
+        route: Route,
+        target: Target,
+        caller: Caller,
+        said: tuple[dict[str, str], dict[str, str]],
         request: Asked,
-    ) -> Answer:  # fmt: skip
+    ) -> Answer:
         """Bytes, or a range of them; 304 when the client has them already."""
         named, fields = said
         ask = ask_of_strings(target.row, named, fields, request.headers)
@@ -100,9 +104,12 @@ class _Bytes(Answer):
     def __init__(self, content: Content, caching: tuple[bytes, bytes], bodies: Bodies) -> None:
         status = HTTPStatus.PARTIAL_CONTENT if content.partial else HTTPStatus.OK
         headers = [
-            *_INERT, caching, _etag(content.sha256), (b"content-type", content.content_type.encode()),
+            *_INERT,
+            caching,
+            _etag(content.sha256),
+            (b"content-type", content.content_type.encode()),
             (b"content-length", b"%d" % content.length),
-        ]  # fmt: skip
+        ]
         if content.partial:
             last = content.first + content.length - 1
             headers.append((b"content-range", b"bytes %d-%d/%d" % (content.first, last, content.size)))

@@ -54,8 +54,10 @@ class BuiltinRoutes(Struct, frozen=True):
 
 _ID: Final = {"type": ["string", "integer", "null"]}
 _RPC: Final = {
-    "type": "object", "properties": {"jsonrpc": {"const": "2.0"}, "id": _ID}, "required": ["jsonrpc"],
-}  # fmt: skip
+    "type": "object",
+    "properties": {"jsonrpc": {"const": "2.0"}, "id": _ID},
+    "required": ["jsonrpc"],
+}
 _CALL: Final = {"jsonrpc": "2.0", "id": 1, "method": "tools/list"}
 _ERROR: Final = {"jsonrpc": "2.0", "id": None, "error": {"code": -32600, "message": "why"}}
 
@@ -63,7 +65,11 @@ _ERROR: Final = {"jsonrpc": "2.0", "id": None, "error": {"code": -32600, "messag
 def _mcp(path: str, name: str, title: str, text: str) -> BuiltinRoutes:
     """A path of the Model Context Protocol."""
     return BuiltinRoutes(
-        path, name, title, text, "mcp",
+        path,
+        name,
+        title,
+        text,
+        "mcp",
         {
             200: BuiltinAnswer("The answer to a request.", _RPC, {"jsonrpc": "2.0", "id": 1, "result": {}}),
             202: BuiltinAnswer("A notification was taken."),
@@ -73,8 +79,10 @@ def _mcp(path: str, name: str, title: str, text: str) -> BuiltinRoutes:
             404: BuiltinAnswer("There is no such method in the protocol's revision.", _RPC, _ERROR),
         },
         (Forbidden, NotFound, UnsupportedMedia, RateLimited, Unavailable),
-        method="POST", needs="any key", body=BuiltinAnswer("One message.", {"type": "object"}, _CALL),
-    )  # fmt: skip
+        method="POST",
+        needs="any key",
+        body=BuiltinAnswer("One message.", {"type": "object"}, _CALL),
+    )
 
 
 OWN: Final = (

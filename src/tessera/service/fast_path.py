@@ -40,9 +40,16 @@ class FastPath:
     """The fast path of one service."""
 
     def __init__(
-        self, engine: EngineOnLoop, routes: Routes, keys: Keys, edge: Edge, waits: Waits,
-        replies: ResponseHeaders, metrics: Metrics, runtime: Runtime,
-    ) -> None:  # fmt: skip
+        self,
+        engine: EngineOnLoop,
+        routes: Routes,
+        keys: Keys,
+        edge: Edge,
+        waits: Waits,
+        replies: ResponseHeaders,
+        metrics: Metrics,
+        runtime: Runtime,
+    ) -> None:
         self.call = engine.call
         self.soon = asyncio.get_running_loop().call_soon
         self.waits = waits

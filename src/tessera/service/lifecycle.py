@@ -117,10 +117,17 @@ class _Serving:
     """One run."""
 
     def __init__(
-        self, open_engine: Callable[[asyncio.AbstractEventLoop], EngineOnLoop], settings: Settings,
-        runtime: Runtime, started: Callable[[str], None], tls: Tls | None, beside: Iterable[Beside],
-        spans: Any, ordered: OrderedLog, notifier: Notifier | None,
-    ) -> None:  # fmt: skip
+        self,
+        open_engine: Callable[[asyncio.AbstractEventLoop], EngineOnLoop],
+        settings: Settings,
+        runtime: Runtime,
+        started: Callable[[str], None],
+        tls: Tls | None,
+        beside: Iterable[Beside],
+        spans: Any,
+        ordered: OrderedLog,
+        notifier: Notifier | None,
+    ) -> None:
         self._notifier = notifier
         self._beside = beside
         self._spans = spans
@@ -210,11 +217,22 @@ class _Serving:
         if tls and self._tls is not None:
             files = dict(ssl_certfile=self._tls.certificate, ssl_keyfile=self._tls.key)
         return uvicorn.Config(
-            app, loop="none", http=Connection, ws="none", lifespan="off", log_config=None,
-            access_log=False, proxy_headers=False, server_header=False, date_header=False, backlog=BACKLOG,
-            timeout_keep_alive=IDLE_SECONDS_MAX, timeout_graceful_shutdown=STOP_SECONDS_MAX, workers=1,
+            app,
+            loop="none",
+            http=Connection,
+            ws="none",
+            lifespan="off",
+            log_config=None,
+            access_log=False,
+            proxy_headers=False,
+            server_header=False,
+            date_header=False,
+            backlog=BACKLOG,
+            timeout_keep_alive=IDLE_SECONDS_MAX,
+            timeout_graceful_shutdown=STOP_SECONDS_MAX,
+            workers=1,
             **files,
-        )  # fmt: skip
+        )
 
     async def _until_started(self, server: uvicorn.Server, serving: asyncio.Task[None]) -> None:
         while not server.started and not serving.done():

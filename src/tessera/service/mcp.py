@@ -67,10 +67,15 @@ class Mcp:
     """The endpoint."""
 
     def __init__(
-        self, routes: Routes, settings: Settings, holder: Callable[[Any], Awaitable[Caller]],
-        body: Callable[[Any], Awaitable[bytes]], carry_out: CarryOut, came: Callable[[str, str], None],
+        self,
+        routes: Routes,
+        settings: Settings,
+        holder: Callable[[Any], Awaitable[Caller]],
+        body: Callable[[Any], Awaitable[bytes]],
+        carry_out: CarryOut,
+        came: Callable[[str, str], None],
         spans: Any = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._calls = Calls(routes, carry_out, came, spans)
         self._holder = holder
         self._body = body

@@ -69,9 +69,13 @@ class PrometheusExporter:
     """Answers those who ask for the figures."""
 
     def __init__(
-        self, engine: EngineOnLoop, metrics: Metrics, gate: AdmissionQueue, streams: Callable[[], int],
+        self,
+        engine: EngineOnLoop,
+        metrics: Metrics,
+        gate: AdmissionQueue,
+        streams: Callable[[], int],
         beside: Iterable[Beside],
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._engine = engine
         self._metrics = metrics
         self._gate = gate
@@ -108,10 +112,13 @@ class PrometheusExporter:
         meter = self._engine.meter
         files = None if meter.path is None else figures.of_files(meter.path)
         return [
-            *_of_verbs(self._metrics), *_of_gate(self._gate, seen.limit), *_of_engine(meter),
+            *_of_verbs(self._metrics),
+            *_of_gate(self._gate, seen.limit),
+            *_of_engine(meter),
             _gauge("tessera_streams", "Followers of the log.", self._streams()),
-            *_of_store(seen, files), *map(_of_others, self._others()),
-        ]  # fmt: skip
+            *_of_store(seen, files),
+            *map(_of_others, self._others()),
+        ]
 
 
 class LocalFigures:

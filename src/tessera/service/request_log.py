@@ -62,16 +62,28 @@ class RequestLog:
         self._lines: list[str] = []
 
     def note(
-        self, request_id: str, method: str, route: str, status: int, ms: float, key_id: str | None,
+        self,
+        request_id: str,
+        method: str,
+        route: str,
+        status: int,
+        ms: float,
+        key_id: str | None,
         code: str | None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Log one request: `status` 0 when nobody was there to answer, `ms` until it was answered."""
         at = rfc3339_once(self._runtime.now_us())
         if self._as_json:
             line = {
-                "at": at, "id": request_id, "method": method, "route": route, "status": status, "ms": ms,
-                "key": key_id, "code": code,
-            }  # fmt: skip
+                "at": at,
+                "id": request_id,
+                "method": method,
+                "route": route,
+                "status": status,
+                "ms": ms,
+                "key": key_id,
+                "code": code,
+            }
             self._lines.append(_encode(line).decode())
         else:
             self._lines.append(

@@ -108,9 +108,12 @@ def query_fields(query: bytes) -> dict[str, str]:
         return {}
     try:
         pairs = parse_qsl(
-            query.decode("ascii"), keep_blank_values=True, strict_parsing=True, errors="strict",
+            query.decode("ascii"),
+            keep_blank_values=True,
+            strict_parsing=True,
+            errors="strict",
             max_num_fields=32,
-        )  # fmt: skip
+        )
     except ValueError as error:
         raise InvalidRequest("the query string is malformed") from error
     fields = dict(pairs)
@@ -128,9 +131,13 @@ class Bodies:
         self._held = 0  # bytes that are on their way in or out
 
     async def read(
-        self, headers: Headers, receive: Receive, bytes_max: int = JSON_BODY_BYTES_MAX,
-        seconds_max: float = BODY_SECONDS_MAX, whole: bool = False,
-    ) -> bytes:  # fmt: skip
+        self,
+        headers: Headers,
+        receive: Receive,
+        bytes_max: int = JSON_BODY_BYTES_MAX,
+        seconds_max: float = BODY_SECONDS_MAX,
+        whole: bool = False,
+    ) -> bytes:
         """The whole body, or a refusal; `whole` says that it has arrived. Raises `Gone` if the client hangs
         up in the middle.
         """
@@ -227,7 +234,7 @@ def ask_of_strings(row: Row, named: dict[str, str], fields: dict[str, str], head
 
 def ask_of_body(
     row: Row, named: dict[str, str], fields: dict[str, str], headers: Headers, body: bytes
-) -> Model:  # fmt: skip
+) -> Model:
     """What a writing verb is asked: its body, the names in its path, and the header that its row names."""
     if fields:
         raise InvalidRequest("this path takes no query string")

@@ -65,9 +65,15 @@ class Service:
     """The service on one engine. Call everything from the loop's thread."""
 
     def __init__(
-        self, engine: EngineOnLoop, settings: Settings, runtime: Runtime, requests: RequestLog,
-        beside: Iterable[Beside] = (), spans: Any = None, ordered: OrderedLog = LOCAL,
-    ) -> None:  # fmt: skip
+        self,
+        engine: EngineOnLoop,
+        settings: Settings,
+        runtime: Runtime,
+        requests: RequestLog,
+        beside: Iterable[Beside] = (),
+        spans: Any = None,
+        ordered: OrderedLog = LOCAL,
+    ) -> None:
         self._spans = spans
         self._ordered = ordered
         self._engine = engine

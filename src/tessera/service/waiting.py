@@ -41,19 +41,26 @@ class Waits:
     """The claims and looks of the service, waiting or not."""
 
     def __init__(
-        self, engine: EngineOnLoop, settings: Settings, runtime: Runtime, notifier: Notifier,
+        self,
+        engine: EngineOnLoop,
+        settings: Settings,
+        runtime: Runtime,
+        notifier: Notifier,
         metrics: Metrics,
         ordered: OrderedLog,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._ordered = ordered
         self._engine = engine
         self._metrics = metrics
         self._runtime = runtime
         self._notifier = notifier
         self.gate = AdmissionQueue(
-            runtime, engine.meter, settings.max_pending_claims, settings.claim_deadline_seconds,
+            runtime,
+            engine.meter,
+            settings.max_pending_claims,
+            settings.claim_deadline_seconds,
             settings.claims_per_minute,
-        )  # fmt: skip
+        )
         self._lite = asyncio.Semaphore(LITE_CLAIMS_AT_ONCE)
         self._seconds_max = settings.claim_deadline_seconds
         # On D1 every poll is a billed request.

@@ -99,9 +99,12 @@ class Statements(Mapping[str, Statement]):
     """
 
     def __init__(
-        self, blocks: Mapping[str, Block], replaced: Mapping[str, Block], locks: Mapping[str, Block],
+        self,
+        blocks: Mapping[str, Block],
+        replaced: Mapping[str, Block],
+        locks: Mapping[str, Block],
         dialect: Dialect,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._blocks = blocks
         self._replaced = replaced
         self._locks = locks
@@ -134,7 +137,7 @@ class Statements(Mapping[str, Statement]):
 
 def load(
     features: Sequence[str] = FEATURES, dialect: Dialect = SQLITE, package: Path = PACKAGE
-) -> Mapping[str, Statement]:  # fmt: skip
+) -> Mapping[str, Statement]:
     """Every statement of some features, by name. A name used twice, or a dialect's statement that replaces or
     locks for nothing, refuses to load.
     """

@@ -56,9 +56,12 @@ Operation = Generator[Step, Any, Answer]
 
 
 def carry_out(
-    act: Operation[Answer], engine: Engine, caller: Caller, take: Callable[[], Any] = bytes,
+    act: Operation[Answer],
+    engine: Engine,
+    caller: Caller,
+    take: Callable[[], Any] = bytes,
     rest: Callable[[float], None] | None = None,
-) -> Answer:  # fmt: skip
+) -> Answer:
     """Take an act's steps in this thread; `take` gives the body's next bytes, `rest` sleeps. Returns its
     answer.
     """

@@ -85,9 +85,15 @@ class PendingTransaction(ABC):
             self._ready.add(queue)
 
     def event(
-        self, type_name: str, queue: int | None = None, task_id: str | None = None, worker: str | None = None,
-        fencing_token: int | None = None, key_id: str | None = None, data: str | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        type_name: str,
+        queue: int | None = None,
+        task_id: str | None = None,
+        worker: str | None = None,
+        fencing_token: int | None = None,
+        key_id: str | None = None,
+        data: str | None = None,
+    ) -> None:
         self._events.append(
             (self.now, EVENT_NUMBER[type_name], queue, task_id, worker, fencing_token, key_id, data)
         )

@@ -50,9 +50,15 @@ class Transaction(Protocol):
         """
 
     def event(
-        self, type_name: str, queue: int | None = None, task_id: str | None = None, worker: str | None = None,
-        fencing_token: int | None = None, key_id: str | None = None, data: str | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        type_name: str,
+        queue: int | None = None,
+        task_id: str | None = None,
+        worker: str | None = None,
+        fencing_token: int | None = None,
+        key_id: str | None = None,
+        data: str | None = None,
+    ) -> None:
         """Note a line of the log; written once, before the commit."""
 
     def alarm(self, queue: int, at: int) -> None:

@@ -73,11 +73,13 @@ class AgentHandler(WorktreeHandler):
         budget, job, turn = self._budget(saved), ModelJob(context), None
         with Scratch(FOLDERS) as scratch:
             conversation = Conversation(
-                self._agents[saved.program].program, Path(saved.worktree.path), scratch / "stderr",
+                self._agents[saved.program].program,
+                Path(saved.worktree.path),
+                scratch / "stderr",
                 partial(self._decide, saved),
                 lambda line, fraction: context.progress(line and line[:PROGRESS_CHARS_MAX], fraction),
                 lambda run: budget.question(saved.decided, used.plus(run)),
-            )  # fmt: skip
+            )
             try:
                 goes_on = await self._open(conversation, context, saved, used, scratch)
                 if saved.session and not goes_on:
@@ -102,7 +104,7 @@ class AgentHandler(WorktreeHandler):
 
     async def _open(
         self, conversation: Conversation, context: Context, saved: Checkpoint, used: Used, scratch: Path
-    ) -> bool:  # fmt: skip
+    ) -> bool:
         """Start the program and its session. Whether the session is the one of before."""
         env = {**os.environ, **self._settings.store_env, **_about(context.lease)}
         env |= await asyncio.to_thread(
@@ -112,9 +114,11 @@ class AgentHandler(WorktreeHandler):
         before = await asyncio.to_thread(used_by, context.store, context.lease.task_id, saved.session)
         await conversation.start(env)
         goes_on = await conversation.open(
-            *tool_server(self._settings.store_env, scratch), saved.session or None, before.usd,
+            *tool_server(self._settings.store_env, scratch),
+            saved.session or None,
+            before.usd,
             usd_max=self._budget(saved).usd_left(saved.decided, used),
-        )  # fmt: skip
+        )
         if mode := self._agents[saved.program].program.mode:
             await conversation.set_mode(mode)
         return goes_on
@@ -168,7 +172,10 @@ def _turn_seconds(lease: Lease) -> float:
 
 def _about(lease: Lease) -> dict[str, str]:
     return {
-        "TESSERA_TASK_ID": lease.task_id, "TESSERA_FENCING_TOKEN": str(lease.fencing_token),
-        "TESSERA_QUEUE": lease.queue, "TESSERA_KIND": lease.kind, "TESSERA_WORKER": lease.worker,
+        "TESSERA_TASK_ID": lease.task_id,
+        "TESSERA_FENCING_TOKEN": str(lease.fencing_token),
+        "TESSERA_QUEUE": lease.queue,
+        "TESSERA_KIND": lease.kind,
+        "TESSERA_WORKER": lease.worker,
         "TESSERA_ATTEMPT": str(lease.attempts),
-    }  # fmt: skip
+    }

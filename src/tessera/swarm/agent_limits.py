@@ -45,9 +45,14 @@ class AgentLimits:
     """Says from which queues the agents of a worker may claim a task."""
 
     def __init__(
-        self, store: Tessera, budgets: Mapping[str, Budget], worker: str, account: str,
-        say: Callable[[str], object], runtime: Runtime,
-    ) -> None:  # fmt: skip
+        self,
+        store: Tessera,
+        budgets: Mapping[str, Budget],
+        worker: str,
+        account: str,
+        say: Callable[[str], object],
+        runtime: Runtime,
+    ) -> None:
         """`budgets` has every queue of the worker. Makes the queue of questions if it is missing and the key
         may do that.
         """
@@ -193,9 +198,13 @@ class AgentLimits:
                 midnight_us = instant_us(f"{day}T00:00:00Z") + DAY_SECONDS * SECOND_US
                 ends["cancel_after_seconds"] = max(1.0, (midnight_us - self._runtime.now_us()) / SECOND_US)
             self._store.enqueue(
-                queue=QUEUE, kind=BUDGET, brief={"question": what, "day": day}, task_id=task_id,
-                title=" ".join(what.split())[:TITLE_CHARS_MAX], **ends,
-            )  # fmt: skip
+                queue=QUEUE,
+                kind=BUDGET,
+                brief={"question": what, "day": day},
+                task_id=task_id,
+                title=" ".join(what.split())[:TITLE_CHARS_MAX],
+                **ends,
+            )
             questions = []
         answer = questions[0].answer if questions else None
         if not questions or answer is not None:
@@ -240,5 +249,6 @@ def account_pauses(store: Tessera) -> dict[str, int]:
         used += page.used
     return {
         one.resource.removeprefix(ACCOUNT): instant_us(one.paused_until)
-        for one in used if one.resource and one.paused_until
-    }  # fmt: skip
+        for one in used
+        if one.resource and one.paused_until
+    }

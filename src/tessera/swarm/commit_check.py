@@ -42,7 +42,7 @@ END"""
 
 def refusal(
     store: Tessera, queue: str, task_id: str, files: Iterable[str], *, at_end: bool = False
-) -> str | None:  # fmt: skip
+) -> str | None:
     """Why these files may not be committed for a task, and who has them. None if they may. As with limits,
     tasks of other queues do not matter. At the end of its work, a task that names no path keeps what it has
     changed: the other one may have come later.

@@ -65,9 +65,14 @@ class Conversation:
     """
 
     def __init__(
-        self, program: Program, folder: Path, log: Path, decide: Decide, tell: Tell,
+        self,
+        program: Program,
+        folder: Path,
+        log: Path,
+        decide: Decide,
+        tell: Tell,
         over_budget: Callable[[AgentRun], Request | None],
-    ) -> None:  # fmt: skip
+    ) -> None:
         """`folder` is where the agent works, `log` takes what it prints on standard error. `over_budget` gets
         what the turn has used so far, and may stop it with a question.
         """
@@ -98,10 +103,15 @@ class Conversation:
         with self._log.open("ab") as log:
             try:
                 self._process = await asyncio.create_subprocess_exec(
-                    *self._program.command, stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,
-                    stderr=log, cwd=self._folder, start_new_session=True, limit=LINE_BYTES_MAX,
+                    *self._program.command,
+                    stdin=asyncio.subprocess.PIPE,
+                    stdout=asyncio.subprocess.PIPE,
+                    stderr=log,
+                    cwd=self._folder,
+                    start_new_session=True,
+                    limit=LINE_BYTES_MAX,
                     env={**env, **self._program.env, **strays.marks(self._folder)},
-                )  # fmt: skip
+                )
             except OSError as error:
                 raise CannotStart(f"cannot run {self._program.command[0]}: {error.strerror}") from error
         self._leash.hold(self._process.pid)
@@ -110,10 +120,11 @@ class Conversation:
         )
         able = await self._first(
             self._connection.initialize(
-                protocol_version=acp.PROTOCOL_VERSION, client_capabilities=ClientCapabilities(),
+                protocol_version=acp.PROTOCOL_VERSION,
+                client_capabilities=ClientCapabilities(),
                 client_info=Implementation(name="tessera", title="Tessera", version=VERSION),
             )
-        )  # fmt: skip
+        )
         capabilities = able.agent_capabilities
         if capabilities is not None:
             self._can_load = bool(capabilities.load_session)
@@ -139,9 +150,11 @@ class Conversation:
             {} if usd_max is None else {"claudeCode": {"options": {"maxBudgetUsd": usd_max}}}
         )
         server = McpServerStdio(
-            name=TOOL_SERVER, command=tools[0], args=list(tools[1:]),
+            name=TOOL_SERVER,
+            command=tools[0],
+            args=list(tools[1:]),
             env=[EnvVariable(name=name, value=value) for name, value in tools_env.items()],
-        )  # fmt: skip
+        )
         if session_id and (self._can_resume or self._can_load):
             again = self._connection.resume_session if self._can_resume else self._connection.load_session
             with suppress(acp.RequestError, ConnectionError, EOFError, TimeoutError):
@@ -234,7 +247,7 @@ class Conversation:
 
     async def request_permission(
         self, session_id: str, tool_call: Any, options: Sequence[Any], **_: Any
-    ) -> RequestPermissionResponse:  # fmt: skip
+    ) -> RequestPermissionResponse:
         """Allow or refuse by the rules. If a person has to be asked, the turn is cancelled: the conversation
         goes on once there is an answer.
         """

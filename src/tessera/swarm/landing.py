@@ -62,10 +62,13 @@ def hand_over(store: Tessera, queue: str, task_id: str, title: str, alone: Seque
     forgotten; a second call changes nothing. `alone` is what the task must have again if it comes back.
     """
     store.enqueue(
-        queue=queue, kind=KIND, brief={"task": task_id, "alone": list(alone)},
+        queue=queue,
+        kind=KIND,
+        brief={"task": task_id, "alone": list(alone)},
         task_id=_derived("land", task_id),
-        depends_on=[task_id], title=f"{TITLE_BEGIN}{title}"[:TITLE_CHARS_MAX],
-    )  # fmt: skip
+        depends_on=[task_id],
+        title=f"{TITLE_BEGIN}{title}"[:TITLE_CHARS_MAX],
+    )
 
 
 def bases_of(work: Mapping[str, Any]) -> list[str]:
@@ -88,9 +91,15 @@ class LandingHandler:
     """
 
     def __init__(
-        self, repository: Repository, into: str, check: str | None, say: Callable[[str], object], *,
-        push: str | None = None, force: bool = False,
-    ) -> None:  # fmt: skip
+        self,
+        repository: Repository,
+        into: str,
+        check: str | None,
+        say: Callable[[str], object],
+        *,
+        push: str | None = None,
+        force: bool = False,
+    ) -> None:
         self._repository = repository
         self._worktrees = Worktrees(repository)
         self._target = TargetBranch(repository, into)
@@ -299,10 +308,15 @@ def _send_back(context: Context, lease: Lease, task: TaskView, done: dict[str, A
     told = {"branch": branch, "commit": commit, "why": why, "times": times, "task": first}
     told[OTHER_BASES] = bases_of(done)
     back = context.store.enqueue(
-        queue=task.queue, kind=task.kind, effect_class=task.effect_class, priority=task.priority,
-        brief={**brief, NOT_LANDED: told}, task_id=_derived(f"again{times}", first),
-        title=context.handover.title.removeprefix(TITLE_BEGIN), alone=lease.brief.get("alone", []),
-    )  # fmt: skip
+        queue=task.queue,
+        kind=task.kind,
+        effect_class=task.effect_class,
+        priority=task.priority,
+        brief={**brief, NOT_LANDED: told},
+        task_id=_derived(f"again{times}", first),
+        title=context.handover.title.removeprefix(TITLE_BEGIN),
+        alone=lease.brief.get("alone", []),
+    )
     return {"landed": None, "sent_back_as": back, "branch": branch, "why": why}
 
 

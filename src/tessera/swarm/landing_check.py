@@ -28,9 +28,14 @@ async def run(check: str, repository: Repository, folder: Path, context: Context
     try:
         with log.open("wb") as file:
             process = await asyncio.create_subprocess_shell(
-                check, cwd=folder, env=env, stdin=asyncio.subprocess.DEVNULL, stdout=file, stderr=file,
+                check,
+                cwd=folder,
+                env=env,
+                stdin=asyncio.subprocess.DEVNULL,
+                stdout=file,
+                stderr=file,
                 start_new_session=True,
-            )  # fmt: skip
+            )
         try:
             leash.hold(process.pid)
             context.shows_life(_has_grown(log))

@@ -25,9 +25,10 @@ if TYPE_CHECKING:
 
 # A copy, for the agent may be at work in the conversation itself, or go on with it at any moment.
 _COPIES: Final = {
-    "claude": ("claude", "--fork-session", "--resume"), "codex": ("codex", "fork", "--cd", "."),
+    "claude": ("claude", "--fork-session", "--resume"),
+    "codex": ("codex", "fork", "--cd", "."),
     "opencode": ("opencode", "--fork", "--session"),
-}  # fmt: skip
+}
 _SESSION_ID: Final = re.compile(r"\w[\w-]*")  # it comes from the store, where others write too
 
 

@@ -66,10 +66,15 @@ def services(swarm: Swarm, root: Path, env: Mapping[str, str], runtime: Runtime)
 def _how(one: Agents, swarm: Swarm) -> Iterator[str]:
     poll = max(POLL_SECONDS, one.count / LIVE_POLLS_A_SECOND) if one.live else POLL_SECONDS
     yield from _options(
-        poll=poll, prompt=one.prompt, mode=one.mode, task_usd=one.task_usd,
+        poll=poll,
+        prompt=one.prompt,
+        mode=one.mode,
+        task_usd=one.task_usd,
         account=one.account or (one.command and _program(one)),
-        task_tokens=one.task_tokens, parallel=1 if one.live else one.count, agent=one.program,
-    )  # fmt: skip
+        task_tokens=one.task_tokens,
+        parallel=1 if one.live else one.count,
+        agent=one.program,
+    )
     yield from _each("also", one.all_queues[1:])
     yield from _each("allow", one.allow)
     yield from _each("effect", one.effect_classes)

@@ -42,17 +42,26 @@ class Adapter(Struct, frozen=True):
 
 ADAPTERS: Final = {
     "claude": Adapter(
-        package="@agentclientprotocol/claude-agent-acp", version="0.101.0", command="claude-agent-acp",
-        names_program="CLAUDE_CODE_EXECUTABLE", mode="default",
+        package="@agentclientprotocol/claude-agent-acp",
+        version="0.101.0",
+        command="claude-agent-acp",
+        names_program="CLAUDE_CODE_EXECUTABLE",
+        mode="default",
     ),
     "codex": Adapter(
-        package="@agentclientprotocol/codex-acp", version="2.13.0", command="codex-acp",
-        names_program="CODEX_PATH", mode="workspace-write", names_messages=True,
+        package="@agentclientprotocol/codex-acp",
+        version="2.13.0",
+        command="codex-acp",
+        names_program="CODEX_PATH",
+        mode="workspace-write",
+        names_messages=True,
     ),
-}  # fmt: skip
+}
 SPEAKING: Final = {
-    "opencode": ("opencode", "acp"), "gemini": ("gemini", "--experimental-acp"), "qwen": ("qwen", "--acp"),
-}  # fmt: skip
+    "opencode": ("opencode", "acp"),
+    "gemini": ("gemini", "--experimental-acp"),
+    "qwen": ("qwen", "--acp"),
+}
 
 
 def program(given: str, say: Callable[[str], object]) -> Program:

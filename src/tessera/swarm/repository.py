@@ -44,9 +44,11 @@ _LOCKS: Final = (
 )
 _NO_HOOKS: Final = ("-c", f"core.hooksPath={os.devnull}")  # --no-verify leaves out only some
 _SOMEBODY: Final = {
-    "GIT_AUTHOR_NAME": "Tessera", "GIT_AUTHOR_EMAIL": "tessera@localhost",
-    "GIT_COMMITTER_NAME": "Tessera", "GIT_COMMITTER_EMAIL": "tessera@localhost",
-}  # fmt: skip
+    "GIT_AUTHOR_NAME": "Tessera",
+    "GIT_AUTHOR_EMAIL": "tessera@localhost",
+    "GIT_COMMITTER_NAME": "Tessera",
+    "GIT_COMMITTER_EMAIL": "tessera@localhost",
+}
 
 
 class GitFailed(Exception):
@@ -84,9 +86,10 @@ class Repository:
         commit, unless it is to `begin` with an empty one.
         """
         self._env = {
-            name: value for name, value in os.environ.items()
+            name: value
+            for name, value in os.environ.items()
             if not name.startswith("GIT_") or name.startswith(_USERS_VARIABLES)
-        } | {"LC_ALL": "C", "GIT_TERMINAL_PROMPT": "0", "GIT_EDITOR": "true"}  # fmt: skip
+        } | {"LC_ALL": "C", "GIT_TERMINAL_PROMPT": "0", "GIT_EDITOR": "true"}
         try:
             self.root = Path(self.git("rev-parse", "--show-toplevel", cwd=folder))
         except FileNotFoundError:
@@ -106,17 +109,24 @@ class Repository:
         self.git(*_NO_HOOKS, "commit", "--quiet", "--allow-empty", "--no-gpg-sign", "-m", "Begin")
 
     def git(
-        self, *words: str, cwd: Path | str | None = None, also_fine: Iterable[int] = (),
+        self,
+        *words: str,
+        cwd: Path | str | None = None,
+        also_fine: Iterable[int] = (),
         holding: Sequence[int] = (),
-    ) -> str:  # fmt: skip
+    ) -> str:
         """What a git command prints, as text."""
         printed = self.output(*words, cwd=cwd, also_fine=also_fine, holding=holding)
         return printed.decode(errors="replace").rstrip("\n")
 
     def output(
-        self, *words: str, cwd: Path | str | None = None, also_fine: Iterable[int] = (),
-        holding: Sequence[int] = (), seconds: float | None = None,
-    ) -> bytes:  # fmt: skip
+        self,
+        *words: str,
+        cwd: Path | str | None = None,
+        also_fine: Iterable[int] = (),
+        holding: Sequence[int] = (),
+        seconds: float | None = None,
+    ) -> bytes:
         """What a git command prints. It is tried again while another one holds a lock. Git has a session of
         its own, so it comes to its end even if this process is killed. It inherits the descriptors `holding`.
         After `seconds` it is ended, and has failed.
@@ -139,9 +149,15 @@ class Repository:
         self, words: Sequence[str], cwd: Path | str, holding: Sequence[int], seconds: float | None
     ) -> subprocess.CompletedProcess[bytes]:
         with subprocess.Popen(  # noqa: S603
-            ["git", *words], cwd=cwd, env=self._env, stdin=subprocess.DEVNULL,  # noqa: S607
-            stdout=subprocess.PIPE, stderr=subprocess.PIPE, start_new_session=True, pass_fds=holding,
-        ) as git:  # fmt: skip
+            ["git", *words],  # noqa: S607
+            cwd=cwd,
+            env=self._env,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            start_new_session=True,
+            pass_fds=holding,
+        ) as git:
             try:
                 printed = git.communicate(timeout=seconds)
             except subprocess.TimeoutExpired:
@@ -248,9 +264,17 @@ class Repository:
         """
         try:
             self.git(
-                *_NO_HOOKS, "merge", "--no-ff", "--no-gpg-sign", "--no-edit", "--no-autostash", "-m",
-                message, commit, cwd=cwd,
-            )  # fmt: skip
+                *_NO_HOOKS,
+                "merge",
+                "--no-ff",
+                "--no-gpg-sign",
+                "--no-edit",
+                "--no-autostash",
+                "-m",
+                message,
+                commit,
+                cwd=cwd,
+            )
         except GitFailed:
             conflicts = self.git("diff", "--name-only", "--diff-filter=U", cwd=cwd).splitlines()
             if not conflicts:
@@ -299,10 +323,13 @@ class Repository:
         if len(diff) > DIFF_CHARS_MAX:
             diff = f"{diff[:DIFF_CHARS_MAX]}\n[… cut: `git diff {both}` has all of it]"
         return Work(
-            branch=worktree.branch, base=worktree.base, commit=commit, diff=diff,
+            branch=worktree.branch,
+            base=worktree.base,
+            commit=commit,
+            diff=diff,
             commits=self.git("log", "--format=%h %s", f"--max-count={COMMITS_MAX}", both).splitlines(),
             files=self.git("diff", "--name-only", worktree.base, commit).splitlines(),
-        )  # fmt: skip
+        )
 
     # Landing
 

@@ -94,9 +94,11 @@ class Part:
     def _start(self, now_us: int) -> None:
         self._leash = Leash()
         self._process = subprocess.Popen(  # noqa: S603
-            [*TESSERA, *self._words], env=self._env,
-            stdin=subprocess.DEVNULL, start_new_session=True,
-        )  # fmt: skip
+            [*TESSERA, *self._words],
+            env=self._env,
+            stdin=subprocess.DEVNULL,
+            start_new_session=True,
+        )
         self._leash.hold(self._process.pid)
         self._started_us = now_us
 

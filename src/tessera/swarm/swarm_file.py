@@ -22,8 +22,10 @@ QUEUE: Final = "tasks"
 Words = Annotated[str, Meta(pattern=r"\S")]
 # What a repository has, and the command by which its tests run.
 _TESTS: Final = (
-    ("Cargo.toml", "cargo test"), ("go.mod", "go test ./..."), ("tests", "python3 -m pytest -q"),
-)  # fmt: skip
+    ("Cargo.toml", "cargo test"),
+    ("go.mod", "go test ./..."),
+    ("tests", "python3 -m pytest -q"),
+)
 
 
 _HEAD: Final = """\

@@ -46,9 +46,10 @@ class TargetBranch:
         if there := [name for name in added if Path(folder, name).is_file()]:  # git overwrites ignored ones
             return f"it would overwrite {', '.join(there)}"
         return self._trouble_of(
-            Move(self.name, folder, before, before), ("update-index", "-q", "--unmerged", "--refresh"),
+            Move(self.name, folder, before, before),
+            ("update-index", "-q", "--unmerged", "--refresh"),
             ("read-tree", "--dry-run", "-m", "-u", before, after),
-        )  # fmt: skip
+        )
 
     def forward(self, before: str, after: str) -> str | None:
         """Move the branch forward, with the files where it is checked out. Says why if it cannot; then

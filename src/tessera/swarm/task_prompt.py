@@ -42,10 +42,18 @@ FOR_LIVE_SESSIONS: Final = FOR_AGENTS + _LIVE_END
 
 
 def first(
-    lease: Lease, handover: Handover, worktree: Worktree, rules: str, *, own: str = "",
-    conflicts: Sequence[str] = (), earlier: str = "", begun: bool = False, error: str | None = None,
+    lease: Lease,
+    handover: Handover,
+    worktree: Worktree,
+    rules: str,
+    *,
+    own: str = "",
+    conflicts: Sequence[str] = (),
+    earlier: str = "",
+    begun: bool = False,
+    error: str | None = None,
     unmerged: Sequence[str] = (),
-) -> str:  # fmt: skip
+) -> str:
     """The prompt that a conversation begins with. `own` is the user's, for every task; `conflicts` are files
     with a merge's marks; `earlier` is the branch of an attempt that failed; `begun` says that the worktree
     has work that was cut off; `unmerged` are commits that had to wait for the conflicts.
@@ -80,15 +88,19 @@ def first(
         parts.append("# Notes of others\n\n" + _list(notes))
     if answers := [
         f"{asked.question}\n  Answer: {_shown(asked.answer)}"
-        for asked in handover.questions if asked.answered_at is not None
-    ]:  # fmt: skip
+        for asked in handover.questions
+        if asked.answered_at is not None
+    ]:
         parts.append("# Questions that were answered\n\n" + _list(answers))
     parts += _outcomes("What the parts of this task came to", lease.children)
     parts += _outcomes("What the tasks before this one came to", lease.dependencies)
     rules = rules.format(
-        path=worktree.path, branch=worktree.branch, task_id=lease.task_id, token=lease.fencing_token,
+        path=worktree.path,
+        branch=worktree.branch,
+        task_id=lease.task_id,
+        token=lease.fencing_token,
         server=TOOL_SERVER,
-    )  # fmt: skip
+    )
     return "\n\n".join(part for part in [*parts, f"# How you work\n\n{rules}"] if part)
 
 

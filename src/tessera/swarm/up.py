@@ -31,9 +31,14 @@ class RunningSwarm:
     """The processes of one repository."""
 
     def __init__(
-        self, swarm: Swarm, repository: Repository, store: Tessera, env: Mapping[str, str],
-        say: Callable[[str], object], runtime: Runtime,
-    ) -> None:  # fmt: skip
+        self,
+        swarm: Swarm,
+        repository: Repository,
+        store: Tessera,
+        env: Mapping[str, str],
+        say: Callable[[str], object],
+        runtime: Runtime,
+    ) -> None:
         """Makes the queues that are missing. `env` names the store."""
         self._swarm = swarm
         self._repository = repository
@@ -53,9 +58,10 @@ class RunningSwarm:
 
         self._agents = processes(parts.agents(swarm, repository.root, self._into))
         self._parts = [
-            *processes(parts.services(swarm, repository.root, env, runtime)), *self._agents,
+            *processes(parts.services(swarm, repository.root, env, runtime)),
+            *self._agents,
             *processes(parts.landers(swarm, repository.root, self._into)),
-        ]  # fmt: skip
+        ]
         self._ended = {part.name for part in self._parts}  # and not cleared up after; at first by a kill
         self._upkeep_at_us = 0
         self._is_finishing = False

@@ -32,7 +32,7 @@ _AT: Final = re.compile(
     r"(?:,? (?P<year>\d{4}))?(?:,| at)*\s+)?(?P<hour>\d{1,2})(?::(?P<minute>\d\d))?\s?(?P<half>[ap]m)?"
     r"(?:\s\((?P<zone>[A-Za-z_+\-/0-9]+)\))?",
     re.IGNORECASE,
-)  # fmt: skip
+)
 _EPOCH_BEGIN: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MONTHS: Final = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 

@@ -165,15 +165,28 @@ class WorktreeHandler(ABC):
         if own and before is not None:
             bases |= {before.worktree.base, *before.other_bases}
         prompt = task_prompt.first(
-            lease, context.handover, worktree, self.rules, own=settings.prompt, conflicts=conflicts,
-            begun=bool(own), earlier=earlier[-1] if earlier and lease.failures and not own else "",
-            error=context.store.task(lease.task_id).last_error if lease.failures else None, unmerged=unmerged,
-        )  # fmt: skip
+            lease,
+            context.handover,
+            worktree,
+            self.rules,
+            own=settings.prompt,
+            conflicts=conflicts,
+            begun=bool(own),
+            earlier=earlier[-1] if earlier and lease.failures and not own else "",
+            error=context.store.task(lease.task_id).last_error if lease.failures else None,
+            unmerged=unmerged,
+        )
         saved = Checkpoint(
-            settings.name, "", worktree, lease.failures, lease.parks, children=len(lease.children),
-            decided={} if before is None else before.decided, account=settings.limits.account,
+            settings.name,
+            "",
+            worktree,
+            lease.failures,
+            lease.parks,
+            children=len(lease.children),
+            decided={} if before is None else before.decided,
+            account=settings.limits.account,
             other_bases=[one for one in bases if not repository.has_commit(one, in_branch=worktree.base)],
-        )  # fmt: skip
+        )
         save(context, saved)
         return saved, prompt
 
@@ -274,6 +287,7 @@ def _work_before(lease: Lease) -> list[tuple[str, dict[str, Any]]]:
     came_back = task_prompt.parted(lease.brief)[1]
     named = [(one.task_id, one.output) for one in (*lease.dependencies, *lease.children)]
     return [
-        (name, work) for name, work in (*named, (came_back.get("branch", ""), came_back))
+        (name, work)
+        for name, work in (*named, (came_back.get("branch", ""), came_back))
         if isinstance(work, dict) and isinstance(work.get("commit"), str)
-    ]  # fmt: skip
+    ]

@@ -26,9 +26,13 @@ class BulkRequeue:
     """
 
     def __init__(
-        self, task_ids: Sequence[str], change_id: str | None = None, *, downstream: bool = False,
+        self,
+        task_ids: Sequence[str],
+        change_id: str | None = None,
+        *,
+        downstream: bool = False,
         from_scratch: bool = False,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.change_id = change_id
         self.requeued: dict[str, str] = {}
         self.passed_over: dict[str, str] = {}

@@ -101,7 +101,10 @@ def merged(groups: Iterable[FailureGroup]) -> list[FailureGroup]:
         for name, count in group.queues.items():
             queues[name] = queues.get(name, 0) + count
         by_cause[group.cause] = replace(
-            known, count=known.count + group.count, queues=queues,
-            first_at=min(known.first_at, group.first_at), last_at=max(known.last_at, group.last_at),
-        )  # fmt: skip
+            known,
+            count=known.count + group.count,
+            queues=queues,
+            first_at=min(known.first_at, group.first_at),
+            last_at=max(known.last_at, group.last_at),
+        )
     return sorted(by_cause.values(), key=lambda group: (-group.count, group.error))

@@ -21,8 +21,11 @@ from tessera.triage.rows import JobCost, RemovedJobs
 UNKNOWN = "unknown"  # the worker whose lease ended without a result
 # What programs call tokens that another of their numbers does not hold already.
 TOKENS: Final = (
-    "input_tokens", "output_tokens", "cache_creation_input_tokens", "cache_read_input_tokens",
-)  # fmt: skip
+    "input_tokens",
+    "output_tokens",
+    "cache_creation_input_tokens",
+    "cache_read_input_tokens",
+)
 
 
 class _Spent(Struct, frozen=True):
@@ -75,16 +78,25 @@ def tokens_in(usage: str) -> int:
 
 def _spent(row: JobCost) -> _Spent:
     return _Spent(
-        day=rfc3339(row.created_at)[:10], queue=row.queue, worker=row.worker or "", model=row.model,
-        cost_usd=row.cost_usd or 0, unpriced=int(row.cost_usd is None),
-    )  # fmt: skip
+        day=rfc3339(row.created_at)[:10],
+        queue=row.queue,
+        worker=row.worker or "",
+        model=row.model,
+        cost_usd=row.cost_usd or 0,
+        unpriced=int(row.cost_usd is None),
+    )
 
 
 def _spent_once(row: RemovedJobs) -> _Spent:
     return _Spent(
-        day=removed_tasks.day_text(row.day), queue=row.queue, worker=row.worker, model=row.model,
-        cost_usd=row.cost_usd, jobs=row.jobs, unpriced=row.unpriced,
-    )  # fmt: skip
+        day=removed_tasks.day_text(row.day),
+        queue=row.queue,
+        worker=row.worker,
+        model=row.model,
+        cost_usd=row.cost_usd,
+        jobs=row.jobs,
+        unpriced=row.unpriced,
+    )
 
 
 def _by(jobs: Sequence[_Spent], name: Callable[[_Spent], str]) -> list[Cost]:

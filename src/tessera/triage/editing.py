@@ -90,9 +90,7 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: EditTasks
     for key in keys:
         key.write(tx)
     runtime.reach("edit_tasks.written")
-    return Edited(
-        change_id=change_id, edited=[one.after.task_id for one in edits], passed_over=passed_over
-    )  # fmt: skip
+    return Edited(change_id=change_id, edited=[one.after.task_id for one in edits], passed_over=passed_over)
 
 
 def _may_edit(caller: Caller, row: TaskRow) -> None:
@@ -110,12 +108,13 @@ def _target(tx: Transaction, caller: Caller, name: str) -> QueueRow:
 def _edit(tx: Transaction, ask: EditTasks, row: TaskRow, target: QueueRow | None, brief: str | None) -> Edit:
     """What becomes of one task. A title that the old brief gave goes with that brief."""
     after = transitions.edited(
-        row, tx.now,
+        row,
+        tx.now,
         queue=row.queue if target is None else target.queue,
         priority=row.priority if ask.priority is None else ask.priority,
         not_before=_instant(tx, ask.delay_seconds, row.not_before),
         cancel_at=_instant(tx, ask.cancel_after_seconds, row.cancel_at),
-    )  # fmt: skip
+    )
     title = titles.given(ask.title)
     if brief is None and title is None:
         return Edit(row, after)
@@ -166,9 +165,13 @@ def _restored(
             continue
         claimed_since = one.attempts not in (None, row.attempts)  # then a backoff or release set its start
         after = transitions.edited(
-            row, tx.now, queue=one.queue, priority=one.priority,
-            not_before=row.not_before if claimed_since else one.not_before, cancel_at=one.cancel_at,
-        )  # fmt: skip
+            row,
+            tx.now,
+            queue=one.queue,
+            priority=one.priority,
+            not_before=row.not_before if claimed_since else one.not_before,
+            cancel_at=one.cancel_at,
+        )
         sha256 = None if one.brief is None else one.sha256
         edits.append(Edit(row, after, sha256, one.brief, one.title))
     return edits
@@ -203,14 +206,20 @@ def _with_queue(tx: Transaction, edit: Edit) -> tuple[str, ...]:
 def _write(tx: Transaction, edit: Edit, change_id: str, key_id: str | None, moves: tuple[str, ...]) -> None:
     before, after = edit.before, edit.after
     kept = Kept(
-        change_id, before.serial, key_id, tx.now, before.queue, before.priority, before.not_before,
-        before.cancel_at, before.attempts, int(edit.brief is not None),
-    )  # fmt: skip
+        change_id,
+        before.serial,
+        key_id,
+        tx.now,
+        before.queue,
+        before.priority,
+        before.not_before,
+        before.cancel_at,
+        before.attempts,
+        int(edit.brief is not None),
+    )
     tx.save("keep_edit", kept)
     if edit.brief is not None:
-        tx.write(
-            "edit_brief", serial=after.serial, sha256=edit.sha256, brief=edit.brief, title=edit.title
-        )  # fmt: skip
+        tx.write("edit_brief", serial=after.serial, sha256=edit.sha256, brief=edit.brief, title=edit.title)
     tasks.edit(tx, before, after)
     for name in moves:
         tx.write(name, serial=after.serial, queue=after.queue)

@@ -42,7 +42,7 @@ class Meant:
 
     def __init__(
         self, tx: Transaction, caller: Caller, ask: TaskFilter, *, oldest_first: bool = False
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._tx, self._ask = tx, ask
         self._oldest_first = oldest_first
         self._queues = tasks.covered(tx, caller, ask.queue)
@@ -64,8 +64,14 @@ class Meant:
         """Whether an index alone knows the answer."""
         ask = self._ask
         asked = (
-            self._since, self._until, self._error, ask.worker, ask.cause, ask.min_priority, ask.max_priority,
-        )  # fmt: skip
+            self._since,
+            self._until,
+            self._error,
+            ask.worker,
+            ask.cause,
+            ask.min_priority,
+            ask.max_priority,
+        )
         return not self._words and not self._ask.unresolved and all(one is None for one in asked)
 
     def count(self) -> int:

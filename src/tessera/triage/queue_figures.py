@@ -41,7 +41,7 @@ def done_lately(tx: Transaction, runtime: Runtime, caller: Caller, ask: int | No
             since = tx.one("event_from", seq=place + 1).at
     done = tx.all(
         "done_by_minute", after=place, until=last, submitted=EVENT_NUMBER["submitted"], well='%"ok":true%'
-    )  # fmt: skip
+    )
     return DoneLately(done, last, since, tx.now)
 
 

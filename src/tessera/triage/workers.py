@@ -35,9 +35,13 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskWorkers) 
     """
     queues = tasks.all_covered(tx, caller)
     rows: list[TaskRow] = tx.all(
-        "tasks_page_of", after=0, limit=LEASES_LOOKED_MAX + 1, queues=queues, kind=None,
+        "tasks_page_of",
+        after=0,
+        limit=LEASES_LOOKED_MAX + 1,
+        queues=queues,
+        kind=None,
         states=json_text([LEASED]),
-    )  # fmt: skip
+    )
     held: dict[str, list[TaskRow]] = {}
     for row in rows[:LEASES_LOOKED_MAX]:
         if row.worker is not None:
@@ -72,9 +76,12 @@ def _lapses(tx: Transaction, caller: Caller) -> Sequence[EventRow]:
     hour_ago = tx.now - LAPSES_SHOWN_SECONDS * SECOND_US
     first = max(first_line_at(tx, hour_ago, last), last - LAPSES_SEARCHED_MAX)
     lines: list[EventRow] = tx.all(
-        "events_of_type", first=first, until=last + 1, type=EVENT_NUMBER["lease_lapsed"],
+        "events_of_type",
+        first=first,
+        until=last + 1,
+        type=EVENT_NUMBER["lease_lapsed"],
         limit=LEASES_LOOKED_MAX,
-    )  # fmt: skip
+    )
     in_sight = {queue.name for queue in tasks.queues_in_sight(tx, caller)}
     return [line for line in lines if line.queue in in_sight and grants.sees_queue(caller, line.queue or "")]
 

@@ -35,9 +35,11 @@ _encode = msgspec.json.Encoder().encode
 _ANY_STATE: Final = json_text(list(range(len(STATES))))
 _CURSORS_MAX: Final = 10_000  # ends a page on which most rows belong to other queues
 _NEED_STORE_SCOPE: Final[dict[str, Callable[[Transaction, str], Pages]]] = {
-    "feeds": export_files.feeds, "buckets": export_files.buckets, "objects": export_files.objects,
+    "feeds": export_files.feeds,
+    "buckets": export_files.buckets,
+    "objects": export_files.objects,
     "blobs": export_files.blobs,
-}  # fmt: skip
+}
 
 
 def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, ask: ExportEntries) -> Exported:
@@ -96,10 +98,14 @@ class _Reader:
                 if row.text
             ]
             limits = [
-                dict(kind=row.kind or None, resource=row.resource or None, at_once=row.at_once,
-                     per_minute=row.per_minute)
+                dict(
+                    kind=row.kind or None,
+                    resource=row.resource or None,
+                    at_once=row.at_once,
+                    per_minute=row.per_minute,
+                )
                 for row in tx.all("limits_page", queue=queue.queue)
-            ]  # fmt: skip
+            ]
             settings = asdict(define_queue.shown(queue))
             yield queue.name, [{"type": "queue", **settings, "instructions": instructions, "limits": limits}]
 
@@ -139,9 +145,13 @@ class _Reader:
         )
         while True:
             rows: list[TaskRow] = tx.all(
-                "tasks_page_of", after=last, limit=TASKS_PER_EXPORT_READ, queues=self._numbers, kind=None,
+                "tasks_page_of",
+                after=last,
+                limit=TASKS_PER_EXPORT_READ,
+                queues=self._numbers,
+                kind=None,
                 states=_ANY_STATE,
-            )  # fmt: skip
+            )
             if not rows:
                 return
             page = TaskPage(tx, rows, self._names, ask.format, self.left_out)
@@ -168,13 +178,21 @@ class _Reader:
             rows = self._tx.all("exported_costs", first=first, last=last, queues=self._numbers)
             for day, some in groupby(rows, lambda row: row.day):
                 date = removed_tasks.day_text(day)
-                yield str(day + 1), [
-                    CostEntry(
-                        self._names[row.queue], date, row.worker, row.model, row.jobs, row.unpriced,
-                        row.cost_usd,
-                    )
-                    for row in some
-                ]  # fmt: skip
+                yield (
+                    str(day + 1),
+                    [
+                        CostEntry(
+                            self._names[row.queue],
+                            date,
+                            row.worker,
+                            row.model,
+                            row.jobs,
+                            row.unpriced,
+                            row.cost_usd,
+                        )
+                        for row in some
+                    ],
+                )
             first = last + 1
 
     def notes(self) -> Pages:
@@ -183,9 +201,14 @@ class _Reader:
         while rows := self._tx.all("exported_queue_notes", queues=self._numbers, after=after, limit=limit):
             for row in rows:
                 note = NoteEntry(
-                    row.note_id, self._names[row.queue], None, row.worker, row.key_id, row.text,
+                    row.note_id,
+                    self._names[row.queue],
+                    None,
+                    row.worker,
+                    row.key_id,
+                    row.text,
                     rfc3339(row.created_at),
-                )  # fmt: skip
+                )
                 yield str(row.note), [note]
             after = rows[-1].note
 
@@ -216,12 +239,15 @@ class _Reader:
         rows = self._tx.all("exported_pauses", queues=json_text(numbers), now=self._tx.now)
         for queue, some in groupby(rows, lambda row: row.queue):
             name = self._names[queue]
-            yield str(queue), [
-                PauseEntry(
-                    name, row.kind or None, row.resource or None, rfc3339(row.paused_until), row.reason
-                )
-                for row in some
-            ]  # fmt: skip
+            yield (
+                str(queue),
+                [
+                    PauseEntry(
+                        name, row.kind or None, row.resource or None, rfc3339(row.paused_until), row.reason
+                    )
+                    for row in some
+                ],
+            )
 
     def schedules(self) -> Pages:
         """Schedules, by name."""
@@ -229,10 +255,18 @@ class _Reader:
         while rows := self._tx.all("schedules_page", after=after, queues=self._numbers, limit=limit):
             for row in rows:
                 entry = ScheduleEntry(
-                    row.name, raw(row.task), row.cron, row.timezone, row.every_seconds,
-                    cast(Missed, row.missed), cast(Overlap, row.overlap), bool(row.paused),
-                    rfc3339(row.settled_at), rfc3339_or_none(row.next_at), row.last_task_id,
-                )  # fmt: skip
+                    row.name,
+                    raw(row.task),
+                    row.cron,
+                    row.timezone,
+                    row.every_seconds,
+                    cast(Missed, row.missed),
+                    cast(Overlap, row.overlap),
+                    bool(row.paused),
+                    rfc3339(row.settled_at),
+                    rfc3339_or_none(row.next_at),
+                    row.last_task_id,
+                )
                 yield row.name, [entry]
             after = rows[-1].name
 

@@ -51,9 +51,14 @@ def exported(
                 "without records"
             ) from error
     yield {
-        "type": HEADER, "format": FORMAT, "version": VERSION, "exported_at": counts.as_of, "queues": names,
-        "records": records, "blobs": blobs,
-    }  # fmt: skip
+        "type": HEADER,
+        "format": FORMAT,
+        "version": VERSION,
+        "exported_at": counts.as_of,
+        "queues": names,
+        "records": records,
+        "blobs": blobs,
+    }
     tasks = sum(
         sum(structs.astuple(one)) for name, one in counts.queues.items() if not names or name in names
     )

@@ -44,9 +44,13 @@ class TaskPage:
     """Some tasks and everything that belongs to them, read with one statement per table."""
 
     def __init__(
-        self, tx: Transaction, rows: Sequence[TaskRow], queues: Mapping[int, str], format: int,
+        self,
+        tx: Transaction,
+        rows: Sequence[TaskRow],
+        queues: Mapping[int, str],
+        format: int,
         left_out: dict[str, str],
-    ) -> None:  # fmt: skip
+    ) -> None:
         """`queues` has the names of the exported queues by number. Damaged data is added to `left_out`."""
         serials = json_text([row.serial for row in rows])
         self._tx, self._queues, self._format, self._left_out = tx, queues, format, left_out
@@ -146,33 +150,68 @@ class TaskPage:
             yield InputEntry(task_id, one.park, raw(one.input), one.key_id, rfc3339(one.resumed_at))
         for one in self._questions.get(row.serial, ()):
             yield QuestionEntry(
-                task_id, one.question_id, one.park, one.fencing_token, one.worker, one.key_id, one.text,
-                raw(one.answer_schema), rfc3339(one.asked_at), raw(one.answer), one.answered_by,
-                one.answer_key, rfc3339_or_none(one.answered_at),
-            )  # fmt: skip
+                task_id,
+                one.question_id,
+                one.park,
+                one.fencing_token,
+                one.worker,
+                one.key_id,
+                one.text,
+                raw(one.answer_schema),
+                rfc3339(one.asked_at),
+                raw(one.answer),
+                one.answered_by,
+                one.answer_key,
+                rfc3339_or_none(one.answered_at),
+            )
         for one in self._notes.get(row.serial, ()):
             yield NoteEntry(
                 one.note_id, queue, task_id, one.worker, one.key_id, one.text, rfc3339(one.created_at)
-            )  # fmt: skip
+            )
         for one in self._jobs.get(row.serial, ()):
             yield JobEntry(
-                task_id, one.job_id, one.fencing_token, one.key_id, one.model, one.status, raw(one.usage),
-                one.cost_usd, rfc3339(one.created_at), rfc3339(one.updated_at),
+                task_id,
+                one.job_id,
+                one.fencing_token,
+                one.key_id,
+                one.model,
+                one.status,
+                raw(one.usage),
+                one.cost_usd,
+                rfc3339(one.created_at),
+                rfc3339(one.updated_at),
                 one.worker if one.worker and self._format > 1 else UNSET,
-            )  # fmt: skip
+            )
         for number, one in enumerate(self._edits.get(row.serial, ()), 1):
             yield EditEntry(
-                task_id, number, one.change_id, one.key_id, rfc3339(one.edited_at),
-                self._tx.one("queue_numbered", queue=one.queue).name, one.priority,
-                rfc3339_or_none(one.not_before), rfc3339_or_none(one.cancel_at), one.sha256, raw(one.brief),
-                one.title, one.attempts,
-            )  # fmt: skip
+                task_id,
+                number,
+                one.change_id,
+                one.key_id,
+                rfc3339(one.edited_at),
+                self._tx.one("queue_numbered", queue=one.queue).name,
+                one.priority,
+                rfc3339_or_none(one.not_before),
+                rfc3339_or_none(one.cancel_at),
+                one.sha256,
+                raw(one.brief),
+                one.title,
+                one.attempts,
+            )
 
     def _result(self, task_id: str, one: ExportedResult) -> ResultEntry | None:
         entry = ResultEntry(
-            task_id, one.idempotency_key, one.fencing_token, one.worker, bool(one.ok), NULL, None, one.sha256,
-            rfc3339(one.submitted_at), STATES[one.state],
-        )  # fmt: skip
+            task_id,
+            one.idempotency_key,
+            one.fencing_token,
+            one.worker,
+            bool(one.ok),
+            NULL,
+            None,
+            one.sha256,
+            rfc3339(one.submitted_at),
+            STATES[one.state],
+        )
         if stored_results.is_intact(task_id, one.fencing_token, entry.ok, one.output, one.error, one.sha256):
             return replace(
                 entry, output=Raw(one.output), error=None if one.error is None else one.error.decode()
@@ -210,15 +249,18 @@ def removed(
             removed_on=removed_tasks.day_text(rows[-1].removed_on),
             receipts=[
                 RemovedReceipt(
-                    row.fencing_token, STATES[row.state], rfc3339(row.at),
-                    None if row.sha256 is None else row.sha256.hex(), keys.get(row.leaf),
+                    row.fencing_token,
+                    STATES[row.state],
+                    rfc3339(row.at),
+                    None if row.sha256 is None else row.sha256.hex(),
+                    keys.get(row.leaf),
                 )
                 for row in rows
             ],
             tombstone=tombstones.get(task_id),
         )
         for task_id, rows in kept.items()
-    }  # fmt: skip
+    }
 
 
 def raw(text: str | None) -> Raw:

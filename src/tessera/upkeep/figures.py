@@ -27,9 +27,10 @@ def of_time(tx: Transaction, runtime: Runtime) -> TimeFigures:
         reaped_seconds_ago=None if reaped is None else (tx.now - reaped.value) / SECOND_US,
         late={
             one.queue: LateQueue(
-                expired_leases=one.expired_leases, overdue_tasks=one.overdue_tasks,
+                expired_leases=one.expired_leases,
+                overdue_tasks=one.overdue_tasks,
                 late_seconds=(tx.now - one.since) / SECOND_US,
             )
             for one in late
         },
-    )  # fmt: skip
+    )

@@ -92,9 +92,12 @@ class Feeds:
         for name, feed in self._feeds.items():
             if feed.head != feed.read_head:
                 plan.add(
-                    "import_feed", name=name, head=feed.head, updated_at=feed.updated_at,
+                    "import_feed",
+                    name=name,
+                    head=feed.head,
+                    updated_at=feed.updated_at,
                     read_head=feed.read_head,
-                )  # fmt: skip
+                )
                 data = json_text({"feed": name, "cursor": feed.last})
                 plan.then(partial(plan.tx.event, "feed_published", key_id=plan.caller.key_id, data=data))
 

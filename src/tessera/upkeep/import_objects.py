@@ -113,9 +113,12 @@ class Objects:
         for (bucket, key), versions in self._new.items():
             read, row = self._read.get((bucket, key)), versions[max(versions)]
             plan.add(
-                "import_object_head", bucket=bucket, key=key, version=row.version,
+                "import_object_head",
+                bucket=bucket,
+                key=key,
+                version=row.version,
                 read_version=read.version if read else 0,
-            )  # fmt: skip
+            )
             objects[bucket] += read is None
             sizes[bucket] += row.size - (read.size if read else 0)
             if read is None:

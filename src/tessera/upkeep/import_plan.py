@@ -136,9 +136,14 @@ class Plan:
         self._rows["import_relatives"] = list(self._relatives.values())
         for (what, name), number in self._removed.items():
             self.add(
-                "put_retention_progress", what=what, name=name, place=START, look_at=0, begun_at=0,
+                "put_retention_progress",
+                what=what,
+                name=name,
+                place=START,
+                look_at=0,
+                begun_at=0,
                 removed=number,
-            )  # fmt: skip
+            )
         for statement, rows in self._rows.items():
             if rows:
                 self.tx.save_all(statement, rows)

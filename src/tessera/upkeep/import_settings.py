@@ -83,9 +83,14 @@ class Settings:
             return False
         text_sizes.refuse_longer(entry.text, "text", INSTRUCTIONS_BYTES_MAX)
         plan.add(
-            "insert_instructions", queue=queue, kind=kind, version=entry.version, text=entry.text,
-            key_id=entry.key_id, now=instant_or_none(entry.created_at, "created_at") or plan.tx.now,
-        )  # fmt: skip
+            "insert_instructions",
+            queue=queue,
+            kind=kind,
+            version=entry.version,
+            text=entry.text,
+            key_id=entry.key_id,
+            now=instant_or_none(entry.created_at, "created_at") or plan.tx.now,
+        )
         self._instructions[queue, kind] = entry.text
         self._log("instructions_set", queue, kind=entry.kind, version=entry.version)
         return True
@@ -108,12 +113,20 @@ class Settings:
         briefs.accepted(spec.brief, "task.brief")
         unique_tasks.refuse_unclear(spec)
         row = ScheduleRow(
-            name=entry.name, revision=0, queue=queue_for(plan.tx, plan.caller, spec).queue, task=task,
-            cron=entry.cron, timezone=entry.timezone, every_seconds=entry.every_seconds, missed=entry.missed,
-            overlap=entry.overlap, paused=int(entry.paused),
+            name=entry.name,
+            revision=0,
+            queue=queue_for(plan.tx, plan.caller, spec).queue,
+            task=task,
+            cron=entry.cron,
+            timezone=entry.timezone,
+            every_seconds=entry.every_seconds,
+            missed=entry.missed,
+            overlap=entry.overlap,
+            paused=int(entry.paused),
             settled_at=instant(entry.settled_at, "settled_at"),
-            next_at=instant_or_none(entry.next_at, "next_at"), last_task_id=entry.last_task_id,
-        )  # fmt: skip
+            next_at=instant_or_none(entry.next_at, "next_at"),
+            last_task_id=entry.last_task_id,
+        )
         slots.checked(making.times_of(row))
         if (stored := self._schedules.get(row.name)) is not None:
             if _definition(stored) != _definition(row):

@@ -184,9 +184,18 @@ class TaskParts:
         self._key_hashes.add(key_hash)
         self._tokens[task_id, token] = entry.sha256
         self._plan.add(
-            "import_result", task_id=task_id, idempotency_key=key, fencing_token=token, worker=entry.worker,
-            ok=int(entry.ok), output=output, error=error, sha256=entry.sha256, submitted_at=at, state=state,
-        )  # fmt: skip
+            "import_result",
+            task_id=task_id,
+            idempotency_key=key,
+            fencing_token=token,
+            worker=entry.worker,
+            ok=int(entry.ok),
+            output=output,
+            error=error,
+            sha256=entry.sha256,
+            submitted_at=at,
+            state=state,
+        )
         return True
 
     def _input(self, entry: InputEntry, task: TaskRow | ImportedTask) -> bool:
@@ -195,39 +204,68 @@ class TaskParts:
         if entry.park > task.parks - (task.wait_reason == INPUT):
             raise LeftOut(OUTDATED)
         self._plan.add(
-            "import_input", task_id=entry.task_id, park=entry.park, key_id=entry.key_id,
+            "import_input",
+            task_id=entry.task_id,
+            park=entry.park,
+            key_id=entry.key_id,
             input=canonical(entry.input, "input", INPUT_BYTES_MAX),
             resumed_at=instant(entry.resumed_at, "resumed_at"),
-        )  # fmt: skip
+        )
         self._parks.add((entry.task_id, entry.park))
         return True
 
     def _question(self, entry: QuestionEntry, queue: int) -> bool:
         return self._add_named(
-            "question", "import_question", entry.question_id, entry.task_id, question_id=entry.question_id,
-            queue=queue, park=entry.park, fencing_token=entry.fencing_token, worker=entry.worker,
-            key_id=entry.key_id, text=entry.text, asked_at=instant(entry.asked_at, "asked_at"),
+            "question",
+            "import_question",
+            entry.question_id,
+            entry.task_id,
+            question_id=entry.question_id,
+            queue=queue,
+            park=entry.park,
+            fencing_token=entry.fencing_token,
+            worker=entry.worker,
+            key_id=entry.key_id,
+            text=entry.text,
+            asked_at=instant(entry.asked_at, "asked_at"),
             answer_schema=text_or_none(entry.answer_schema, "answer_schema", INPUT_SCHEMA_BYTES_MAX),
-            answer=_answer(entry), answered_by=entry.answered_by, answer_key=entry.answer_key,
+            answer=_answer(entry),
+            answered_by=entry.answered_by,
+            answer_key=entry.answer_key,
             answered_at=instant_or_none(entry.answered_at, "answered_at"),
-        )  # fmt: skip
+        )
 
     def _note(self, entry: NoteEntry, queue: int) -> bool:
         return self._add_named(
-            "note", "import_note", entry.note_id, entry.task_id, note_id=entry.note_id, queue=queue,
-            worker=entry.worker, key_id=entry.key_id, text=entry.text,
+            "note",
+            "import_note",
+            entry.note_id,
+            entry.task_id,
+            note_id=entry.note_id,
+            queue=queue,
+            worker=entry.worker,
+            key_id=entry.key_id,
+            text=entry.text,
             created_at=instant(entry.created_at, "created_at"),
-        )  # fmt: skip
+        )
 
     def _job(self, entry: JobEntry) -> bool:
         return self._add_named(
-            "job", "import_job", entry.job_id, entry.task_id, job_id=entry.job_id,
+            "job",
+            "import_job",
+            entry.job_id,
+            entry.task_id,
+            job_id=entry.job_id,
             worker=entry.worker or None,
-            fencing_token=entry.fencing_token, key_id=entry.key_id, model=entry.model, status=entry.status,
-            usage=canonical(entry.usage, "usage", USAGE_BYTES_MAX), cost_usd=entry.cost_usd,
+            fencing_token=entry.fencing_token,
+            key_id=entry.key_id,
+            model=entry.model,
+            status=entry.status,
+            usage=canonical(entry.usage, "usage", USAGE_BYTES_MAX),
+            cost_usd=entry.cost_usd,
             created_at=instant(entry.created_at, "created_at"),
             updated_at=instant(entry.updated_at, "updated_at"),
-        )  # fmt: skip
+        )
 
     def _add_named(self, kind: str, statement: str, name: str, task_id: str | None, **row: Any) -> bool:
         """Add a row that has an id of its own. Return False if the same task already has it."""
@@ -252,12 +290,20 @@ class TaskParts:
         if brief is not None and briefs.digest(brief) != entry.sha256:
             raise LeftOut("its brief does not match its hash")
         self._plan.add(
-            "import_edit", task_id=task_id, change_id=entry.change_id, key_id=entry.key_id,
-            edited_at=instant(entry.edited_at, "edited_at"), queue=self._plan.queue(entry.queue).queue,
-            priority=entry.priority, not_before=instant_or_none(entry.not_before, "not_before"),
-            cancel_at=instant_or_none(entry.cancel_at, "cancel_at"), sha256=entry.sha256, brief=brief,
-            title=entry.title, attempts=entry.attempts,
-        )  # fmt: skip
+            "import_edit",
+            task_id=task_id,
+            change_id=entry.change_id,
+            key_id=entry.key_id,
+            edited_at=instant(entry.edited_at, "edited_at"),
+            queue=self._plan.queue(entry.queue).queue,
+            priority=entry.priority,
+            not_before=instant_or_none(entry.not_before, "not_before"),
+            cancel_at=instant_or_none(entry.cancel_at, "cancel_at"),
+            sha256=entry.sha256,
+            brief=brief,
+            title=entry.title,
+            attempts=entry.attempts,
+        )
         self._edits[task_id] += 1
         self._changes.add((task_id, entry.change_id))
         return True

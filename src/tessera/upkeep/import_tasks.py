@@ -113,9 +113,13 @@ class Tasks:
         plan.add("import_task", **asdict(row))
         sha256, title = briefs.digest(brief), titles.of_task(entry.title, brief)
         plan.add(
-            "insert_brief", task_id=task_id, sha256=sha256, brief=brief, traceparent=entry.traceparent,
+            "insert_brief",
+            task_id=task_id,
+            sha256=sha256,
+            brief=brief,
+            traceparent=entry.traceparent,
             title=title,
-        )  # fmt: skip
+        )
         if progress is not None:
             plan.add("import_progress", task_id=task_id, **progress)
         if schema is not None:
@@ -179,19 +183,30 @@ class Tasks:
         parent = self._parent(entry)
         effect = EFFECT_RANK[entry.effect_class]
         return ImportedTask(
-            task_id=entry.task_id, queue=queue.queue, kind=entry.kind, effect=effect, state=state,
+            task_id=entry.task_id,
+            queue=queue.queue,
+            kind=entry.kind,
+            effect=effect,
+            state=state,
             lane=self._tx.one("lane_of", queue=queue.queue, kind=entry.kind, effect=effect).value,
-            priority=entry.priority, created_at=instant(entry.created_at, "created_at"),
-            updated_at=instant(entry.updated_at, "updated_at"), not_before=not_before,
+            priority=entry.priority,
+            created_at=instant(entry.created_at, "created_at"),
+            updated_at=instant(entry.updated_at, "updated_at"),
+            not_before=not_before,
             due=instant_or_none(entry.resume_at, "resume_at") if parked else due,
             cancel_at=instant_or_none(entry.cancel_at, "cancel_at"),
             fencing_token=entry.fencing_token if state in ENDED else max(entry.fencing_token, self._epoch),
-            attempts=entry.attempts, failures=entry.failures, parks=entry.parks,
-            depth=0 if parent is None else parent.depth + 1, wait_reason=reason,
-            park_reason=entry.park_reason if parked else None, parked_by=entry.parked_by if parked else None,
-            last_error=entry.last_error, cancel_reason=entry.cancel_reason,
+            attempts=entry.attempts,
+            failures=entry.failures,
+            parks=entry.parks,
+            depth=0 if parent is None else parent.depth + 1,
+            wait_reason=reason,
+            park_reason=entry.park_reason if parked else None,
+            parked_by=entry.parked_by if parked else None,
+            last_error=entry.last_error,
+            cancel_reason=entry.cancel_reason,
             uses=resources.kept(entry.uses, entry.alone),
-        )  # fmt: skip
+        )
 
     def _state(self, entry: TaskEntry) -> tuple[int, int | None]:
         """Return a task's state and wait reason in this store, where it has no lease."""
@@ -229,9 +244,13 @@ class Tasks:
             if other_id in later:
                 is_counted = int(row.state == WAITING)
                 plan.add(
-                    "defer_link", task_id=task_id, other_id=other_id, other_created_at=later[other_id],
-                    is_child=is_child, is_counted=is_counted,
-                )  # fmt: skip
+                    "defer_link",
+                    task_id=task_id,
+                    other_id=other_id,
+                    other_created_at=later[other_id],
+                    is_child=is_child,
+                    is_counted=is_counted,
+                )
                 plan.wait(task_id, is_child, is_counted)
             elif (other := self.get(other_id)) is not None:
                 plan.link(task_id, other_id, is_child)
@@ -314,16 +333,23 @@ def _progress(entry: TaskEntry, row: ImportedTask) -> dict[str, object] | None:
     checkpoint = text_or_none(entry.checkpoint, "checkpoint", CHECKPOINT_BYTES_MAX)
     if progress := entry.progress:
         return dict(
-            fencing_token=progress.fencing_token, line=progress.line, fraction=progress.fraction,
-            told_at=instant_or_none(progress.reported_at, "progress.reported_at"), checkpoint=checkpoint,
+            fencing_token=progress.fencing_token,
+            line=progress.line,
+            fraction=progress.fraction,
+            told_at=instant_or_none(progress.reported_at, "progress.reported_at"),
+            checkpoint=checkpoint,
             saved_at=instant_or_none(progress.saved_at, "progress.saved_at"),
-        )  # fmt: skip
+        )
     if checkpoint is None:
         return None
     return dict(
-        fencing_token=entry.fencing_token, line=None, fraction=None, told_at=None, checkpoint=checkpoint,
+        fencing_token=entry.fencing_token,
+        line=None,
+        fraction=None,
+        told_at=None,
+        checkpoint=checkpoint,
         saved_at=row.updated_at,
-    )  # fmt: skip
+    )
 
 
 def _first_words(brief: str) -> str:

@@ -133,9 +133,19 @@ class ExportEntries(Model, frozen=True):
     """
 
     what: Literal[
-        "tasks", "notes", "records", "queues", "removed", "costs", "pauses", "schedules", "feeds", "buckets",
-        "objects", "blobs",
-    ] = "tasks"  # fmt: skip
+        "tasks",
+        "notes",
+        "records",
+        "queues",
+        "removed",
+        "costs",
+        "pauses",
+        "schedules",
+        "feeds",
+        "buckets",
+        "objects",
+        "blobs",
+    ] = "tasks"
     queues: Annotated[str, Meta(max_length=6_500)] | None = None  # names with commas between; null: all
     limit: Limit = limits.PAGE_MAX
     after: Annotated[str, Meta(max_length=400)] | None = None

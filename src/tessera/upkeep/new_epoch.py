@@ -39,9 +39,12 @@ def store_restored(tx: Transaction, runtime: Runtime, at_least: int, revoked: st
 
     told = {"epoch": epoch, "last_seq": numbers.last_seq, "leases_ended": len(held)}
     tx.write(
-        "append_event_numbered", seq=epoch, at=tx.now, type=EVENT_NUMBER["store_restored"],
+        "append_event_numbered",
+        seq=epoch,
+        at=tx.now,
+        type=EVENT_NUMBER["store_restored"],
         data=json_text(told),
-    )  # fmt: skip
+    )
     tx.write("set_meta", name="epoch", value=epoch)
     _end_leases(tx, held, epoch, running)
     if sizes.unfinished > len(held):

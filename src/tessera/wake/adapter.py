@@ -51,13 +51,22 @@ class CoordinationEngineAdapter:
         to the one live endpoint that there is.
         """
         answer = Client(self._path).call(
-            "send", client_id=CLIENT_ID, idempotency_key=request.lease_id, correlation_id=request.trigger_id,
-            sender_repo=CLIENT_ID, target_repo=request.target_repo, endpoint_id=request.endpoint_id,
-            provenance="coordination_engine", body=request.prompt,
+            "send",
+            client_id=CLIENT_ID,
+            idempotency_key=request.lease_id,
+            correlation_id=request.trigger_id,
+            sender_repo=CLIENT_ID,
+            target_repo=request.target_repo,
+            endpoint_id=request.endpoint_id,
+            provenance="coordination_engine",
+            body=request.prompt,
             metadata={**request.metadata, "lease_id": request.lease_id, "trigger_id": request.trigger_id},
-        )  # fmt: skip
+        )
         return WakeReceipt(
-            message_id=answer["message_id"], endpoint_id=answer["endpoint_id"], state=answer["state"],
-            deduplicated=answer["deduplicated"], rebound=answer["rebound"],
+            message_id=answer["message_id"],
+            endpoint_id=answer["endpoint_id"],
+            state=answer["state"],
+            deduplicated=answer["deduplicated"],
+            rebound=answer["rebound"],
             deferred_reason=answer.get("deferred_reason"),
-        )  # fmt: skip
+        )

@@ -55,20 +55,34 @@ def send(tx: Transaction, ask: Send, metadata: str) -> dict[str, Any]:
         return _again(tx, known, ask, metadata)
     endpoint = _taker(tx, ask.target_repo, ask.endpoint_id)
     answer = {
-        "message_id": None, "deduplicated": False, "rebound": False, "state": states.PENDING,
-        "endpoint_id": endpoint.endpoint_id, "next_attempt_at": tx.now,
-    }  # fmt: skip
+        "message_id": None,
+        "deduplicated": False,
+        "rebound": False,
+        "state": states.PENDING,
+        "endpoint_id": endpoint.endpoint_id,
+        "next_attempt_at": tx.now,
+    }
     if ask.dry_run:
         return answer
     message_id = "m_" + hashlib.sha256(tx.runtime.token().encode()).hexdigest()[:16]  # a body cannot guess it
     tx.runtime.reach("wake.send.read")
     tx.write(
-        "add_message", message_id=message_id, client_id=ask.client_id, idempotency_key=ask.idempotency_key,
-        correlation_id=ask.correlation_id, sender_repo=ask.sender_repo, target_repo=ask.target_repo,
-        provenance=ask.provenance, metadata=metadata, body=ask.body, endpoint_id=endpoint.endpoint_id,
-        ack_mode=endpoint.ack_mode, max_attempts=endpoint.max_attempts,
-        ack_timeout_ms=endpoint.ack_timeout_ms, now=tx.now,
-    )  # fmt: skip
+        "add_message",
+        message_id=message_id,
+        client_id=ask.client_id,
+        idempotency_key=ask.idempotency_key,
+        correlation_id=ask.correlation_id,
+        sender_repo=ask.sender_repo,
+        target_repo=ask.target_repo,
+        provenance=ask.provenance,
+        metadata=metadata,
+        body=ask.body,
+        endpoint_id=endpoint.endpoint_id,
+        ack_mode=endpoint.ack_mode,
+        max_attempts=endpoint.max_attempts,
+        ack_timeout_ms=endpoint.ack_timeout_ms,
+        now=tx.now,
+    )
     tx.event("admitted", message_id, endpoint.endpoint_id)
     tx.runtime.reach("wake.send.written")
     return answer | {"message_id": message_id}
@@ -127,9 +141,10 @@ def _taker(tx: Transaction, repo: str, named: str | None) -> EndpointRow:
     if live:
         return live[0]
     away = [
-        f"{row.name} is away ({row.reason})" for row in tx.all("open_endpoints")
+        f"{row.name} is away ({row.reason})"
+        for row in tx.all("open_endpoints")
         if row.state == states.STALE and repo in msgspec.json.decode(row.repos)
-    ]  # fmt: skip
+    ]
     if not away:
         raise Unavailable(reason="no_endpoint")
     detail = f"no live endpoint takes wakes for this repository: {', '.join(away)}; no message was made"
@@ -150,7 +165,7 @@ def _again(tx: Transaction, known: MessageRow, ask: Send, metadata: str) -> dict
     """
     differs = [
         name for name in ("sender_repo", "target_repo", "body") if getattr(ask, name) != getattr(known, name)
-    ]  # fmt: skip
+    ]
     if differs:
         raise IdempotencyConflict(message_id=known.message_id, differs=differs)
     found = _found(tx, known, ask, metadata)
@@ -158,9 +173,10 @@ def _again(tx: Transaction, known: MessageRow, ask: Send, metadata: str) -> dict
     goes_elsewhere = ask.endpoint_id != known.endpoint_id and _may_take(tx, ask.endpoint_id)
     if goes_elsewhere and old.state == states.LIVE:
         raise IdempotencyConflict(
-            "the message belongs to another endpoint, which is live", message_id=known.message_id,
+            "the message belongs to another endpoint, which is live",
+            message_id=known.message_id,
             differs=["endpoint_id"],
-        )  # fmt: skip
+        )
     if known.state in (states.ACKNOWLEDGED, states.INJECTED):
         return found
     if not transitions.may_rebind_from(old, tx.now, TTL_MS):
@@ -198,15 +214,23 @@ def _may_take(tx: Transaction, named: str | None) -> bool:
 def _found(tx: Transaction, row: MessageRow, ask: Send, metadata: str) -> dict[str, Any]:
     """The answer to a wake that is known. Refuses nothing and changes nothing."""
     found: dict[str, Any] = {
-        "message_id": row.message_id, "deduplicated": True, "rebound": False, "state": row.state,
-        "endpoint_id": row.endpoint_id, "next_attempt_at": row.next_attempt_at,
-        "deferred_reason": deferred_reason(tx, row), "last_failure_reason": row.last_failure_reason,
-    }  # fmt: skip
+        "message_id": row.message_id,
+        "deduplicated": True,
+        "rebound": False,
+        "state": row.state,
+        "endpoint_id": row.endpoint_id,
+        "next_attempt_at": row.next_attempt_at,
+        "deferred_reason": deferred_reason(tx, row),
+        "last_failure_reason": row.last_failure_reason,
+    }
     differs = [
-        name for name, given, kept in (
-            ("metadata", metadata, row.metadata), ("correlation_id", ask.correlation_id, row.correlation_id)
-        ) if given != kept
-    ]  # fmt: skip
+        name
+        for name, given, kept in (
+            ("metadata", metadata, row.metadata),
+            ("correlation_id", ask.correlation_id, row.correlation_id),
+        )
+        if given != kept
+    ]
     return found | ({"differs": differs} if differs else {})
 
 

@@ -94,18 +94,33 @@ def newest_known(tx: Transaction, message_ids: Iterable[str]) -> int:
 def missing(tx: Transaction, after: int) -> list[MessageRow]:
     """A page of what the store has admitted after this number."""
     return tx.all(
-        "history_up", after=after, before=2**62, limit=PAGE, target_repo=None, endpoint_id=None,
-        client_id=None, correlation_id=None, updated_after=None, states=None,
-    )  # fmt: skip
+        "history_up",
+        after=after,
+        before=2**62,
+        limit=PAGE,
+        target_repo=None,
+        endpoint_id=None,
+        client_id=None,
+        correlation_id=None,
+        updated_after=None,
+        states=None,
+    )
 
 
 def _line(row: MessageRow) -> dict[str, Any]:
     return {
-        "v": 1, "message_id": row.message_id, "client_id": row.client_id,
-        "idempotency_key": row.idempotency_key, "correlation_id": row.correlation_id,
-        "sender_repo": row.sender_repo, "target_repo": row.target_repo, "provenance": row.provenance,
-        "metadata": msgspec.Raw(row.metadata.encode()), "body": row.body, "created_at": row.created_at,
-    }  # fmt: skip
+        "v": 1,
+        "message_id": row.message_id,
+        "client_id": row.client_id,
+        "idempotency_key": row.idempotency_key,
+        "correlation_id": row.correlation_id,
+        "sender_repo": row.sender_repo,
+        "target_repo": row.target_repo,
+        "provenance": row.provenance,
+        "metadata": msgspec.Raw(row.metadata.encode()),
+        "body": row.body,
+        "created_at": row.created_at,
+    }
 
 
 def replay_of(line: dict[str, Any], originals: dict[str, str]) -> dict[str, Any]:

@@ -38,9 +38,12 @@ Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 def serve(
-    run_folder: Path, state_folder: Path, registry_path: Path, runtime: Runtime,
+    run_folder: Path,
+    state_folder: Path,
+    registry_path: Path,
+    runtime: Runtime,
     ready: Callable[[Path], None],
-) -> int:  # fmt: skip
+) -> int:
     """Serve until SIGTERM or SIGINT (exit code 0) or until the socket is replaced (3). `ready` is told the
     socket's path once clients can connect.
     """
@@ -50,9 +53,12 @@ def serve(
 
 
 async def _serve(
-    listening: Listening, state_folder: Path, registry_path: Path, runtime: Runtime,
+    listening: Listening,
+    state_folder: Path,
+    registry_path: Path,
+    runtime: Runtime,
     ready: Callable[[Path], None],
-) -> int:  # fmt: skip
+) -> int:
     loop = asyncio.get_running_loop()
     loop.set_default_executor(ThreadPoolExecutor(DELIVERIES_MAX + 8, thread_name_prefix="wake"))
     service = Service(state_folder, Registry(registry_path, runtime), runtime)

@@ -77,15 +77,17 @@ def claim(tx: Transaction, message_id: str) -> Delivery | None:
     _begin(tx, row, after)
     tx.runtime.reach("wake.claim.written")
     return Delivery(
-        message=after, lease_id=lease_id,
+        message=after,
+        lease_id=lease_id,
         written_before=any(one.outcome in ("written", "written_late") for one in tried),
         typed_before=any(one.phase != "claimed" for one in tried),
         entered_before=any(one.phase == "typed" for one in tried),
         handed_before=any(
             one.phase != "claimed" and one.outcome != states.NOT_READY and not _was_cut_off(one)
-            for one in tried if one.n > row.total_attempts - row.attempt_count  # since the last retry
+            for one in tried
+            if one.n > row.total_attempts - row.attempt_count  # since the last retry
         ),
-    )  # fmt: skip
+    )
 
 
 def _was_cut_off(attempt: AttemptRow) -> bool:
@@ -97,9 +99,13 @@ def _was_cut_off(attempt: AttemptRow) -> bool:
 
 def _begin(tx: Transaction, before: MessageRow, leased: MessageRow) -> None:
     tx.write(
-        "add_attempt", message_id=leased.message_id, n=leased.total_attempts, endpoint_id=leased.endpoint_id,
-        lease_id=leased.lease_id, now=tx.now,
-    )  # fmt: skip
+        "add_attempt",
+        message_id=leased.message_id,
+        n=leased.total_attempts,
+        endpoint_id=leased.endpoint_id,
+        lease_id=leased.lease_id,
+        now=tx.now,
+    )
     change(tx, before, leased, "claimed", attempt=leased.total_attempts)
 
 
@@ -123,8 +129,14 @@ def report(tx: Transaction, message_id: str, lease_id: str, outcome: str, reason
     tx.runtime.reach("wake.report.read")
     if outcome == states.WRITTEN:
         after = transitions.written(row, tx.now)
-        tx.write("end_attempt", message_id=message_id, lease_id=lease_id, now=tx.now, outcome=outcome,
-                 reason=reason)  # fmt: skip
+        tx.write(
+            "end_attempt",
+            message_id=message_id,
+            lease_id=lease_id,
+            now=tx.now,
+            outcome=outcome,
+            reason=reason,
+        )
         change(tx, row, after, after.state)
     else:
         after = _fail(tx, row, outcome, reason or outcome)
@@ -144,8 +156,14 @@ def put_back(tx: Transaction, message_id: str, lease_id: str, reason: str) -> No
 def _fail(tx: Transaction, row: MessageRow, outcome: str, reason: str) -> MessageRow:
     """The end of a lease that came to nothing."""
     reason = reason[:REASON_CHARS_MAX]
-    tx.write("end_attempt", message_id=row.message_id, lease_id=row.lease_id, now=tx.now, outcome=outcome,
-             reason=reason)  # fmt: skip
+    tx.write(
+        "end_attempt",
+        message_id=row.message_id,
+        lease_id=row.lease_id,
+        now=tx.now,
+        outcome=outcome,
+        reason=reason,
+    )
     return change(tx, row, transitions.failed(row, tx.now, reason), "attempt_failed", reason=reason)
 
 
@@ -183,18 +201,34 @@ def _acknowledge(
     tx: Transaction, row: MessageRow, source: str, by: str | None, note: str | None
 ) -> dict[str, Any]:
     if row.state == states.ACKNOWLEDGED:
-        return {"message_id": row.message_id, "state": row.state, "already": True, "late": False,
-                "was": row.state}  # fmt: skip
+        return {
+            "message_id": row.message_id,
+            "state": row.state,
+            "already": True,
+            "late": False,
+            "was": row.state,
+        }
     tx.runtime.reach("wake.ack.read")
     if row.lease_id is not None:
-        tx.write("end_attempt", message_id=row.message_id, lease_id=row.lease_id, now=tx.now,
-                 outcome="acknowledged", reason=None)  # fmt: skip
+        tx.write(
+            "end_attempt",
+            message_id=row.message_id,
+            lease_id=row.lease_id,
+            now=tx.now,
+            outcome="acknowledged",
+            reason=None,
+        )
     after = transitions.acknowledged(row, tx.now, source, by, note)
     late = bool(after.ack_late)
     change(tx, row, after, "acknowledged", source=source, late=late, was=row.state)
     tx.runtime.reach("wake.ack.written")
-    return {"message_id": row.message_id, "state": after.state, "already": False, "late": late,
-            "was": row.state}  # fmt: skip
+    return {
+        "message_id": row.message_id,
+        "state": after.state,
+        "already": False,
+        "late": late,
+        "was": row.state,
+    }
 
 
 _ACTIVITY_AFTER = {"prompt": "busy", "stop": "idle", "permission": "blocked", "tool": "busy",
@@ -209,13 +243,19 @@ def hook_activity(tx: Transaction, ask: HookActivity) -> dict[str, Any]:
     if endpoint is None:
         raise NotFound("there is no such endpoint", endpoint_id=ask.endpoint_id)
     mine = [
-        row for message_id in ask.message_ids
-        if (row := tx.one("message", message_id=message_id)) and _is_for(tx, row, endpoint)
-        and row.state != states.ACKNOWLEDGED and (row.total_attempts or row.lease_id)
-    ]  # fmt: skip
-    tx.save("save_endpoint", msgspec.structs.replace(
-        endpoint, activity=_ACTIVITY_AFTER[ask.hook_event], last_seen=max(tx.now, endpoint.last_seen)
-    ))  # fmt: skip
+        row
+        for message_id in ask.message_ids
+        if (row := tx.one("message", message_id=message_id))
+        and _is_for(tx, row, endpoint)
+        and row.state != states.ACKNOWLEDGED
+        and (row.total_attempts or row.lease_id)
+    ]
+    tx.save(
+        "save_endpoint",
+        msgspec.structs.replace(
+            endpoint, activity=_ACTIVITY_AFTER[ask.hook_event], last_seen=max(tx.now, endpoint.last_seen)
+        ),
+    )
     for row in mine:
         _acknowledge(tx, row, "hook", endpoint.harness, None)
     return {"acknowledged": [row.message_id for row in mine]}

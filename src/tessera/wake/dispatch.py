@@ -163,10 +163,11 @@ class Dispatcher:
         await (self._sessions.look_briefly(age_us) if age_us else self._sessions.look(0))
         now = self._runtime.elapsed_us()
         rows = [
-            row for row in await self._run(_open)
+            row
+            for row in await self._run(_open)
             if now - self._checked.get(row.endpoint_id, now - age_us) >= age_us
             and (repo is None or repo in msgspec.json.decode(row.repos))
-        ]  # fmt: skip
+        ]
         for row in rows:
             self._checked[row.endpoint_id] = now
         if rows:

@@ -130,8 +130,12 @@ def _tmux() -> Finding:
     if shutil.which("tmux") is None:
         return Finding("tmux", True, "not installed; `tessera wake run` needs none")
     said = subprocess.run(
-        ["tmux", "-V"], capture_output=True, text=True, timeout=3, check=False  # noqa: S607
-    ).stdout.strip()  # fmt: skip
+        ["tmux", "-V"],  # noqa: S607
+        capture_output=True,
+        text=True,
+        timeout=3,
+        check=False,
+    ).stdout.strip()
     version = re.search(r"(\d+)\.(\d+)", said)
     old = version is not None and (int(version[1]), int(version[2])) < DEAD_PANE_FIXED
     warning = ": a paste into a dead pane ends this server; the wake service never makes one" if old else ""

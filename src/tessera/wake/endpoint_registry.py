@@ -31,17 +31,36 @@ def register(tx: Transaction, ask: Register) -> dict[str, Any]:
     if old is not None:
         change(tx, old, states.REPLACED, f"replaced by {endpoint_id}")
     owner = ask.owner
-    add(tx, EndpointRow(
-        endpoint_id=endpoint_id, name=ask.name, kind=ask.kind, target=target, harness=ask.harness,
-        repos=json_text(sorted(set(ask.repos))), ack_mode=ask.delivery_ack_mode,
-        max_attempts=ask.delivery_max_attempts, ack_timeout_ms=ask.ack_timeout_s * SECOND_MS,
-        state=states.LIVE, reason=None, activity="unknown", owner_pid=owner.pid if owner else None,
-        owner_start=owner.start if owner else None, resume_sha256=hash_of(token), registered_at=tx.now,
-        last_seen=tx.now, away_since=None,
-    ))  # fmt: skip
+    add(
+        tx,
+        EndpointRow(
+            endpoint_id=endpoint_id,
+            name=ask.name,
+            kind=ask.kind,
+            target=target,
+            harness=ask.harness,
+            repos=json_text(sorted(set(ask.repos))),
+            ack_mode=ask.delivery_ack_mode,
+            max_attempts=ask.delivery_max_attempts,
+            ack_timeout_ms=ask.ack_timeout_s * SECOND_MS,
+            state=states.LIVE,
+            reason=None,
+            activity="unknown",
+            owner_pid=owner.pid if owner else None,
+            owner_start=owner.start if owner else None,
+            resume_sha256=hash_of(token),
+            registered_at=tx.now,
+            last_seen=tx.now,
+            away_since=None,
+        ),
+    )
     tx.runtime.reach("wake.register.written")
-    answer = {"endpoint_id": endpoint_id, "resume_token": token, "heartbeat_s": HEARTBEAT_SECONDS,
-              "ttl_s": TTL_MS // SECOND_MS}  # fmt: skip
+    answer = {
+        "endpoint_id": endpoint_id,
+        "resume_token": token,
+        "heartbeat_s": HEARTBEAT_SECONDS,
+        "ttl_s": TTL_MS // SECOND_MS,
+    }
     return answer | ({"replaced": old.endpoint_id} if old is not None else {})
 
 
@@ -79,9 +98,10 @@ def resumed(tx: Transaction, endpoint_id: str, token: str) -> EndpointRow:
 def heartbeat(tx: Transaction, ask: Heartbeat) -> dict[str, Any]:
     """Still there. A stale endpoint with a process of its own is looked at by the service instead."""
     row = _held(tx, ask.endpoint_id, ask.resume_token)
-    tx.save("save_endpoint", replace(
-        row, last_seen=max(tx.now, row.last_seen), activity=ask.activity or row.activity
-    ))  # fmt: skip
+    tx.save(
+        "save_endpoint",
+        replace(row, last_seen=max(tx.now, row.last_seen), activity=ask.activity or row.activity),
+    )
     return {"state": row.state}
 
 
@@ -108,9 +128,10 @@ def serving(tx: Transaction, repo: str, named: str | None = None) -> list[Endpoi
     that were found are left out, unless one of them is named.
     """
     live = [
-        row for row in tx.all("open_endpoints")
+        row
+        for row in tx.all("open_endpoints")
         if row.state == states.LIVE and repo in msgspec.json.decode(row.repos)
-    ]  # fmt: skip
+    ]
     registered = [row for row in live if row.kind != states.FOUND_KIND]
     return live if named is not None else registered or live
 
@@ -120,26 +141,36 @@ def listed(tx: Transaction, ask: Endpoints) -> dict[str, Any]:
     if ask.live and ask.repo is not None and ask.endpoint_id is None:
         return {"endpoints": [_shown(tx, row) for row in serving(tx, ask.repo)]}
     rows = [
-        row for row in tx.all("open_endpoints" if ask.live and ask.endpoint_id is None else "all_endpoints")
+        row
+        for row in tx.all("open_endpoints" if ask.live and ask.endpoint_id is None else "all_endpoints")
         if (ask.endpoint_id in (None, row.endpoint_id))
         and (ask.live is None or ask.live == (row.state == states.LIVE))
         and (ask.repo is None or ask.repo in msgspec.json.decode(row.repos))
-    ]  # fmt: skip
+    ]
     return {"endpoints": [_shown(tx, row) for row in rows]}
 
 
 def _shown(tx: Transaction, row: EndpointRow) -> dict[str, Any]:
     leased = tx.one("leased_on", endpoint_id=row.endpoint_id)
     return {
-        "endpoint_id": row.endpoint_id, "name": row.name, "kind": row.kind, "harness": row.harness,
-        "repos": msgspec.json.decode(row.repos), "target": msgspec.json.decode(row.target),
-        "state": row.state, "live": row.state == states.LIVE, "live_reason": row.reason,
-        "activity": row.activity, "delivery_ack_mode": row.ack_mode,
-        "delivery_max_attempts": row.max_attempts, "ack_timeout_s": row.ack_timeout_ms // SECOND_MS,
-        "registered_at": row.registered_at, "last_seen": row.last_seen,
+        "endpoint_id": row.endpoint_id,
+        "name": row.name,
+        "kind": row.kind,
+        "harness": row.harness,
+        "repos": msgspec.json.decode(row.repos),
+        "target": msgspec.json.decode(row.target),
+        "state": row.state,
+        "live": row.state == states.LIVE,
+        "live_reason": row.reason,
+        "activity": row.activity,
+        "delivery_ack_mode": row.ack_mode,
+        "delivery_max_attempts": row.max_attempts,
+        "ack_timeout_s": row.ack_timeout_ms // SECOND_MS,
+        "registered_at": row.registered_at,
+        "last_seen": row.last_seen,
         "in_flight": leased.message_id if leased else None,
         "pending": tx.one("pending_on", endpoint_id=row.endpoint_id).value,
-    }  # fmt: skip
+    }
 
 
 def endpoint(tx: Transaction, endpoint_id: str) -> EndpointRow:

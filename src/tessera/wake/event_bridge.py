@@ -129,9 +129,13 @@ class Bridge:
     """One store, some rules. `read(after, limit)` gives the log's lines, `kind_of(task_id)` a task's kind."""
 
     def __init__(
-        self, client: Client, rules: Sequence[Rule], read: Callable[[int, int], Sequence[Event]],
-        kind_of: Callable[[str], str | None], folder: Path,
-    ) -> None:  # fmt: skip
+        self,
+        client: Client,
+        rules: Sequence[Rule],
+        read: Callable[[int, int], Sequence[Event]],
+        kind_of: Callable[[str], str | None],
+        folder: Path,
+    ) -> None:
         self._client, self._rules, self._read, self._kind_of = client, rules, read, kind_of
         self._store = self._identity()
         self._path = folder / f"bridge-{self._store}.json"
@@ -166,25 +170,35 @@ class Bridge:
 
     def _wakes(self, line: Event) -> list[Waiting]:
         fitting = [
-            rule for rule in self._rules
-            if line.type in rule.types() and rule.queue in (None, line.queue)
+            rule
+            for rule in self._rules
+            if line.type in rule.types()
+            and rule.queue in (None, line.queue)
             and (rule.kind is None or (line.task_id is not None and self._kind_of(line.task_id) == rule.kind))
-        ]  # fmt: skip
+        ]
         return [
             Waiting(
-                key=f"{self._store}:{line.seq}:{rule.name}", repo=rule.wake,
+                key=f"{self._store}:{line.seq}:{rule.name}",
+                repo=rule.wake,
                 correlation=f"{self._store}:{line.seq}",
                 body=words(rule, line.type, line.queue or "", line.task_id or "", line.seq),
-            ) for rule in fitting
-        ]  # fmt: skip
+            )
+            for rule in fitting
+        ]
 
     def _sent(self, one: Waiting) -> bool:
         """Whether this wake is done with: admitted, or refused for good."""
         try:
             self._client.call(
-                "send", client_id=CLIENT_ID, idempotency_key=one.key, correlation_id=one.correlation,
-                sender_repo="operator", target_repo=one.repo, body=one.body, provenance="bridge",
-            )  # fmt: skip
+                "send",
+                client_id=CLIENT_ID,
+                idempotency_key=one.key,
+                correlation_id=one.correlation,
+                sender_repo="operator",
+                target_repo=one.repo,
+                body=one.body,
+                provenance="bridge",
+            )
         except WakeError as refusal:
             waits = refusal.retryable or isinstance(refusal, WAITED_OUT)
             if not waits or (one.key not in self._told and not isinstance(refusal, Unavailable)):

@@ -105,9 +105,10 @@ def _reasons(table: dict[int, Member], terminal: str) -> Iterator[str]:
         return  # in the terminals below it the agent runs its own commands
     pids = {one.pid for one in front}
     opened = {
-        one.terminal for one in table.values()
+        one.terminal
+        for one in table.values()
         if one.terminal not in (None, terminal) and pids & {above.pid for above in _above(table, one)}
-    }  # fmt: skip
+    }
     for below in opened:
         if below is not None:
             yield from _reasons(table, below)

@@ -70,8 +70,9 @@ class Registry:
         if len(paths) > 1:
             raise AmbiguousRepo(f"gita's registry has this name {len(paths)} times", repo=name)
         if not _is_repository(Path(paths[0])):
-            raise UnknownRepo("the repository's path is missing or no git repository", repo=name,
-                              reason="path_missing")  # fmt: skip
+            raise UnknownRepo(
+                "the repository's path is missing or no git repository", repo=name, reason="path_missing"
+            )
 
     def hint(self, name: str) -> str:
         """That there is no such name, and how to make one."""
@@ -158,7 +159,9 @@ def _is_repository(path: Path) -> bool:
     return (
         subprocess.run(  # noqa: S603 - a fixed command on a path of the user's own registry
             ["git", "-C", str(path), "rev-parse", "--git-dir"],  # noqa: S607
-            capture_output=True, timeout=5, check=False,
+            capture_output=True,
+            timeout=5,
+            check=False,
         ).returncode
         == 0
-    )  # fmt: skip
+    )

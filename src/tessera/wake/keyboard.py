@@ -57,10 +57,15 @@ class Keyboard:
     """
 
     def __init__(
-        self, display: Display, *, plain: bool = False, allow_shell: bool = False,
-        front: Callable[[], str | None] = lambda: None, discipline: Callable[[], Discipline] = Discipline,
+        self,
+        display: Display,
+        *,
+        plain: bool = False,
+        allow_shell: bool = False,
+        front: Callable[[], str | None] = lambda: None,
+        discipline: Callable[[], Discipline] = Discipline,
         behind: Callable[[], bool] = lambda: False,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.injection: Injection | None = None
         self._display, self._front, self._discipline, self._behind = display, front, discipline, behind
         self._plain = plain

@@ -26,14 +26,16 @@ _TOOL: Final[dict[str, Any]] = {
         "properties": {
             "message_id": {"type": "string", "pattern": _ID, "description": "The id in the wake's head."},
             "note": {
-                "type": "string", "default": "", "maxLength": _NOTE_CHARS_MAX,
+                "type": "string",
+                "default": "",
+                "maxLength": _NOTE_CHARS_MAX,
                 "description": "A word for the sender.",
             },
         },
         "required": ["message_id"],
     },
     "outputSchema": {"type": "object", "additionalProperties": True},
-}  # fmt: skip
+}
 
 
 class _Ack(Struct, frozen=True):
@@ -46,9 +48,11 @@ class _Ack(Struct, frozen=True):
 def serve(client: Client) -> None:
     """Serve the tool until stdin ends."""
     server = Server(
-        "tessera-wake", "Tessera wake", "Acknowledge each [Tessera wake m_…] once.",
+        "tessera-wake",
+        "Tessera wake",
+        "Acknowledge each [Tessera wake m_…] once.",
         lambda: Raw(msgspec.json.encode([_TOOL])),
-    )  # fmt: skip
+    )
 
     async def call(name: str, arguments: dict[str, Any]) -> Result:
         if name != _TOOL["name"]:

@@ -39,8 +39,11 @@ def members() -> dict[int, Member]:
 def _from_ps() -> dict[int, Member]:
     said = subprocess.run(
         ["ps", "-A", "-o", "pid=,ppid=,pgid=,tpgid=,tty=,comm="],  # noqa: S607
-        capture_output=True, text=True, timeout=3, check=False,
-    ).stdout.splitlines()  # fmt: skip
+        capture_output=True,
+        text=True,
+        timeout=3,
+        check=False,
+    ).stdout.splitlines()
     table = {}
     for pid, parent, group, front, device, name in (line.split(None, 5) for line in said):
         terminal = None if "?" in device else f"/dev/{device}"

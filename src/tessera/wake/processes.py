@@ -25,5 +25,8 @@ def started(pid: int) -> str | None:
 def _ps(pid: int, column: str) -> str:
     return subprocess.run(  # noqa: S603 - a fixed command on a number
         ["ps", "-o", column, "-p", str(pid)],  # noqa: S607
-        capture_output=True, text=True, timeout=3, check=False,
-    ).stdout.strip()  # fmt: skip
+        capture_output=True,
+        text=True,
+        timeout=3,
+        check=False,
+    ).stdout.strip()

@@ -22,9 +22,11 @@ def shown(tx: Transaction, row: MessageRow, *, body: bool) -> dict[str, Any]:
     """A receipt as the wire shows it."""
     fields = {name: value for name, value in msgspec.structs.asdict(row).items() if name not in _HIDDEN}
     fields |= {
-        "metadata": msgspec.json.decode(row.metadata), "ack_late": bool(row.ack_late),
-        "delivery_ack_mode": row.ack_mode, "deferred_reason": deferred_reason(tx, row),
-    }  # fmt: skip
+        "metadata": msgspec.json.decode(row.metadata),
+        "ack_late": bool(row.ack_late),
+        "delivery_ack_mode": row.ack_mode,
+        "deferred_reason": deferred_reason(tx, row),
+    }
     return fields | ({"body": row.body} if body else {})
 
 
@@ -50,10 +52,17 @@ def message(tx: Transaction, ask: GetMessage) -> dict[str, Any]:
     if row is None:
         raise NotFound("there is no such message")
     attempts = [
-        {"n": one.n, "endpoint_id": one.endpoint_id, "phase": one.phase, "started_at": one.started_at,
-         "ended_at": one.ended_at, "outcome": one.outcome, "reason": one.reason}
+        {
+            "n": one.n,
+            "endpoint_id": one.endpoint_id,
+            "phase": one.phase,
+            "started_at": one.started_at,
+            "ended_at": one.ended_at,
+            "outcome": one.outcome,
+            "reason": one.reason,
+        }
         for one in tx.all("attempts", message_id=row.message_id)
-    ]  # fmt: skip
+    ]
     return {"message": shown(tx, row, body=ask.include_body) | {"attempts": attempts}}
 
 
@@ -61,11 +70,17 @@ def history(tx: Transaction, ask: History) -> dict[str, Any]:
     """A page of receipts, cut to what fits on a line. `next` goes on where it ends."""
     up = ask.order == "asc"
     rows = tx.all(
-        "history_up" if up else "history_down", after=ask.after or 0, before=ask.before or 2**62,
-        limit=ask.limit + 1, target_repo=ask.target_repo, endpoint_id=ask.endpoint_id,
-        client_id=ask.client_id, correlation_id=ask.correlation_id, updated_after=ask.updated_after,
+        "history_up" if up else "history_down",
+        after=ask.after or 0,
+        before=ask.before or 2**62,
+        limit=ask.limit + 1,
+        target_repo=ask.target_repo,
+        endpoint_id=ask.endpoint_id,
+        client_id=ask.client_id,
+        correlation_id=ask.correlation_id,
+        updated_after=ask.updated_after,
         states=f",{','.join(ask.state)}," if ask.state else None,
-    )  # fmt: skip
+    )
     page: list[dict[str, Any]] = []
     room = ROOM_BYTES
     for row in rows[: ask.limit]:
@@ -75,8 +90,11 @@ def history(tx: Transaction, ask: History) -> dict[str, Any]:
             break
         page.append(one)
     more = len(page) < len(rows)
-    return {"messages": page, "next": page[-1]["seq"] if more and page else None,
-            "high_water": tx.one("last_message").value}  # fmt: skip
+    return {
+        "messages": page,
+        "next": page[-1]["seq"] if more and page else None,
+        "high_water": tx.one("last_message").value,
+    }
 
 
 def stats(tx: Transaction) -> dict[str, Any]:
@@ -90,7 +108,7 @@ def stats(tx: Transaction) -> dict[str, Any]:
         "failures_by_reason": _counts(tx.all("reasons_since", since=since)),
         "deferred": _counts(tx.all("deferred")),
         "endpoints": _states(tx),
-    }  # fmt: skip
+    }
 
 
 def _states(tx: Transaction) -> dict[str, int]:
@@ -109,8 +127,14 @@ def events(tx: Transaction, after: int, limit: int) -> list[EventRow]:
 
 def event_shown(row: EventRow) -> dict[str, Any]:
     """One line of the log as a subscriber gets it: ids and states, never a body."""
-    return {"event": row.type, "seq": row.seq, "at": row.at, "message_id": row.message_id,
-            "endpoint_id": row.endpoint_id, "data": msgspec.json.decode(row.data)}  # fmt: skip
+    return {
+        "event": row.type,
+        "seq": row.seq,
+        "at": row.at,
+        "message_id": row.message_id,
+        "endpoint_id": row.endpoint_id,
+        "data": msgspec.json.decode(row.data),
+    }
 
 
 def last_event(tx: Transaction) -> int:
@@ -122,10 +146,12 @@ def last_event(tx: Transaction) -> int:
 def fitting(tx: Transaction, rows: list[EventRow], ask: Subscribe) -> list[EventRow]:
     """Those of some lines that a subscriber wants."""
     return [
-        row for row in rows
-        if (not ask.types or row.type in ask.types) and ask.endpoint_id in (None, row.endpoint_id)
+        row
+        for row in rows
+        if (not ask.types or row.type in ask.types)
+        and ask.endpoint_id in (None, row.endpoint_id)
         and (ask.client_id is None or _client_of(tx, row) == ask.client_id)
-    ]  # fmt: skip
+    ]
 
 
 def _client_of(tx: Transaction, row: EventRow) -> str | None:

@@ -64,8 +64,9 @@ class ServiceLine:
     def _connect(self) -> None:
         if self._registered is None:
             own = {"pid": os.getpid(), "start": started(os.getpid())}
-            self._registered = self._client.call("register", **self._fields, kind="pty", owner=own,
-                                                 target={"pid": os.getpid()})  # fmt: skip
+            self._registered = self._client.call(
+                "register", **self._fields, kind="pty", owner=own, target={"pid": os.getpid()}
+            )
         connection = self._client.connect()
         try:
             ids = {name: self._registered[name] for name in ("endpoint_id", "resume_token")}
@@ -124,14 +125,23 @@ class ServiceLine:
         self.drop()
         if self._registered is not None:
             with contextlib.suppress(WakeError):
-                self._client.call("detach", endpoint_id=self.endpoint_id, reason="ended",
-                                  resume_token=self._registered["resume_token"])  # fmt: skip
+                self._client.call(
+                    "detach",
+                    endpoint_id=self.endpoint_id,
+                    reason="ended",
+                    resume_token=self._registered["resume_token"],
+                )
 
 
 def run(
-    command: Sequence[str], client: Client, fields: dict[str, Any], runtime: Runtime, *, plain: bool = False,
+    command: Sequence[str],
+    client: Client,
+    fields: dict[str, Any],
+    runtime: Runtime,
+    *,
+    plain: bool = False,
     allow_shell: bool = False,
-) -> int:  # fmt: skip
+) -> int:
     """Run the command until it ends; its exit code, 128 more than the signal's number if one ended it. Works
     without a service, and takes wakes as soon as there is one.
     """
@@ -175,11 +185,13 @@ class Wrapper:
         self._master, self._line, self._runtime = master, line, runtime
         self._display = Display()
         self._keyboard = Keyboard(
-            self._display, plain=plain, allow_shell=allow_shell,
+            self._display,
+            plain=plain,
+            allow_shell=allow_shell,
             front=lambda: foreground.why_not(terminal, allow_shell=allow_shell),
             discipline=lambda: foreground.discipline(terminal),
             behind=lambda: bool(select.select([master], [], [], 0)[0]),
-        )  # fmt: skip
+        )
         self._out = b""  # what waits to be written to the application
         self._stdin_open = True
         os.set_blocking(master, False)
@@ -245,8 +257,9 @@ class Wrapper:
             self._out += what
             self._write()  # at once: the application may go on to something else
             return
-        self._line.say({"op": "inject_result", "lease_id": what.lease_id, "outcome": what.outcome,
-                        "reason": what.reason})  # fmt: skip
+        self._line.say(
+            {"op": "inject_result", "lease_id": what.lease_id, "outcome": what.outcome, "reason": what.reason}
+        )
         if self._keyboard.injection is None:
             self._out += self._keyboard.release()
 

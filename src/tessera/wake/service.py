@@ -72,12 +72,20 @@ class Service:
         self._started_us = runtime.elapsed_us()
         self._started_at = runtime.now_us() // 1_000
         self._operations: dict[str, Callable[[Any], Awaitable[Fields]]] = {
-            "ping": self._ping, "register": self._register, "heartbeat": self._heartbeat,
-            "activity": self._activity, "detach": self._detach, "endpoints": self._endpoints,
+            "ping": self._ping,
+            "register": self._register,
+            "heartbeat": self._heartbeat,
+            "activity": self._activity,
+            "detach": self._detach,
+            "endpoints": self._endpoints,
             "sessions": self._sessions,
-            "send": self._send, "message": self._message, "history": self._history, "ack": self._ack,
-            "retry": self._retry, "stats": self._stats,
-        }  # fmt: skip
+            "send": self._send,
+            "message": self._message,
+            "history": self._history,
+            "ack": self._ack,
+            "retry": self._retry,
+            "stats": self._stats,
+        }
 
     async def run(self, verb: Callable[..., Answer], *args: Any) -> Answer:
         """Run a verb of the store on its thread."""
@@ -131,16 +139,30 @@ class Service:
 
     async def _ping(self, ask: Ping) -> Fields:
         return {
-            "service": "tessera-wake", "version": VERSION, "protocols": [PROTOCOL],
-            "capabilities": list(CAPABILITIES), "instance": self._instance, "pid": os.getpid(),
-            "started_at": self._started_at, "peer_check": peer_check(),
-            "gita": {"path": str(self.registry.path), "count": await self.aside(self.registry.count),
-                     "stale": self.registry.stale},
-            "limits": {"body_bytes": limits.BODY_BYTES_MAX, "metadata_bytes": limits.METADATA_BYTES_MAX,
-                       "line_bytes": limits.LINE_BYTES_MAX},
-            "defaults": {"retry_s": [delay // 1_000 for delay in limits.RETRY_MS],
-                         "ack_s": limits.ACK_SECONDS, "lease_s": limits.LEASE_MS // 1_000},
-        }  # fmt: skip
+            "service": "tessera-wake",
+            "version": VERSION,
+            "protocols": [PROTOCOL],
+            "capabilities": list(CAPABILITIES),
+            "instance": self._instance,
+            "pid": os.getpid(),
+            "started_at": self._started_at,
+            "peer_check": peer_check(),
+            "gita": {
+                "path": str(self.registry.path),
+                "count": await self.aside(self.registry.count),
+                "stale": self.registry.stale,
+            },
+            "limits": {
+                "body_bytes": limits.BODY_BYTES_MAX,
+                "metadata_bytes": limits.METADATA_BYTES_MAX,
+                "line_bytes": limits.LINE_BYTES_MAX,
+            },
+            "defaults": {
+                "retry_s": [delay // 1_000 for delay in limits.RETRY_MS],
+                "ack_s": limits.ACK_SECONDS,
+                "lease_s": limits.LEASE_MS // 1_000,
+            },
+        }
 
     async def _register(self, ask: Register) -> Fields:
         for repo in ask.repos:

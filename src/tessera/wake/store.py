@@ -79,9 +79,11 @@ class Store:
             self._connection.execute("pragma foreign_keys = on")
             self._become()
             self.prepared = prepare(
-                self._connection, self._connection.cursor(), remember=False,
+                self._connection,
+                self._connection.cursor(),
+                remember=False,
                 statements=catalogue.load(("wake",)),
-            )  # fmt: skip
+            )
         except apsw.Error as error:
             raise Storage(refusal_of(error).detail) from error
 

@@ -41,9 +41,14 @@ class Submission:
     """
 
     def __init__(
-        self, message_id: str, text: str, manner: Manner, *, earlier: tuple[str, ...] = (),
+        self,
+        message_id: str,
+        text: str,
+        manner: Manner,
+        *,
+        earlier: tuple[str, ...] = (),
         pause_us: int = ENTER_PAUSES_US[0],
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._message_id, self._manner = message_id, manner
         self._pause_us = pause_us  # before the first Enter
         self._texts = (text, *earlier)

@@ -52,7 +52,7 @@ class Display:
                 rows=tuple(tuple(map(_cell, line.cells)) for line in self._terminal.view()),
                 cursor=(cursor.col, cursor.row) if cursor.visible else None,
                 width=self._size[0],
-            )  # fmt: skip
+            )
         return self._screen
 
 

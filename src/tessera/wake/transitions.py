@@ -34,15 +34,26 @@ def deferred_too_long(row: MessageRow, now: int) -> bool:
 def claimed(row: MessageRow, now: int, lease_id: str) -> MessageRow:
     """A writer takes the wake: one attempt more, a lease, before anything is typed."""
     return replace(
-        row, attempt_count=row.attempt_count + 1, total_attempts=row.total_attempts + 1, lease_id=lease_id,
-        lease_expires_at=now + LEASE_MS, deferred_reason=None, deferred_since=None, updated_at=now,
-    )  # fmt: skip
+        row,
+        attempt_count=row.attempt_count + 1,
+        total_attempts=row.total_attempts + 1,
+        lease_id=lease_id,
+        lease_expires_at=now + LEASE_MS,
+        deferred_reason=None,
+        deferred_since=None,
+        updated_at=now,
+    )
 
 
 def put_back(row: MessageRow, now: int, reason: str) -> MessageRow:
     """The writer gives the wake back, for nothing of it was written: that is no attempt."""
-    free = replace(row, lease_id=None, lease_expires_at=None, attempt_count=row.attempt_count - 1,
-                   total_attempts=row.total_attempts - 1)  # fmt: skip
+    free = replace(
+        row,
+        lease_id=None,
+        lease_expires_at=None,
+        attempt_count=row.attempt_count - 1,
+        total_attempts=row.total_attempts - 1,
+    )
     return deferred(free, now, reason)
 
 
@@ -57,9 +68,15 @@ def written(row: MessageRow, now: int) -> MessageRow:
 def failed(row: MessageRow, now: int, reason: str) -> MessageRow:
     """An attempt came to nothing: again later, or never again by itself."""
     free = replace(
-        row, lease_id=None, lease_expires_at=None, ack_deadline_at=None, deferred_reason=None,
-        deferred_since=None, last_failure_reason=reason, updated_at=now,
-    )  # fmt: skip
+        row,
+        lease_id=None,
+        lease_expires_at=None,
+        ack_deadline_at=None,
+        deferred_reason=None,
+        deferred_since=None,
+        last_failure_reason=reason,
+        updated_at=now,
+    )
     if row.attempt_count >= row.max_attempts:
         return replace(free, state=states.FAILED, next_attempt_at=None)
     return replace(free, state=states.PENDING, next_attempt_at=now + retry_delay_ms(row.attempt_count))
@@ -74,18 +91,33 @@ def unanswered(row: MessageRow, now: int) -> MessageRow:
 def acknowledged(row: MessageRow, now: int, source: str, by: str | None, note: str | None) -> MessageRow:
     """The recipient says so: that wins over everything, also late."""
     return replace(
-        row, state=states.ACKNOWLEDGED, acknowledged_at=now, ack_source=source, ack_by=by, ack_note=note,
-        ack_late=int(row.state == states.FAILED), lease_id=None, lease_expires_at=None, next_attempt_at=None,
-        ack_deadline_at=None, deferred_reason=None, deferred_since=None, updated_at=now,
-    )  # fmt: skip
+        row,
+        state=states.ACKNOWLEDGED,
+        acknowledged_at=now,
+        ack_source=source,
+        ack_by=by,
+        ack_note=note,
+        ack_late=int(row.state == states.FAILED),
+        lease_id=None,
+        lease_expires_at=None,
+        next_attempt_at=None,
+        ack_deadline_at=None,
+        deferred_reason=None,
+        deferred_since=None,
+        updated_at=now,
+    )
 
 
 def retried(row: MessageRow, now: int) -> MessageRow:
     """An operator starts a failed wake's attempts anew."""
     return replace(
-        row, state=states.PENDING, attempt_count=0, retry_count=row.retry_count + 1, next_attempt_at=now,
+        row,
+        state=states.PENDING,
+        attempt_count=0,
+        retry_count=row.retry_count + 1,
+        next_attempt_at=now,
         updated_at=now,
-    )  # fmt: skip
+    )
 
 
 def rebound(row: MessageRow, now: int, endpoint: EndpointRow) -> MessageRow:
@@ -93,10 +125,16 @@ def rebound(row: MessageRow, now: int, endpoint: EndpointRow) -> MessageRow:
     counted, and a failed one stays failed.
     """
     moved = replace(
-        row, endpoint_id=endpoint.endpoint_id, ack_mode=endpoint.ack_mode,
-        max_attempts=endpoint.max_attempts, ack_timeout_ms=endpoint.ack_timeout_ms, ack_deadline_at=None,
-        deferred_reason=None, deferred_since=None, updated_at=now,
-    )  # fmt: skip
+        row,
+        endpoint_id=endpoint.endpoint_id,
+        ack_mode=endpoint.ack_mode,
+        max_attempts=endpoint.max_attempts,
+        ack_timeout_ms=endpoint.ack_timeout_ms,
+        ack_deadline_at=None,
+        deferred_reason=None,
+        deferred_since=None,
+        updated_at=now,
+    )
     if row.state == states.FAILED:
         return moved
     return replace(moved, state=states.PENDING, next_attempt_at=now)

@@ -208,6 +208,6 @@ class Attempt:
 
     def _report(
         self, word: str, why: str = "", receipt: Receipt | None = None, *, result_lost: bool = False
-    ) -> Report:  # fmt: skip
+    ) -> Report:
         seconds = (self._runtime.elapsed_us() - self._start_us) / SECOND_US
         return Report(self._holding.lease, word, seconds, why, receipt, result_lost)

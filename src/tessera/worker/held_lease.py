@@ -47,9 +47,13 @@ class Holding:
     """
 
     def __init__(
-        self, store: AsyncTessera, lease: models.Lease, runtime: Runtime, clock: StoreClock,
+        self,
+        store: AsyncTessera,
+        lease: models.Lease,
+        runtime: Runtime,
+        clock: StoreClock,
         tell_waiting: Callable[[float], None] = lambda seconds: None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """`tell_waiting` is called when the store does not take a result at once, with the seconds for which
         it is asked again.
         """
@@ -148,9 +152,11 @@ class Holding:
         if lease.fencing_token != self.lease.fencing_token:
             self._told_here = False
             self.lease = structs.replace(
-                self.lease, fencing_token=lease.fencing_token, expires_at=lease.expires_at,
+                self.lease,
+                fencing_token=lease.fencing_token,
+                expires_at=lease.expires_at,
                 hard_expires_at=lease.hard_expires_at,
-            )  # fmt: skip
+            )
             self.when_renewed(self.lease)
 
     async def _needs_renewal(self) -> bool:
@@ -209,11 +215,14 @@ class Holding:
         """Release: the task is ready again, and no failure is counted."""
         return await self._insist(
             lambda token: self._store.release(
-                self.lease.task_id, token, how.delay_seconds, pause_seconds=how.pause_seconds,
+                self.lease.task_id,
+                token,
+                how.delay_seconds,
+                pause_seconds=how.pause_seconds,
                 resource=how.resource,
             ),
             is_result=False,
-        )  # fmt: skip
+        )
 
     async def was_handed_back(self) -> bool:
         """Whether a lease that is gone ended by its holder's own word: a submit under its token, a split, a

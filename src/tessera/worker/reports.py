@@ -54,9 +54,15 @@ class Log:
         lease = report.lease
         why = f": {report.why}" if report.why else ""
         log.log(
-            logging.INFO if good else logging.WARNING, "%s: %s (%s, attempt %d, %.1f s)%s", report.word,
-            lease.task_id, lease.kind, lease.attempts, report.seconds, why,
-        )  # fmt: skip
+            logging.INFO if good else logging.WARNING,
+            "%s: %s (%s, attempt %d, %.1f s)%s",
+            report.word,
+            lease.task_id,
+            lease.kind,
+            lease.attempts,
+            report.seconds,
+            why,
+        )
 
     def cannot_claim(self, trouble: TesseraError) -> None:
         """A warning."""

@@ -54,10 +54,16 @@ class Shift:
     """One run of a worker, on one event loop. A slot that is refused ends the shift with that refusal."""
 
     def __init__(
-        self, settings: Settings, store: Tessera, async_store: AsyncTessera, waits: bool,
-        handlers: Mapping[str, Handler], listener: Listener, runtime: Runtime,
+        self,
+        settings: Settings,
+        store: Tessera,
+        async_store: AsyncTessera,
+        waits: bool,
+        handlers: Mapping[str, Handler],
+        listener: Listener,
+        runtime: Runtime,
         may_claim: MayClaim | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._settings = settings
         self._may_claim = may_claim
         self._store = store
@@ -172,12 +178,15 @@ class Shift:
 
     async def _claim(
         self, queues: list[str], key: str, wait_seconds: float, kinds: Sequence[str] | None = None
-    ) -> Lease | Empty:  # fmt: skip
+    ) -> Lease | Empty:
         return await self._async_store.claim_or_wait(
-            queues, self._settings.name, self._kinds if kinds is None else list(kinds),
+            queues,
+            self._settings.name,
+            self._kinds if kinds is None else list(kinds),
             self._settings.effect_classes,
-            idempotency_key=key, wait_seconds=wait_seconds,
-        )  # fmt: skip
+            idempotency_key=key,
+            wait_seconds=wait_seconds,
+        )
 
     async def _unless_stopped(self, asked: asyncio.Future[Answer], last_seconds: float = 0) -> Answer | None:
         """What the store answers. None when the worker was told to stop before that, and the answer has not

@@ -37,11 +37,20 @@ class Worker:
     """
 
     def __init__(
-        self, queues: str | Iterable[str], store: Tessera | Where | None = None, *, name: str | None = None,
-        parallel: int = 1, effect_classes: Iterable[str] | None = None, wait_seconds: float = 20,
-        poll_seconds: float = 1, grace_seconds: float = 5, listener: Listener | None = None,
-        key: str | None = None, runtime: Runtime | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        queues: str | Iterable[str],
+        store: Tessera | Where | None = None,
+        *,
+        name: str | None = None,
+        parallel: int = 1,
+        effect_classes: Iterable[str] | None = None,
+        wait_seconds: float = 20,
+        poll_seconds: float = 1,
+        grace_seconds: float = 5,
+        listener: Listener | None = None,
+        key: str | None = None,
+        runtime: Runtime | None = None,
+    ) -> None:
         """`store` is an open store, or what `tessera.open` takes, with its `key`; `name` is how the log
         shows the worker, by default machine and process. Up to `parallel` handlers work at once. A claim at a
         service waits `wait_seconds` (0 to 30) for work; a file is asked again every `poll_seconds` at the
@@ -64,8 +73,10 @@ class Worker:
             queues=[queues] if isinstance(queues, str) else list(queues),
             name=(name or f"{platform.node()}:{os.getpid()}")[:WORKER_CHARS_MAX],
             effect_classes=None if effect_classes is None else list(effect_classes),
-            wait_seconds=wait_seconds, poll_seconds=poll_seconds, grace_seconds=grace_seconds,
-        )  # fmt: skip
+            wait_seconds=wait_seconds,
+            poll_seconds=poll_seconds,
+            grace_seconds=grace_seconds,
+        )
 
     def handles(self, *kinds: str) -> Callable[[AnyHandler], AnyHandler]:
         """Have a function do the work of these kinds, or, named none, of every kind that no other handles.
@@ -144,9 +155,15 @@ class Worker:
         async_store, waits = on_loop(store)
         self._loop = asyncio.get_running_loop()
         self._shift = Shift(
-            replace(self._settings, **how), store, async_store, waits, self._handlers, self._listener,
-            self._runtime, self._may_claim,
-        )  # fmt: skip
+            replace(self._settings, **how),
+            store,
+            async_store,
+            waits,
+            self._handlers,
+            self._listener,
+            self._runtime,
+            self._may_claim,
+        )
         try:
             return await self._shift.work(self._parallel)
         finally:

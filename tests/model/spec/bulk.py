@@ -65,9 +65,12 @@ def _dismiss(model: Model, task_ids: list[str], dismissed: bool) -> list[str]:
 
 @operation
 def edit_tasks(
-    model: Model, task_ids: list[str], delay_seconds: float | None = None,
-    cancel_after_seconds: float | None = None, **values: Any,
-) -> Fields:  # fmt: skip
+    model: Model,
+    task_ids: list[str],
+    delay_seconds: float | None = None,
+    cancel_after_seconds: float | None = None,
+    **values: Any,
+) -> Fields:
     if delay_seconds is not None:
         values["not_before"] = after(model.now, delay_seconds) if delay_seconds else None
     if cancel_after_seconds is not None:

@@ -39,9 +39,14 @@ def heartbeat(
 
 @operation
 def submit(
-    model: Model, task_id: str, fencing_token: int, output: Any, idempotency_key: str, ok: bool = True,
+    model: Model,
+    task_id: str,
+    fencing_token: int,
+    output: Any,
+    idempotency_key: str,
+    ok: bool = True,
     error: str | None = None,
-) -> Fields:  # fmt: skip
+) -> Fields:
     if task_id not in model.removed:
         model.task(task_id)
     if first := model.results.get(idempotency_key):

@@ -16,9 +16,13 @@ RESERVED_CERTAINLY, RESERVED_POSSIBLY = 60 * SECOND, 90 * SECOND
 
 @operation
 def define_limit(
-    model: Model, queue: str, kind: str | None = None, resource: str | None = None,
-    at_once: int | None = None, per_minute: int | None = None,
-) -> Fields:  # fmt: skip
+    model: Model,
+    queue: str,
+    kind: str | None = None,
+    resource: str | None = None,
+    at_once: int | None = None,
+    per_minute: int | None = None,
+) -> Fields:
     model.queue(queue)
     model.limits.pop((queue, kind, resource), None)
     if at_once or per_minute:

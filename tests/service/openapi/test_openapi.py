@@ -120,8 +120,16 @@ def test_the_door_adds_its_own_refusals() -> None:
     assert UnsupportedMedia in refusals(SURFACE["put_blob"])
     assert UnsupportedMedia not in refusals(SURFACE["get_blob"])
     assert {kind.status for kind in refusals(SURFACE["submit_batch"])} == {
-        400, 401, 403, 414, 415, 429, 431, 500, 503
-    }  # fmt: skip
+        400,
+        401,
+        403,
+        414,
+        415,
+        429,
+        431,
+        500,
+        503,
+    }
 
 
 @pytest.mark.parametrize("name", OPERATIONS)
@@ -240,9 +248,12 @@ def test_it_is_served_to_everybody(service: Running) -> None:
     assert reply.headers["content-type"] == "application/json"
     assert reply.json == document()
     printed = subprocess.run(
-        [sys.executable, "-m", "tessera.cli.main", "openapi"], capture_output=True, text=True, timeout=60,
+        [sys.executable, "-m", "tessera.cli.main", "openapi"],
+        capture_output=True,
+        text=True,
+        timeout=60,
         check=True,
-    )  # fmt: skip
+    )
     assert json.loads(printed.stdout) == document()
     assert service.call("HEAD", "/openapi.json", key=None).body == b""
     refused = service.post("/openapi.json", key=None)

@@ -42,10 +42,14 @@ load_all_checks()
 CHECKED = [
     CHECKS.get_one(name)
     for name in (
-        "not_a_server_error", "status_code_conformance", "content_type_conformance",
-        "response_headers_conformance", "response_schema_conformance", "negative_data_rejection",
+        "not_a_server_error",
+        "status_code_conformance",
+        "content_type_conformance",
+        "response_headers_conformance",
+        "response_schema_conformance",
+        "negative_data_rejection",
     )
-]  # fmt: skip
+]
 LEFT_OUT = {
     # A part of a document need not be one.
     HTTPStatus.PARTIAL_CONTENT: CHECKS.get_one("response_schema_conformance"),
@@ -78,9 +82,14 @@ def test_every_answer_is_documented(place: Town, session: requests.Session, labe
     """
 
     @settings(
-        max_examples=EXAMPLES[key], derandomize=not LONG, print_blob=True, deadline=None, database=None,
-        suppress_health_check=list(HealthCheck), phases=[Phase.generate],
-    )  # fmt: skip
+        max_examples=EXAMPLES[key],
+        derandomize=not LONG,
+        print_blob=True,
+        deadline=None,
+        database=None,
+        suppress_health_check=list(HealthCheck),
+        phases=[Phase.generate],
+    )
     @given(data=st.data())
     def ask(data: st.DataObject) -> None:
         fits = not _can_be_wrong(label) or data.draw(st.booleans())

@@ -53,13 +53,28 @@ def _filled(service: Running) -> Town:
     assert service.post("/v1/buckets/nouns/objects/a-key", b"some bytes").status == 201
     victim = service.post("/v1/admin/keys", {}).json["grant"]["key_id"]
     known = {
-        "queue": [QUEUE], "queues": [[QUEUE]], "name": [QUEUE], "kind": [KIND], "kinds": [[KIND]],
-        "task_id": [*leased, parked, dead, done, *ready[:8]], "fencing_token": [1], "job_id": ["job-1"],
+        "queue": [QUEUE],
+        "queues": [[QUEUE]],
+        "name": [QUEUE],
+        "kind": [KIND],
+        "kinds": [[KIND]],
+        "task_id": [*leased, parked, dead, done, *ready[:8]],
+        "fencing_token": [1],
+        "job_id": ["job-1"],
         "question_id": [asked],
-        "store": ["notes"], "bucket": ["nouns"], "key": ["a-key"], "feed": ["news"], "sha256": [blob],
-        "key_id": [victim], "expected_version": [1, 2], "version": [1], "effect_classes": [["read"]],
-        "Range": ["bytes=0-3", "bytes=99-"], "If-None-Match": [f'"{blob}"'], "brief": [{}],
-    }  # fmt: skip
+        "store": ["notes"],
+        "bucket": ["nouns"],
+        "key": ["a-key"],
+        "feed": ["news"],
+        "sha256": [blob],
+        "key_id": [victim],
+        "expected_version": [1, 2],
+        "version": [1],
+        "effect_classes": [["read"]],
+        "Range": ["bytes=0-3", "bytes=99-"],
+        "If-None-Match": [f'"{blob}"'],
+        "brief": [{}],
+    }
     keys = {
         "admin": [f"Bearer {service.admin}"],
         "worker": [f"Bearer {worker}"],

@@ -91,9 +91,12 @@ def parked(service: Running, queue: str, reason: str = "may I?", **more: Any) ->
     lease = service.call("POST", "/v1/tasks/claim", {"queue": queue, "worker": "w"}, key=key).json
     assert lease["task_id"] == task_id
     park = {
-        "task_id": task_id, "fencing_token": lease["fencing_token"], "reason": reason,
-        "input_schema": schema, "resume_within": within,
-    }  # fmt: skip
+        "task_id": task_id,
+        "fencing_token": lease["fencing_token"],
+        "reason": reason,
+        "input_schema": schema,
+        "resume_within": within,
+    }
     reply = service.post("/v1/tasks/park", park, key=key)
     assert reply.status == 200, reply.body
     return task_id

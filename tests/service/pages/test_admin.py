@@ -245,9 +245,12 @@ def test_the_family_is_a_picture(service: Running, visit: Visit) -> None:
     links = {given.get("href"): given.get("aria-label") or "" for given in page.named("a")}
 
     for one, kind, state in (
-        (first, "first", "done"), (task_id, "itself", "waiting"), (ids[0], "child-a", "ready"),
-        (ids[1], "child-b", "waiting"), (after, "after", "waiting"),
-    ):  # fmt: skip
+        (first, "first", "done"),
+        (task_id, "itself", "waiting"),
+        (ids[0], "child-a", "ready"),
+        (ids[1], "child-b", "waiting"),
+        (after, "after", "waiting"),
+    ):
         label = links[f"/admin/tasks/{one}"]
         assert label.startswith(f"{kind} ")
         assert state in label
@@ -334,9 +337,16 @@ def test_acts_need_the_forms_token(service: Running, queue: str, visit: Visit) -
     """Every act of the desk without its form's token is 403 and does nothing."""
     task_id = service.enqueue(queue)
     visitor = visit(service.admin, "/admin")
-    for act in (f"tasks/{task_id}/cancel", f"tasks/{task_id}/requeue", f"queues/{queue}/pause",
-                f"queues/{queue}/resume", "keys/k/revoke", "changes", "changes/c/undo",
-                "sign-out"):  # fmt: skip
+    for act in (
+        f"tasks/{task_id}/cancel",
+        f"tasks/{task_id}/requeue",
+        f"queues/{queue}/pause",
+        f"queues/{queue}/resume",
+        "keys/k/revoke",
+        "changes",
+        "changes/c/undo",
+        "sign-out",
+    ):
         visitor.post(f"/admin/{act}", {"form": "x", "reason": "r"}, status=403)
         assert visitor.http.get(f"/admin/{act}").status_code == 405
 

@@ -86,11 +86,19 @@ def test_leases_as_a_log_tells_them() -> None:
     """Each claim is a lease, ended by the first event of its token that ends one: a question does not. What
     is no lease's is passed over.
     """
-    told = leases_of([
-        event("enqueued", None, "0"), event("claimed", 1, "1"), event("heartbeat", 1, "2"),
-        event("job_registered", 1, "3"), event("asked", 1, "3"), event("lease_lapsed", 1, "4"),
-        event("retry_scheduled", 1, "5"), event("submitted", 7, "6"), event("claimed", 2, "7", "x"),
-    ])  # fmt: skip
+    told = leases_of(
+        [
+            event("enqueued", None, "0"),
+            event("claimed", 1, "1"),
+            event("heartbeat", 1, "2"),
+            event("job_registered", 1, "3"),
+            event("asked", 1, "3"),
+            event("lease_lapsed", 1, "4"),
+            event("retry_scheduled", 1, "5"),
+            event("submitted", 7, "6"),
+            event("claimed", 2, "7", "x"),
+        ]
+    )
 
     assert told == [ToldLease(1, "w", "k", "1", 1, "4", "lease_lapsed"), ToldLease(2, "x", "k", "7")]
 

@@ -75,8 +75,15 @@ def test_a_brief_full_of_html_is_text(service: Running, queue: str, visit: Visit
         headers={"idempotency-key": f"{other}-1"},
     )
     visitor = visit(service.admin)
-    paths = ("/work", f"/work/tasks/{task_id}", f"/work/tasks/{task_id}?as=json", f"/admin/tasks/{task_id}",
-             f"/admin/tasks/{other}", "/admin/tasks", "/work?resumed=%3Cscript%3E")  # fmt: skip
+    paths = (
+        "/work",
+        f"/work/tasks/{task_id}",
+        f"/work/tasks/{task_id}?as=json",
+        f"/admin/tasks/{task_id}",
+        f"/admin/tasks/{other}",
+        "/admin/tasks",
+        "/work?resumed=%3Cscript%3E",
+    )
     for path in paths:
         page = visitor.get(path)
         assert page.named("img") == []

@@ -101,21 +101,31 @@ def test_a_form_from_the_schema(service: Running, queue: str, visit: Visit) -> N
     assert "Go ahead?" in page.text
     assert "For the record" in page.text
     filled = {
-        field(page, "approve"): "true", field(page, "branch"): '"next"', field(page, "retries"): "2",
-        field(page, "checks"): ['"lint"', '"test"'], field(page, "note"): "",
-    }  # fmt: skip
+        field(page, "approve"): "true",
+        field(page, "branch"): '"next"',
+        field(page, "retries"): "2",
+        field(page, "checks"): ['"lint"', '"test"'],
+        field(page, "note"): "",
+    }
     visitor.send(path, path, **filled)
 
     assert answer(service, task_id) == {
-        "approve": True, "branch": "next", "checks": ["lint", "test"], "retries": 2,
-    }  # fmt: skip
+        "approve": True,
+        "branch": "next",
+        "checks": ["lint", "test"],
+        "retries": 2,
+    }
 
 
 @pytest.mark.parametrize(
     ("label", "value", "says"),
-    [("approve", "", "Go ahead?: needs a value"), ("branch", '"other"', "branch: not one of the choices"),
-     ("retries", "2.5", "retries: a whole number"), ("retries", "11", "input.retries")],
-)  # fmt: skip
+    [
+        ("approve", "", "Go ahead?: needs a value"),
+        ("branch", '"other"', "branch: not one of the choices"),
+        ("retries", "2.5", "retries: a whole number"),
+        ("retries", "11", "input.retries"),
+    ],
+)
 def test_a_form_filled_in_wrongly(
     service: Running, queue: str, visit: Visit, label: str, value: str, says: str
 ) -> None:
@@ -155,11 +165,11 @@ def test_lists_what_one_may_answer(service: Running, visit: Visit) -> None:
     """
     queues = [service.queue(f"rights-{name}") for name in ("a", "b")]
     tasks = {
-        (queue, kind, effect): parked(
-            service, queue, kind=kind, effect_class=effect, key=service.admin
-        )
-        for queue in queues for kind in ("k", "l") for effect in ("read", "write-internal", "write-repo")
-    }  # fmt: skip
+        (queue, kind, effect): parked(service, queue, kind=kind, effect_class=effect, key=service.admin)
+        for queue in queues
+        for kind in ("k", "l")
+        for effect in ("read", "write-internal", "write-repo")
+    }
 
     def seen(**grant: Any) -> set[tuple[str, str, str]]:
         text = visit(service.key(**grant)).get("/work").text
@@ -171,8 +181,9 @@ def test_lists_what_one_may_answer(service: Running, visit: Visit) -> None:
     assert seen(queues=[b], effect_classes=["write-internal"], kinds=["k"]) == {(b, "k", "write-internal")}
     assert seen(queues=[b], effect_classes=["write-repo"]) == set()
     assert seen(queues=[b], effect_classes=["write-repo"], scopes=["admin"]) == {
-        (b, "k", "write-repo"), (b, "l", "write-repo"),
-    }  # fmt: skip
+        (b, "k", "write-repo"),
+        (b, "l", "write-repo"),
+    }
     one = visit(service.key()).get(f"/work?queue={a}").text
     assert [tasks[q, "k", "read"][-12:] in one for q in queues] == [True, False]
 

@@ -14,13 +14,25 @@ if TYPE_CHECKING:
 
 _ATTEMPT = [
     click.option("--agent", "agent_id", required=True, metavar="AGENT", help="Who would work."),
-    click.option("--idempotency-key", required=True, metavar="KEY",
-                 help="Names this attempt: asking again under it gives the first answer."),
-    click.option("--role", "role_ids", multiple=True, metavar="ROLE",
-                 help="In this of its roles; may be repeated. Left out: in all."),
-    click.option("--lease-seconds", type=options.WHOLE_SECONDS,
-                 help="For how long, 1 to 3600. Left out: as the role says."),
-]  # fmt: skip
+    click.option(
+        "--idempotency-key",
+        required=True,
+        metavar="KEY",
+        help="Names this attempt: asking again under it gives the first answer.",
+    ),
+    click.option(
+        "--role",
+        "role_ids",
+        multiple=True,
+        metavar="ROLE",
+        help="In this of its roles; may be repeated. Left out: in all.",
+    ),
+    click.option(
+        "--lease-seconds",
+        type=options.WHOLE_SECONDS,
+        help="For how long, 1 to 3600. Left out: as the role says.",
+    ),
+]
 
 
 def _attempt(body: options.Body) -> options.Body:

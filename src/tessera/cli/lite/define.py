@@ -85,15 +85,24 @@ def role() -> None:
 @click.argument("role_id", metavar="ROLE")
 @WORKSPACE
 @NAME
-@click.option("--topic", "topic_id", metavar="TOPIC",
-              help="Its topic on a network. Left out: one of the store's own log.")  # fmt: skip
+@click.option(
+    "--topic",
+    "topic_id",
+    metavar="TOPIC",
+    help="Its topic on a network. Left out: one of the store's own log.",
+)
 @click.option(
     "--lease-seconds",
     type=options.WHOLE_SECONDS,
     help="The lease of a claim that asks for none. Left out: as before, at first the queue's.",
 )
-@click.option("--account", "accounts", multiple=True, metavar="ACCOUNT",
-              help="An account whose messages count; may be repeated. At first: our own.")  # fmt: skip
+@click.option(
+    "--account",
+    "accounts",
+    multiple=True,
+    metavar="ACCOUNT",
+    help="An account whose messages count; may be repeated. At first: our own.",
+)
 @options.prints
 @options.takes_store
 def define_role(store: Tessera, say: Any, workspace_id: str, role_id: str, name: str, **given: Any) -> None:
@@ -145,8 +154,13 @@ def agent() -> None:
 @agent.command("define")
 @click.argument("agent_id", metavar="AGENT")
 @WORKSPACE
-@click.option("--role", "role_ids", multiple=True, metavar="ROLE",
-              help="A role it has; may be repeated. Left out: those it had.")  # fmt: skip
+@click.option(
+    "--role",
+    "role_ids",
+    multiple=True,
+    metavar="ROLE",
+    help="A role it has; may be repeated. Left out: those it had.",
+)
 @click.option("--capability", "capabilities", multiple=True, metavar="NAME", help=CAPABILITIES)
 @click.option(
     "--active/--inactive", default=None, help="Whether it may claim. Left out: as before, at first it may."
@@ -180,8 +194,13 @@ def task() -> None:
 @click.option("--brief", required=True, metavar="TEXT", help="What is to be done.")
 @click.option("--input", type=options.DOCUMENT, help="What it starts from: JSON, @FILE or -.")
 @click.option("--role", "required_role_id", required=True, metavar="ROLE", help="Who may do it.")
-@click.option("--capability", "required_capabilities", multiple=True, metavar="NAME",
-              help="What that takes; may be repeated.")  # fmt: skip
+@click.option(
+    "--capability",
+    "required_capabilities",
+    multiple=True,
+    metavar="NAME",
+    help="What that takes; may be repeated.",
+)
 @click.option("--priority", type=int, help="High goes first, -1000 to 1000. Left out: 0.")
 @click.option("--depends-on", multiple=True, metavar="ID", help="Wait for this task; may be repeated.")
 @click.option("--task-id", metavar="ID", help="The task's id; one that the queue has changes nothing.")

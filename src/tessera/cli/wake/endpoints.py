@@ -21,19 +21,44 @@ HARNESSES = ["claude", "codex", "other"]
 def policy(body: common.Body) -> common.Body:
     """Add the options that every endpoint has."""
     options = [
-        click.option("--repo", "repos", multiple=True, metavar="REPO",
-                     help="A repository it serves; may be repeated. Left out: the one of this folder."),
+        click.option(
+            "--repo",
+            "repos",
+            multiple=True,
+            metavar="REPO",
+            help="A repository it serves; may be repeated. Left out: the one of this folder.",
+        ),
         click.option("--name", metavar="NAME", help="What to call it. Left out: made from where it is."),
-        click.option("--harness", type=click.Choice(HARNESSES), default="other", show_default=True,
-                     help="Which agent runs there."),
-        click.option("--ack-mode", type=click.Choice(["acknowledged", "injected"]), default="acknowledged",
-                     show_default=True, help="When a wake counts as delivered."),
-        click.option("--attempts", type=click.IntRange(1, 9), default=3, show_default=True,
-                     help="How often a wake is tried."),
-        click.option("--ack-seconds", type=WholeSeconds(min=1, max=3600), default=30, show_default=True,
-                     help="How long an acknowledgement may take; 600 suits agents with hooks."),
+        click.option(
+            "--harness",
+            type=click.Choice(HARNESSES),
+            default="other",
+            show_default=True,
+            help="Which agent runs there.",
+        ),
+        click.option(
+            "--ack-mode",
+            type=click.Choice(["acknowledged", "injected"]),
+            default="acknowledged",
+            show_default=True,
+            help="When a wake counts as delivered.",
+        ),
+        click.option(
+            "--attempts",
+            type=click.IntRange(1, 9),
+            default=3,
+            show_default=True,
+            help="How often a wake is tried.",
+        ),
+        click.option(
+            "--ack-seconds",
+            type=WholeSeconds(min=1, max=3600),
+            default=30,
+            show_default=True,
+            help="How long an acknowledgement may take; 600 suits agents with hooks.",
+        ),
         click.option("--replace", is_flag=True, help="Take the name from a live endpoint."),
-    ]  # fmt: skip
+    ]
     for option in reversed(options):
         body = option(body)
     return body
@@ -42,11 +67,14 @@ def policy(body: common.Body) -> common.Body:
 def asked(options: dict[str, Any], name: str) -> dict[str, Any]:
     """The fields of a registration that the options say."""
     return {
-        "name": options["name"] or name, "repos": list(options["repos"]) or [_own_repo()],
-        "harness": options["harness"], "delivery_ack_mode": options["ack_mode"],
-        "delivery_max_attempts": options["attempts"], "ack_timeout_s": options["ack_seconds"],
+        "name": options["name"] or name,
+        "repos": list(options["repos"]) or [_own_repo()],
+        "harness": options["harness"],
+        "delivery_ack_mode": options["ack_mode"],
+        "delivery_max_attempts": options["attempts"],
+        "ack_timeout_s": options["ack_seconds"],
         "replace": options["replace"],
-    }  # fmt: skip
+    }
 
 
 def _warn_of_unknown(repos: list[str]) -> None:

@@ -30,10 +30,18 @@ def endpoints(client: Client, say: Any, repo: str | None, everything: bool) -> N
     if not everything:
         answer["endpoints"] = [one for one in answer["endpoints"] if one["state"] in ("live", "stale")]
     rows = (
-        (one["endpoint_id"], one["name"], one["kind"], one["state"], one["live_reason"], one["activity"],
-         ", ".join(one["repos"]), one["pending"])
+        (
+            one["endpoint_id"],
+            one["name"],
+            one["kind"],
+            one["state"],
+            one["live_reason"],
+            one["activity"],
+            ", ".join(one["repos"]),
+            one["pending"],
+        )
         for one in answer["endpoints"]
-    )  # fmt: skip
+    )
     columns = "endpoint, name, kind, state, reason, agent, repositories, waiting"
     say(
         answer,
@@ -52,9 +60,14 @@ def endpoints(client: Client, say: Any, repo: str | None, everything: bool) -> N
 @common.prints
 @common.takes_socket
 def history(
-    client: Client, say: Any, target_repo: str | None, states: tuple[str, ...], after: int | None, limit: int,
+    client: Client,
+    say: Any,
+    target_repo: str | None,
+    states: tuple[str, ...],
+    after: int | None,
+    limit: int,
     oldest_first: bool,
-) -> None:  # fmt: skip
+) -> None:
     """List wakes and how their delivery stands.
 
     \b
@@ -64,16 +77,26 @@ def history(
     from tessera.wake.delay_reasons import why
 
     answer = client.call(
-        "history", target_repo=target_repo, state=list(states), after=after, limit=limit,
+        "history",
+        target_repo=target_repo,
+        state=list(states),
+        after=after,
+        limit=limit,
         order="asc" if oldest_first else "desc",
-    )  # fmt: skip
+    )
     rows = (
-        (one["seq"], one["message_id"], one["target_repo"], one["sender_repo"], one["state"],
-         f"{one['attempt_count']}/{one['max_attempts']}",
-         why(one),
-         common.moment(one["created_at"]))
+        (
+            one["seq"],
+            one["message_id"],
+            one["target_repo"],
+            one["sender_repo"],
+            one["state"],
+            f"{one['attempt_count']}/{one['max_attempts']}",
+            why(one),
+            common.moment(one["created_at"]),
+        )
         for one in answer["messages"]
-    )  # fmt: skip
+    )
     columns = "seq, wake, for, from, state, attempts, reason, admitted"
     say(answer, lambda: common.table(columns, rows, "No wakes yet.") + _legend(answer["messages"]))
 
@@ -108,8 +131,18 @@ def _shown(message: dict[str, Any]) -> str:
 
     why = ("deferred_reason", "last_failure_reason")
     told = message | {name: explained(message[name]) for name in why if message[name]}
-    shown = ("state", "endpoint_id", "sender_repo", "target_repo", "correlation_id", "deferred_reason",
-             "last_failure_reason", "ack_source", "ack_by", "ack_note")  # fmt: skip
+    shown = (
+        "state",
+        "endpoint_id",
+        "sender_repo",
+        "target_repo",
+        "correlation_id",
+        "deferred_reason",
+        "last_failure_reason",
+        "ack_source",
+        "ack_by",
+        "ack_note",
+    )
     lines = [message["message_id"]]
     lines += [f"  {name:20} {visible(str(told[name]))}" for name in shown if told[name] is not None]
     lines += [f"  attempt {one['n']}: {_attempt(one)}" for one in message["attempts"]]

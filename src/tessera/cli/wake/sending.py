@@ -14,8 +14,9 @@ if TYPE_CHECKING:
     from tessera.wake.client import Client
 
 REACHED: Final = {
-    "written": ("awaiting_ack", "injected", "acknowledged", "failed"), "acked": ("acknowledged", "failed"),
-}  # fmt: skip
+    "written": ("awaiting_ack", "injected", "acknowledged", "failed"),
+    "acked": ("acknowledged", "failed"),
+}
 LOOK_SECONDS: Final = 0.2
 
 
@@ -29,14 +30,28 @@ LOOK_SECONDS: Final = 0.2
 @click.option(
     "--wait", "wanted", type=click.Choice(list(REACHED)), help="Until it is written, or acknowledged."
 )
-@click.option("--within", type=SECONDS, default=60.0, show_default=True, metavar="SECONDS",
-              help="How long --wait waits.")  # fmt: skip
+@click.option(
+    "--within",
+    type=SECONDS,
+    default=60.0,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long --wait waits.",
+)
 @common.prints
 @common.takes_socket
 def send(
-    client: Client, say: Any, repo: str, text: str | None, file: Any, endpoint_id: str | None,
-    key: str | None, sender: str, wanted: str | None, within: float,
-) -> None:  # fmt: skip
+    client: Client,
+    say: Any,
+    repo: str,
+    text: str | None,
+    file: Any,
+    endpoint_id: str | None,
+    key: str | None,
+    sender: str,
+    wanted: str | None,
+    within: float,
+) -> None:
     """Send a wake to whoever works on a repository. Exits 1 when the wake has failed or waits for an endpoint
     that has ended, with --wait also when the time was up, and says why it has not arrived.
 
@@ -59,9 +74,15 @@ def send(
         raise click.UsageError(f"the file is {error}") from error
     try:
         answer = client.call(
-            "send", client_id="cli", idempotency_key=key or real_runtime().new_id("cli_"), sender_repo=sender,
-            target_repo=repo, body=body, endpoint_id=endpoint_id, provenance="cli",
-        )  # fmt: skip
+            "send",
+            client_id="cli",
+            idempotency_key=key or real_runtime().new_id("cli_"),
+            sender_repo=sender,
+            target_repo=repo,
+            body=body,
+            endpoint_id=endpoint_id,
+            provenance="cli",
+        )
     except (NoService, UnknownRepo) as refusal:
         if refusal.extra.get("repo", repo) == repo and (advice := _advice_for_agent(repo)):
             raise type(refusal)(advice, **refusal.extra) from refusal

@@ -27,9 +27,12 @@ def serve() -> None:
 
     logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s", stream=sys.stderr)
     code = serve_until_stopped(
-        folders.run_folder(), folders.state_folder(), gita_registry.registry_path(), real_runtime(),
+        folders.run_folder(),
+        folders.state_folder(),
+        gita_registry.registry_path(),
+        real_runtime(),
         lambda path: click.echo(f"listening on {path}"),
-    )  # fmt: skip
+    )
     raise click.exceptions.Exit(code)
 
 

@@ -56,10 +56,17 @@ NAMED = {  # a field of the message: the field of a claim that it is the commitm
     "agent": "agent_id", "idempotency_sha256": "idempotency_sha256",
 }  # fmt: skip
 NEEDED = {  # what each document has, by the name that a list of them goes under
-    "messages": ("consensus_timestamp", "message", "payer_account_id", "running_hash", "running_hash_version",
-                 "sequence_number", "topic_id"),
+    "messages": (
+        "consensus_timestamp",
+        "message",
+        "payer_account_id",
+        "running_hash",
+        "running_hash_version",
+        "sequence_number",
+        "topic_id",
+    ),
     "claims": ("claim_id", *NAMED.values(), "fencing_token", "lease_seconds", "state", "topic_id", "proof"),
-}  # fmt: skip
+}
 
 
 class Failed(Exception):

@@ -32,14 +32,17 @@ _INFO: Final = {
 }
 _SECURITY: Final = {
     "key": {
-        "type": "http", "scheme": "bearer",
+        "type": "http",
+        "scheme": "bearer",
         "description": "A key from `tessera keys issue`. It travels in this header alone.",
     },
     "edge": {
-        "type": "apiKey", "in": "header", "name": "x-edge-auth",
+        "type": "apiKey",
+        "in": "header",
+        "name": "x-edge-auth",
         "description": "The edge's secret, where the service has one: then the edge adds it to each request.",
     },
-}  # fmt: skip
+}
 
 
 @cache
@@ -89,9 +92,14 @@ def _path(route: Route, operations: Operations) -> dict[str, Any]:
 
 def _own(own: BuiltinRoutes, responses: Responses) -> dict[str, Any]:
     operation: dict[str, Any] = {
-        "operationId": own.name, "tags": [own.tag], "summary": own.title, "description": own.text,
-        "x-needs": own.needs, "security": [{}] if own.needs == "nothing" else SECURITY, "parameters": [],
-    }  # fmt: skip
+        "operationId": own.name,
+        "tags": [own.tag],
+        "summary": own.title,
+        "description": own.text,
+        "x-needs": own.needs,
+        "security": [{}] if own.needs == "nothing" else SECURITY,
+        "parameters": [],
+    }
     if own.body is not None:
         operation["requestBody"] = {"required": True, "content": _content(own.body)}
     refused = responses.refused(OF_EVERY_PATH | set(own.refusals))

@@ -80,18 +80,22 @@ class Operations:
         schema = _not_null(self._schemas.field(row.ask, field, asked=True))
         example = Examples(self._schemas.written).field(field.encode_name, schema)
         parameter = {
-            "name": name, "in": place, "description": schema.pop("description", ""), "required": required,
+            "name": name,
+            "in": place,
+            "description": schema.pop("description", ""),
+            "required": required,
             "schema": schema,
-        }  # fmt: skip
+        }
         return {**parameter, "example": example} if required else parameter
 
     def _body(self, row: Row) -> dict[str, Any]:
         if row.body == "bytes":
             media_type = OCTETS if row.header is None else "*/*"
             return {
-                "description": "The bytes, up to 16 MiB.", "required": True,
+                "description": "The bytes, up to 16 MiB.",
+                "required": True,
                 "content": {media_type: {"schema": {}}},
-            }  # fmt: skip
+            }
         elsewhere = frozenset(_named(row)) | ({row.header} if row.header is not None else set())
         schema = self._schemas.asked(row.ask, elsewhere)
         written = self._schemas.written[schema["$ref"].rsplit("/", 1)[-1]]

@@ -64,23 +64,28 @@ def problem_schema() -> Schema:
         "status": {"type": "integer", "description": "The HTTP status again."},
         "detail": {"type": "string", "description": "What was wrong, and what to do; for people."},
         "code": {
-            "type": "string", "enum": sorted(REGISTRY), "description": "What was wrong; for programs.",
+            "type": "string",
+            "enum": sorted(REGISTRY),
+            "description": "What was wrong; for programs.",
         },
         "definite": {
             "type": "boolean",
             "description": "Whether the request certainly changed nothing, so that trying again is safe.",
         },
-    }  # fmt: skip
+    }
     more = {
         "current_version": {
-            "type": ["integer", "null"], "description": "With `version_conflict`: the version that is there.",
+            "type": ["integer", "null"],
+            "description": "With `version_conflict`: the version that is there.",
         },
         "size": {"type": "integer", "description": "With `range_not_satisfiable`: how many bytes there are."},
-    }  # fmt: skip
+    }
     return {
-        "type": "object", "description": "Why a request was refused: a problem document of RFC 9457.",
-        "properties": {**texts, **more}, "required": list(texts),
-    }  # fmt: skip
+        "type": "object",
+        "description": "Why a request was refused: a problem document of RFC 9457.",
+        "properties": {**texts, **more},
+        "required": list(texts),
+    }
 
 
 class Responses:
@@ -127,9 +132,7 @@ class Responses:
                 found[HTTPStatus.OK] = {"description": before, "headers": headers(), "content": content}
         if issubclass(row.ask, Claim):
             nothing = prose(models.Empty).partition(";")[0]
-            found[HTTPStatus.NO_CONTENT] = {
-                "description": f"{nothing}.", "headers": headers("Retry-After")
-            }  # fmt: skip
+            found[HTTPStatus.NO_CONTENT] = {"description": f"{nothing}.", "headers": headers("Retry-After")}
         return found
 
     def _document(self, schema: Schema) -> dict[str, Any]:
@@ -155,12 +158,14 @@ def _bytes(row: Row) -> dict[HTTPStatus, dict[str, Any]]:
         HTTPStatus.OK: {"description": "The bytes.", "headers": headers(*names), "content": content},
         HTTPStatus.PARTIAL_CONTENT: {
             "description": "The bytes that `Range` asked for.",
-            "headers": headers(*names, "Content-Range"), "content": content,
+            "headers": headers(*names, "Content-Range"),
+            "content": content,
         },
         HTTPStatus.NOT_MODIFIED: {
-            "description": "The client has them: `If-None-Match` names them.", "headers": headers("ETag"),
+            "description": "The client has them: `If-None-Match` names them.",
+            "headers": headers("ETag"),
         },
-    }  # fmt: skip
+    }
 
 
 def _join(into: dict[str, Any], other: dict[str, Any]) -> None:

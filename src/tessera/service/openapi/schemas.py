@@ -75,10 +75,12 @@ class Schemas:
             if field.required or (not asked and field.default is not UNSET):
                 required.append(field.encode_name)
         return {
-            "type": "object", "description": prose(model), "properties": properties,
+            "type": "object",
+            "description": prose(model),
+            "properties": properties,
             **({"required": required} if required else {}),
             **({"additionalProperties": False} if config.forbid_unknown_fields else {}),
-        }  # fmt: skip
+        }
 
     def field(self, model: type[Any], field: structs.FieldInfo, asked: bool) -> Schema:
         """The schema of a model's field, with what it is for and what stands there when it is left out."""

@@ -40,9 +40,14 @@ class Admin:
         about_it: About = await self._desk.look(visit, _ABOUT, TaskRef(task_id=ask.task_id))
         task = story.view
         itself = Relative(
-            serial=story.family.serial, task_id=task.task_id, queue=task.queue, kind=task.kind,
-            state=STATE_NUMBER[task.state], parent=_parent(story), place=0,
-        )  # fmt: skip
+            serial=story.family.serial,
+            task_id=task.task_id,
+            queue=task.queue,
+            kind=task.kind,
+            state=STATE_NUMBER[task.state],
+            parent=_parent(story),
+            place=0,
+        )
         family = picture(itself, story.family.relatives, story.family.edges)
         page = {"task_id": ask.task_id, "limit": str(NOTES_SHOWN_MAX)}
         notes: models.Notes = await self._desk.look(visit, "notes", models.convert(page, models.ListNotes))
@@ -51,15 +56,27 @@ class Admin:
         )
         errors = {one.result.fencing_token: one.result.error for one in story.results if not one.result.ok}
         return await self._watch.page(
-            visit, "story.html", story=story, task=task, did=visit.fields.get("did"),
-            leases=leases_of(story.events), picture=family, title=about_it.title, goes_on=about_it.goes_on,
-            costs=about_it.costs, told_progress=about_it.progress, ends=ENDS, errors=errors,
+            visit,
+            "story.html",
+            story=story,
+            task=task,
+            did=visit.fields.get("did"),
+            leases=leases_of(story.events),
+            picture=family,
+            title=about_it.title,
+            goes_on=about_it.goes_on,
+            costs=about_it.costs,
+            told_progress=about_it.progress,
+            ends=ENDS,
+            errors=errors,
             died_downstream=about_it.died_downstream,
-            notes=notes.notes, questions=asked.questions, since=ask.since,
+            notes=notes.notes,
+            questions=asked.questions,
+            since=ask.since,
             now=rfc3339(self._desk.runtime.now_us()),
             told=self._changes.told(visit, visit.fields.get("change")),
             this=path_of("admin", "tasks", task.task_id),
-        )  # fmt: skip
+        )
 
     async def note(self, visit: Visit) -> Answer:
         """Leave a note for whoever works on the task next."""
@@ -76,9 +93,14 @@ class Admin:
         now: models.Counts = await self._desk.look(visit, "counts", models.AskCounts())
         following = None if found.next is None else path_of("admin", "keys", after=found.next)
         return await self._watch.page(
-            visit, "keys.html", keys=found.keys, now=now.as_of, following=following,
-            back=path_of(after=after).removeprefix("/"), did=visit.fields.get("did"),
-        )  # fmt: skip
+            visit,
+            "keys.html",
+            keys=found.keys,
+            now=now.as_of,
+            following=following,
+            back=path_of(after=after).removeprefix("/"),
+            did=visit.fields.get("did"),
+        )
 
     async def cancel(self, visit: Visit) -> Answer:
         """End a task and all under it."""

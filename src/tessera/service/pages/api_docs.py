@@ -122,12 +122,19 @@ def _operation(path: str, method: str, operation: dict[str, Any]) -> Operation:
         fields += _fields(schema, "body") if "properties" in schema else [_bytes(media_type, operation)]
     told = [_told(status, _followed(answer)) for status, answer in operation["responses"].items()]
     return Operation(
-        operation["operationId"], method.upper(), path, operation["summary"], operation["description"],
-        operation["x-needs"], operation.get("x-command"), fields,
+        operation["operationId"],
+        method.upper(),
+        path,
+        operation["summary"],
+        operation["description"],
+        operation["x-needs"],
+        operation.get("x-command"),
+        fields,
         [one for one in told if int(one.status) < HTTPStatus.BAD_REQUEST],
         [one for one in told if int(one.status) >= HTTPStatus.BAD_REQUEST],
-        curl(path, method, operation), _example(operation),
-    )  # fmt: skip
+        curl(path, method, operation),
+        _example(operation),
+    )
 
 
 def _bytes(media_type: str, operation: dict[str, Any]) -> Field:
@@ -147,10 +154,13 @@ def _told(status: str, answer: dict[str, Any]) -> Told:
     content = answer.get("content", {})
     models = [model for one in content.values() if (model := _model(one["schema"])) is not None]
     return Told(
-        status, answer["description"], models[0] if models else None, list(content),
+        status,
+        answer["description"],
+        models[0] if models else None,
+        list(content),
         [name for name in answer.get("headers", {}) if name != "X-Request-Id"],
         sorted({code for one in content.values() for code in one.get("examples", {})}),
-    )  # fmt: skip
+    )
 
 
 def _example(operation: dict[str, Any]) -> str:

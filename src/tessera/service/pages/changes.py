@@ -86,9 +86,7 @@ class Changes:
             _note(progress, answer.change_id, len(answer.requeued), answer.passed_over)
         progress.warnings += (bulk.result().warnings or {}).values()
 
-    async def cancel(
-        self, visit: Visit, which: models.TaskFilter | Sequence[str], reason: str
-    ) -> Progress:  # fmt: skip
+    async def cancel(self, visit: Visit, which: models.TaskFilter | Sequence[str], reason: str) -> Progress:
         """Cancel tasks that are named, or all that a filter means and that have not ended."""
 
         async def act(progress: Progress, some: list[str]) -> None:
@@ -110,7 +108,7 @@ class Changes:
 
     async def edit(
         self, visit: Visit, which: models.TaskFilter | Sequence[str], terms: Mapping[str, object]
-    ) -> Progress:  # fmt: skip
+    ) -> Progress:
         """Give tasks other terms that are named, or all that a filter means and that wait for their turn."""
 
         async def act(progress: Progress, some: list[str]) -> None:
@@ -146,9 +144,12 @@ class Changes:
         return await self._start(visit, "undo", self._parts(visit, change_id), act)
 
     async def _start(
-        self, visit: Visit, verb: str, batches: AsyncIterator[list[str]],
+        self,
+        visit: Visit,
+        verb: str,
+        batches: AsyncIterator[list[str]],
         act: Callable[[Progress, list[str]], Coroutine[Any, Any, None]],
-    ) -> Progress:  # fmt: skip
+    ) -> Progress:
         self._last += 1
         now_us = self._desk.runtime.now_us()
         progress = Progress(self._last, verb, visit.caller.key_id, now_us)
@@ -175,9 +176,13 @@ class Changes:
         return progress
 
     async def _each(
-        self, visit: Visit, which: models.TaskFilter | Sequence[str], states: Sequence[str], *,
+        self,
+        visit: Visit,
+        which: models.TaskFilter | Sequence[str],
+        states: Sequence[str],
+        *,
         unresolved: bool = False,
-    ) -> AsyncIterator[list[str]]:  # fmt: skip
+    ) -> AsyncIterator[list[str]]:
         """The ids of the tasks that are meant, as many at a time as a transaction takes; `unresolved` leaves
         out those that a filter means though they need nobody. All are known before the first is changed: its
         end may start others, which no filter finds then.

@@ -32,7 +32,7 @@ class LimitPages:
         following = None if found.next is None else path_of(*path, after=found.next)
         return await self._watch.page(
             visit, "limits.html", found=found, following=following, this=path_of(*path)
-        )  # fmt: skip
+        )
 
     async def define(self, visit: Visit) -> Answer:
         """Limit what the form names; without a number, limit it no more."""

@@ -34,9 +34,13 @@ class Overview:
             state: sum(getattr(queue, state) for queue in trouble.health.queues.values()) for state in STATES
         }
         return await self._watch.page(
-            visit, "overview.html", sums=sums, latest=self._changes.latest(visit),
-            told=self._changes.told(visit, visit.fields.get("change")), now=trouble.as_of,
-        )  # fmt: skip
+            visit,
+            "overview.html",
+            sums=sums,
+            latest=self._changes.latest(visit),
+            told=self._changes.told(visit, visit.fields.get("change")),
+            now=trouble.as_of,
+        )
 
     async def workers(self, visit: Visit) -> Answer:
         """Who works on what."""
@@ -44,10 +48,13 @@ class Overview:
         ask = models.convert(visit.fields, models.AskWorkers)
         found: models.Workers = await self._desk.look(visit, "workers", ask)
         return await self._watch.page(
-            visit, "workers.html", found=found, now=rfc3339(self._desk.runtime.now_us()),
+            visit,
+            "workers.html",
+            found=found,
+            now=rfc3339(self._desk.runtime.now_us()),
             working=[worker for worker in found.workers if worker.tasks],
             silent=[worker for worker in found.workers if not worker.tasks],
-        )  # fmt: skip
+        )
 
     async def queues(self, visit: Visit) -> Answer:
         """Every queue that the key covers, those with failures first."""

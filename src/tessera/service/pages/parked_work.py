@@ -38,10 +38,14 @@ class Work:
         queue = visit.fields.get("queue") or None
         found: page_queries.ParkedTasks = await self._desk.look(visit, _PARKED, page_queries.AskParked(queue))
         return await self._watch.page(
-            visit, "work.html", found=found, queue=queue, resumed=visit.fields.get("resumed"),
+            visit,
+            "work.html",
+            found=found,
+            queue=queue,
+            resumed=visit.fields.get("resumed"),
             aside=await self._watch.aside(visit, queue),
             now=rfc3339(self._desk.runtime.now_us()),
-        )  # fmt: skip
+        )
 
     async def task(self, visit: Visit) -> Answer:
         """One of them, with the form for its answer."""
@@ -93,10 +97,17 @@ class Work:
         if mode not in _MODES or (mode == "fields" and fields is None):
             mode = "fields" if fields else "text" if bytes(question.answer_schema) == NULL else "json"
         return await self._watch.page(
-            visit, "question.html", HTTPStatus.OK if wrong is None else HTTPStatus.BAD_REQUEST,
-            question=question, fields=fields or [], mode=mode, wrong=wrong, given=visit.form,
-            said=visit.told("input"), now=rfc3339(self._desk.runtime.now_us()),
-        )  # fmt: skip
+            visit,
+            "question.html",
+            HTTPStatus.OK if wrong is None else HTTPStatus.BAD_REQUEST,
+            question=question,
+            fields=fields or [],
+            mode=mode,
+            wrong=wrong,
+            given=visit.form,
+            said=visit.told("input"),
+            now=rfc3339(self._desk.runtime.now_us()),
+        )
 
     async def _input(self, visit: Visit, mode: str) -> bytes:
         """The input as JSON, from the fields, the text or the JSON of the form."""
@@ -119,9 +130,18 @@ class Work:
         status = HTTPStatus.OK if wrong is None else HTTPStatus.BAD_REQUEST
         left = None if found.due is None else seconds_between(found.due, found.now)
         return await self._watch.page(
-            visit, "parked.html", status, found=found, task=found.view, fields=fields or [],
-            mode=mode, wrong=wrong, left=left, given=visit.form, said=visit.told("input"),
-        )  # fmt: skip
+            visit,
+            "parked.html",
+            status,
+            found=found,
+            task=found.view,
+            fields=fields or [],
+            mode=mode,
+            wrong=wrong,
+            left=left,
+            given=visit.form,
+            said=visit.told("input"),
+        )
 
 
 def _given(visit: Visit, mode: str, fields: list[schema_form.Field] | None) -> bytes:

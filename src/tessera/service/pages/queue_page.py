@@ -30,10 +30,16 @@ class QueuePage:
         notes: list[models.Note] = await self._desk.look(visit, _NOTES, ask)
         trouble = await self._watch.trouble(visit, anew=True)
         return await self._watch.page(
-            visit, "queue.html", name=ask.queue, queue=trouble.health.queues[ask.queue],
-            is_paused=ask.queue in trouble.paused, instructions=told.instructions, notes=notes,
-            this=path_of("admin", "queues", ask.queue), now=rfc3339(self._desk.runtime.now_us()),
-        )  # fmt: skip
+            visit,
+            "queue.html",
+            name=ask.queue,
+            queue=trouble.health.queues[ask.queue],
+            is_paused=ask.queue in trouble.paused,
+            instructions=told.instructions,
+            notes=notes,
+            this=path_of("admin", "queues", ask.queue),
+            now=rfc3339(self._desk.runtime.now_us()),
+        )
 
     async def note(self, visit: Visit) -> Answer:
         """Leave a note for everybody who works on the queue."""

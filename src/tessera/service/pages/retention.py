@@ -27,9 +27,14 @@ class RetentionPage:
         if asked:
             tried = await self._desk.look(visit, "expired", models.convert(asked, models.AskExpired))
         return await self._watch.page(
-            visit, "retention.html", kept=kept, tried=tried, sorts=SORTS, given=asked,
+            visit,
+            "retention.html",
+            kept=kept,
+            tried=tried,
+            sorts=SORTS,
+            given=asked,
             did=visit.fields.get("did"),
-        )  # fmt: skip
+        )
 
     async def set(self, visit: Visit) -> Answer:
         """Set the term that was tried."""

@@ -35,9 +35,12 @@ class SchedulePages:
         rows = [(one, described(one), msgspec.json.decode(one.task)) for one in found.schedules]
         following = None if found.next is None else path_of("admin", "schedules", after=found.next)
         return await self._watch.page(
-            visit, "schedules.html", rows=rows, following=following,
+            visit,
+            "schedules.html",
+            rows=rows,
+            following=following,
             now=rfc3339(self._desk.runtime.now_us()),
-        )  # fmt: skip
+        )
 
     async def define(self, visit: Visit) -> Answer:
         """Make the schedule of the form."""

@@ -29,9 +29,11 @@ _FILTERS: Final = (
     "min_priority", "max_priority",
 )  # fmt: skip
 SORTS: Final = {
-    "newest": "newest first", "oldest": "oldest first", "changed": "last changed first",
+    "newest": "newest first",
+    "oldest": "oldest first",
+    "changed": "last changed first",
     "priority": "highest priority first",
-}  # fmt: skip
+}
 SCANS_MAX: Final = 10  # of 10,000 tasks each. An open page repeats its search every few seconds.
 _HERE: Final = "/admin/tasks"
 _PLACE: Final = re.compile(r"/admin(?:/tasks(?:/[A-Za-z0-9_.:%-]+)?)?\Z")  # where buttons for changes stand
@@ -68,14 +70,24 @@ class Tasks:
         here = {name: value for name, value in given.items() if name != "change"}
         older = None if found.next is None else path_of("admin", "tasks", **{**here, "after": found.next})
         return await self._watch.page(
-            visit, "tasks.html", status, found=found, total=total, changeable=changeable, given=given,
-            wrong=wrong, now=found.as_of,
-            this=path_of("admin", "tasks", **here), spans=SPANS, effects=EFFECT_CLASSES, sorts=SORTS,
+            visit,
+            "tasks.html",
+            status,
+            found=found,
+            total=total,
+            changeable=changeable,
+            given=given,
+            wrong=wrong,
+            now=found.as_of,
+            this=path_of("admin", "tasks", **here),
+            spans=SPANS,
+            effects=EFFECT_CLASSES,
+            sorts=SORTS,
             told=self._changes.told(visit, given.get("change")),
             shown=[name for name in here if name not in ("text", "after", "state", "sort")],
             others={name: value for name, value in here.items() if name not in ("state", "after")},
             following=older,
-        )  # fmt: skip
+        )
 
     async def _find(self, visit: Visit, ask: models.FindTasks) -> tuple[models.FoundTasks, int]:
         """Search until the page is full. Returns it with the number of scans that this took."""

@@ -43,18 +43,36 @@ def static(name: str) -> bytes:
 @cache
 def _environment() -> Environment:
     environment = Environment(
-        loader=FileSystemLoader(HERE / "templates"), autoescape=True, undefined=StrictUndefined,
-        trim_blocks=True, lstrip_blocks=True, auto_reload=False,
-    )  # fmt: skip
+        loader=FileSystemLoader(HERE / "templates"),
+        autoescape=True,
+        undefined=StrictUndefined,
+        trim_blocks=True,
+        lstrip_blocks=True,
+        auto_reload=False,
+    )
     environment.filters.update(
-        duration=duration, instant=rfc3339, text=text, document=document, short=short,
-        compact=compact, plain=plain, marked=marked, ago=ago, lasted=lasted, number=number, money=money,
+        duration=duration,
+        instant=rfc3339,
+        text=text,
+        document=document,
+        short=short,
+        compact=compact,
+        plain=plain,
+        marked=marked,
+        ago=ago,
+        lasted=lasted,
+        number=number,
+        money=money,
         telling=telling_line,
-    )  # fmt: skip
+    )
     environment.globals.update(
-        version=VERSION, marks=_MARKS, states=STATES, path_of=path_of, between=seconds_between,
+        version=VERSION,
+        marks=_MARKS,
+        states=STATES,
+        path_of=path_of,
+        between=seconds_between,
         asset=lambda name: f"/pages/{name}?v={hashlib.sha256(static(name)).hexdigest()[:12]}",
-    )  # fmt: skip
+    )
     return environment
 
 

@@ -76,9 +76,7 @@ class Watch:
         """Look anew the next time: the visitor has changed something."""
         self._known.pop(visit.caller.key_id, None)
 
-    async def page(
-        self, visit: Visit, template: str, status: int = HTTPStatus.OK, **words: Any
-    ) -> Answer:  # fmt: skip
+    async def page(self, visit: Visit, template: str, status: int = HTTPStatus.OK, **words: Any) -> Answer:
         """A page whose frame says how much needs somebody."""
         signs = await self.trouble(visit)
         return await drawn(self._desk, visit, template, status, signs=signs, **words)
@@ -129,11 +127,9 @@ class Watch:
             still=sorted(still, key=lambda queue: -queue.seconds),
             paused=paused,
             silent=[worker for worker in workers.workers if worker.lapsed_at and not worker.tasks],
-            health=models.Health(
-                health.db_ok, health.version, health.time, health.reaper_last_run, covered
-            ),
+            health=models.Health(health.db_ok, health.version, health.time, health.reaper_last_run, covered),
             as_of=failures.as_of,
-        )  # fmt: skip
+        )
 
 
 def with_dead_left(

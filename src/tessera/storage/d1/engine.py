@@ -24,8 +24,13 @@ from tessera.storage.port import Answer, News, NotThereYet, Verb
 from tessera.storage.verb_jobs import Job, answer, resolve
 
 # Verbs that stand in a line of their own: nobody's lease lapses because many claim.
-_LINES: Final = {"claim": "claiming", "claim_batch": "claiming", "heartbeat": "holding", "submit": "holding",
-                 "submit_batch": "holding"}  # fmt: skip
+_LINES: Final = {
+    "claim": "claiming",
+    "claim_batch": "claiming",
+    "heartbeat": "holding",
+    "submit": "holding",
+    "submit_batch": "holding",
+}
 
 Answered = Callable[[list[Job]], None]
 

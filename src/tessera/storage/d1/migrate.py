@@ -90,8 +90,9 @@ def look_at_schema(database: Database) -> Found:
         if database.ask([Asked(_TABLES)]).rows[0]:
             raise Unavailable(
                 "this D1 database holds other tables, but no Tessera store: make one for the store alone",
-                definite=True, inside=database.shown,
-            ) from refused  # fmt: skip
+                definite=True,
+                inside=database.shown,
+            ) from refused
         return Found(None, is_part=False)
     return Found(version, bool(part))
 

@@ -145,10 +145,16 @@ def _claims(database: Database, asks: Sequence[tuple[Caller, Claim]]) -> Iterato
             among = [
                 numbers[name] for name in dict.fromkeys((one.queue, *(one.queues or ()))) if name in numbers
             ]
-            yield Read("tasks_claimed_under", _bound(
-                database, "tasks_claimed_under", claim_key=one.idempotency_key, key_id=who.key_id,
-                queues=json_text(among),
-            ))  # fmt: skip
+            yield Read(
+                "tasks_claimed_under",
+                _bound(
+                    database,
+                    "tasks_claimed_under",
+                    claim_key=one.idempotency_key,
+                    key_id=who.key_id,
+                    queues=json_text(among),
+                ),
+            )
     try:
         kinds, effects = (None if one is None else json_text(one) for one in grants.may_claim(caller, ask))
     except TesseraError:
@@ -166,9 +172,10 @@ def _claims(database: Database, asks: Sequence[tuple[Caller, Claim]]) -> Iterato
         if kinds is None and effects is None:
             first = Read("next_ready", _bound(database, "next_ready", queue=queue.queue, limit=limit))
         else:
-            matching = Read("lanes_matching", _bound(
-                database, "lanes_matching", queue=queue.queue, kinds=kinds, effects=effects
-            ))  # fmt: skip
+            matching = Read(
+                "lanes_matching",
+                _bound(database, "lanes_matching", queue=queue.queue, kinds=kinds, effects=effects),
+            )
             yield matching
             lanes = Of(matching, "value")
             first = Read(
@@ -188,9 +195,7 @@ def _limited(database: Database, queue: int, kinds: str | None, effects: str | N
         _bound(database, "lanes_matching", queue=queue, kinds=kinds, effects=effects),
     )
     yield from (matching, Read("limits_of", (queue,)), Read("queue_states", (queue,)))
-    yield Read(
-        "next_grouped", _bound(database, "next_grouped", queue=queue, lanes=Of(matching, "value"))
-    )  # fmt: skip
+    yield Read("next_grouped", _bound(database, "next_grouped", queue=queue, lanes=Of(matching, "value")))
 
 
 def _bound(database: Database, name: str, /, **params: object) -> tuple[object, ...]:

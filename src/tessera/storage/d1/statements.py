@@ -145,10 +145,13 @@ def shown(column: str) -> str:
 def taken(columns: Sequence[str], row: Sequence[Any]) -> tuple[Any, ...]:
     """A row of a table, whose columns were asked for so."""
     return tuple(
-        b64decode(value["base64"]) if isinstance(value, dict)
-        else int(value) if value is not None and is_wide(column) else value
+        b64decode(value["base64"])
+        if isinstance(value, dict)
+        else int(value)
+        if value is not None and is_wide(column)
+        else value
         for column, value in zip(columns, row, strict=True)
-    )  # fmt: skip
+    )
 
 
 class Prepared:

@@ -84,11 +84,13 @@ class _End:
 
     def _identity(self) -> str:
         """Which store is here, and how far it has come."""
-        return json_text([
-            self._one("select value from meta where name = 'store_id'"),
-            self._one("select max(seq) as seq from events"),
-            self._one("select value from meta where name = 'last_instant'"),
-        ])  # fmt: skip
+        return json_text(
+            [
+                self._one("select value from meta where name = 'store_id'"),
+                self._one("select max(seq) as seq from events"),
+                self._one("select value from meta where name = 'last_instant'"),
+            ]
+        )
 
     def _one(self, question: str, *given: object) -> Any:
         rows = self._database.ask([spelled(question, given)]).rows[0]

@@ -114,9 +114,12 @@ class Worker:
             raise TooLarge(f"it needs a request of {len(body):,} bytes; the limit is {REQUEST_BYTES_MAX:,}")
         try:
             request = httpx.Request(
-                "POST", self._address.url, headers=self._headers, content=body,
+                "POST",
+                self._address.url,
+                headers=self._headers,
+                content=body,
                 extensions={"timeout": _TIMEOUT.as_dict()},
-            )  # fmt: skip
+            )
             got = self._http.handle_request(request)
             got.read()
         except _BEFORE_SENDING as error:

@@ -77,9 +77,7 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         self._place = ""
         self.add_notice_handler(self._note)
 
-    def wait(
-        self, gen: PQGen[RV], interval: float = _LOOK_SECONDS, timeout: float | None = None
-    ) -> RV:  # fmt: skip
+    def wait(self, gen: PQGen[RV], interval: float = _LOOK_SECONDS, timeout: float | None = None) -> RV:
         return super().wait(_watched(gen, interval, self), interval, timeout)
 
     def is_set_up(self, dsn: Dsn, process: int) -> None:
@@ -90,9 +88,12 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         self.when_silent = self.refuse_dead
         self._took_writes = not self._refuses_writes()
         self._place = make_conninfo(
-            dsn.conninfo, host=self.info.host, hostaddr=self.info.hostaddr, port=self.info.port,
+            dsn.conninfo,
+            host=self.info.host,
+            hostaddr=self.info.hostaddr,
+            port=self.info.port,
             target_session_attrs="any",
-        )  # fmt: skip
+        )
 
     def refuse_dead(self, seconds: float) -> None:
         """Every ten seconds, raise if the server does not greet a new connection either: then it stands

@@ -62,9 +62,15 @@ class PostgresTransaction(PendingTransaction):
         super().count(queue, came_from, goes_to, tasks)
 
     def event(
-        self, type_name: str, queue: int | None = None, task_id: str | None = None, worker: str | None = None,
-        fencing_token: int | None = None, key_id: str | None = None, data: str | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        type_name: str,
+        queue: int | None = None,
+        task_id: str | None = None,
+        worker: str | None = None,
+        fencing_token: int | None = None,
+        key_id: str | None = None,
+        data: str | None = None,
+    ) -> None:
         self._writer.missing.abort_if_any()
         super().event(type_name, queue, task_id, worker, fencing_token, key_id, data)
 

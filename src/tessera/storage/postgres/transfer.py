@@ -102,11 +102,13 @@ class _End:
 
     def _identity(self) -> str:
         """Which store is here, and how far it has come."""
-        return json_text([
-            self._ask("select words from meta where name = 'store_id'"),
-            self._ask("select max(seq) from events"),
-            self._ask("select value from meta where name = 'last_instant'"),
-        ])  # fmt: skip
+        return json_text(
+            [
+                self._ask("select words from meta where name = 'store_id'"),
+                self._ask("select max(seq) from events"),
+                self._ask("select value from meta where name = 'last_instant'"),
+            ]
+        )
 
     def _ask(self, question: str, *given: object) -> Any:
         row = self.connection.execute(question.encode(), given).fetchone()
@@ -170,9 +172,12 @@ class PostgresTarget(_End):
                 if self._ask(f"select exists (select from {table.name}{new})"):
                     raise InvalidRequest(
                         "the database holds a store already: "
-                        + ("this one, whole; the move is complete" if identity == self._identity()
-                           else "name an empty database")
-                    )  # fmt: skip
+                        + (
+                            "this one, whole; the move is complete"
+                            if identity == self._identity()
+                            else "name an empty database"
+                        )
+                    )
 
     def clear(self) -> None:
         names = ", ".join([*(_kept_in(table) for table in tables() if table.name not in WHOLE), *DERIVED])

@@ -157,9 +157,7 @@ class Writer(Batching):
         statement = self.prepared(name)
         return self.ask(statement, statement.bind(params))
 
-    def _read_clock(
-        self, locking: Sequence[Asked], not_before: int = 0, reads: Sequence[Read] = ()
-    ) -> None:  # fmt: skip
+    def _read_clock(self, locking: Sequence[Asked], not_before: int = 0, reads: Sequence[Read] = ()) -> None:
         """Read the clock once the locks are held, and with it what verbs are about to read."""
         asked = self._ask("opening", scripted=self.database.clock.scripted())
         read = [self._ask(name, **params) for name, params in reads]

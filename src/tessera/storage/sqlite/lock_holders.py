@@ -62,9 +62,13 @@ def holders(path: str) -> Holders:
             if any(byte in held for byte in _READER_BYTES):
                 reading.add(pid)
     return Holders(
-        True, frozenset(present), frozenset(reading), frozenset(writing),
-        unnamed=bool(names) and not present, other_name=bool(names - {name_byte(path)}),
-    )  # fmt: skip
+        True,
+        frozenset(present),
+        frozenset(reading),
+        frozenset(writing),
+        unnamed=bool(names) and not present,
+        other_name=bool(names - {name_byte(path)}),
+    )
 
 
 def held_by_others(path: str) -> bool:

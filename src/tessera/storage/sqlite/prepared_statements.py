@@ -117,9 +117,13 @@ class PreparedStatements(dict[str, Prepared]):
     """
 
     def __init__(
-        self, connection: apsw.Connection, cursor: apsw.Cursor, statements: Mapping[str, Statement], *,
+        self,
+        connection: apsw.Connection,
+        cursor: apsw.Cursor,
+        statements: Mapping[str, Statement],
+        *,
         remember: bool,
-    ) -> None:  # fmt: skip
+    ) -> None:
         super().__init__()
         self._connection = connection
         self._cursor = cursor
@@ -137,9 +141,12 @@ class PreparedStatements(dict[str, Prepared]):
 
 
 def prepare(
-    connection: apsw.Connection, cursor: apsw.Cursor, *, remember: bool,
+    connection: apsw.Connection,
+    cursor: apsw.Cursor,
+    *,
+    remember: bool,
     statements: Mapping[str, Statement] | None = None,
-) -> PreparedStatements:  # fmt: skip
+) -> PreparedStatements:
     """The statements of a catalogue, by default the store's, for a connection. One that does not see every
     write must not remember. Tests hold that each statement fits the schema and its row.
     """

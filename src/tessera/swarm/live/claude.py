@@ -43,9 +43,16 @@ class Claude:
         tools = setup.scratch / "tools.json"
         tools.write_text(json.dumps({"mcpServers": {TOOL_SERVER: server}}))
         return [
-            "claude", "--settings", json.dumps(settings), "--mcp-config", str(tools),
-            "--permission-mode", setup.mode or "default", "--append-system-prompt", GREETING,
-        ], {}  # fmt: skip
+            "claude",
+            "--settings",
+            json.dumps(settings),
+            "--mcp-config",
+            str(tools),
+            "--permission-mode",
+            setup.mode or "default",
+            "--append-system-prompt",
+            GREETING,
+        ], {}
 
     def read(self, session: Session, terminal: Terminal, activity: Activity) -> None:
         """The transcripts of agents that it has started count for tokens alone."""

@@ -31,17 +31,23 @@ class Codex:
         """With the tools, and a first message: before one it takes no wakes."""
         setup = self._setup
         server = {
-            "command": setup.tools[0], "args": setup.tools[1:], "env_vars": list(setup.tools_env),
+            "command": setup.tools[0],
+            "args": setup.tools[1:],
+            "env_vars": list(setup.tools_env),
             "default_tools_approval_mode": "approve",
-        }  # fmt: skip
+        }
         table = ", ".join(
             f"{name} = {json.dumps(value, ensure_ascii=False)}" for name, value in server.items()
         )
         return [
-            "codex", "--no-daemon", "--sandbox", setup.mode or "workspace-write",
-            "--config", f"mcp_servers.{TOOL_SERVER}={{{table}}}",
+            "codex",
+            "--no-daemon",
+            "--sandbox",
+            setup.mode or "workspace-write",
+            "--config",
+            f"mcp_servers.{TOOL_SERVER}={{{table}}}",
             f"{GREETING} For now, only say that you are ready.",
-        ], dict(setup.tools_env)  # fmt: skip
+        ], dict(setup.tools_env)
 
     def read(self, session: Session, terminal: Terminal, activity: Activity) -> None:
         """A conversation without a transcript waits for a first message from a person."""

@@ -50,10 +50,11 @@ class LiveTask:
         """What the session has used since it got the task."""
         now = self._session.activity
         return AgentRun(
-            self._session.conversation, now.model or self._settings.name,
+            self._session.conversation,
+            now.model or self._settings.name,
             usage=dict(now.tokens - self._tokens_before),
             cost_usd=None if now.usd is None else round(now.usd - self._usd_before, 9),
-        )  # fmt: skip
+        )
 
     async def begin(self, prompt: str) -> bool:
         """Wake the session with the task. Whether it may have it."""

@@ -51,10 +51,13 @@ class Terminal:
         self.socket.unlink(missing_ok=True)
         leash = Leash()
         server = subprocess.Popen(  # noqa: S603
-            ["tmux", "-u", "-D", "-S", str(self.socket), "-f", str(settings)], cwd=cwd,  # noqa: S607
-            env=outside_of_tmux(env), stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
+            ["tmux", "-u", "-D", "-S", str(self.socket), "-f", str(settings)],  # noqa: S607
+            cwd=cwd,
+            env=outside_of_tmux(env),
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
             start_new_session=True,
-        )  # fmt: skip
+        )
         self._running = server, leash
         leash.hold(server.pid)
         while server.poll() is None and not self._tmux("show-options", "-s", "escape-time"):
@@ -99,9 +102,13 @@ class Terminal:
     def _tmux(self, *words: str) -> str:
         """What a command prints; nothing if the server is not there."""
         return subprocess.run(  # noqa: S603
-            ["tmux", "-u", "-N", "-S", str(self.socket), *words], stdin=subprocess.DEVNULL,  # noqa: S607
-            capture_output=True, text=True, errors="replace", check=False,
-        ).stdout.strip()  # fmt: skip
+            ["tmux", "-u", "-N", "-S", str(self.socket), *words],  # noqa: S607
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            check=False,
+        ).stdout.strip()
 
 
 def outside_of_tmux(env: Mapping[str, str]) -> dict[str, str]:

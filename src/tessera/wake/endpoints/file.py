@@ -46,9 +46,12 @@ class FileEndpoint:
         """Append the whole text in one go."""
         message = delivery.message
         text = frame(
-            message.message_id, message.sender_repo, message.body, delivery=message.total_attempts,
+            message.message_id,
+            message.sender_repo,
+            message.body,
+            delivery=message.total_attempts,
             repeat=delivery.written_before,
-        )  # fmt: skip
+        )
         if not await gate.typing() or gate.late():
             return Result(states.NOT_READY, "lease_lost")
         try:

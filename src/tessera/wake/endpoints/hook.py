@@ -76,10 +76,16 @@ class HookEndpoint:
         stdin = None if any("{text}" in word for word in self._target.command) else text.encode()
         try:
             ran = subprocess.run(  # noqa: S603 - the command that the user registered
-                words, input=stdin, stdin=subprocess.DEVNULL if stdin is None else None,
-                stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, timeout=HOOK_SECONDS_MAX,
-                cwd=self._target.cwd, env=os.environ | self._target.environment, check=False,
-            )  # fmt: skip
+                words,
+                input=stdin,
+                stdin=subprocess.DEVNULL if stdin is None else None,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.PIPE,
+                timeout=HOOK_SECONDS_MAX,
+                cwd=self._target.cwd,
+                env=os.environ | self._target.environment,
+                check=False,
+            )
         except subprocess.TimeoutExpired:
             return "command_timeout"
         except OSError as error:

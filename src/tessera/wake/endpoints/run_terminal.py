@@ -84,13 +84,20 @@ class PtyEndpoint:
         if not await gate.typing() or gate.late():
             return Result(states.NOT_READY, "lease_lost")
         text = frame(
-            message.message_id, message.sender_repo, message.body, delivery=message.total_attempts,
+            message.message_id,
+            message.sender_repo,
+            message.body,
+            delivery=message.total_attempts,
             repeat=delivery.written_before,
-        )  # fmt: skip
+        )
         question = {
-            "event": "inject", "message_id": message.message_id, "lease_id": delivery.lease_id,
-            "attempt": message.total_attempts, "text": text, "within_ms": min(LEASE_MS, WRITE_US // 1_000),
-        }  # fmt: skip
+            "event": "inject",
+            "message_id": message.message_id,
+            "lease_id": delivery.lease_id,
+            "attempt": message.total_attempts,
+            "text": text,
+            "within_ms": min(LEASE_MS, WRITE_US // 1_000),
+        }
         try:
             said = await line.ask(delivery.lease_id, question, WRITE_SECONDS)
         except (TimeoutError, ConnectionError) as error:

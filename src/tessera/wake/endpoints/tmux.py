@@ -79,9 +79,12 @@ def run_tmux(socket: str, *words: str, given: bytes | None = None) -> str:
     """One call of tmux on the server of a socket; raises Gone when there is no server or no pane."""
     called = subprocess.run(  # noqa: S603 - tmux with our own words
         ["tmux", "-u", "-S", socket, *words],  # noqa: S607
-        input=given, capture_output=True, timeout=TMUX_SECONDS_MAX, check=False,
+        input=given,
+        capture_output=True,
+        timeout=TMUX_SECONDS_MAX,
+        check=False,
         env={**os.environ, "LC_ALL": "C.UTF-8"},
-    )  # fmt: skip
+    )
     if called.returncode != 0:
         raise Gone(called.stderr.decode(errors="replace").strip()[:160] or "tmux refused")
     return called.stdout.decode("utf-8", errors="replace")
@@ -90,9 +93,24 @@ def run_tmux(socket: str, *words: str, given: bytes | None = None) -> str:
 def look(socket: str, pane: str) -> Seen:
     """The pane and its screen, in one call."""
     out = run_tmux(
-        socket, "list-clients", "-F", _CLIENT, ";", "display-message", "-p", "-t", pane, _SEEN, ";",
-        "capture-pane", "-p", "-e", "-N", "-t", pane,
-    ).split("\n")  # fmt: skip
+        socket,
+        "list-clients",
+        "-F",
+        _CLIENT,
+        ";",
+        "display-message",
+        "-p",
+        "-t",
+        pane,
+        _SEEN,
+        ";",
+        "capture-pane",
+        "-p",
+        "-e",
+        "-N",
+        "-t",
+        pane,
+    ).split("\n")
     clients = []
     while out and out[0].startswith("client "):
         clients.append(out.pop(0).split(" ")[1:])
@@ -103,13 +121,18 @@ def look(socket: str, pane: str) -> Seen:
     remote = any(control == "1" and session == fields[12] for _, control, session, _ in clients)
     cursor = (int(fields[9]), int(fields[10])) if fields[8] == "1" else None
     return Seen(
-        ids=(fields[1], fields[2], fields[3], fields[4]), dead=fields[5] == "1", in_mode=fields[6] != "0",
-        input_off=fields[7] == "1", terminal=fields[13], cursor=(fields[8], fields[9], fields[10]),
-        last_keys=max(keys, default=0), remote_keys=remote,
+        ids=(fields[1], fields[2], fields[3], fields[4]),
+        dead=fields[5] == "1",
+        in_mode=fields[6] != "0",
+        input_off=fields[7] == "1",
+        terminal=fields[13],
+        cursor=(fields[8], fields[9], fields[10]),
+        last_keys=max(keys, default=0),
+        remote_keys=remote,
         screen=Screen(
             rows=tuple(screen_judge.cells(row) for row in out), cursor=cursor, width=int(fields[11])
         ),
-    )  # fmt: skip
+    )
 
 
 def target_of(socket: str, pane: str, **options: bool) -> TmuxTarget:
@@ -209,9 +232,12 @@ class TmuxEndpoint:
 
     def _text(self, message: MessageRow, *, repeat: bool = False) -> str:
         text = frame(
-            message.message_id, message.sender_repo, message.body, delivery=message.total_attempts,
+            message.message_id,
+            message.sender_repo,
+            message.body,
+            delivery=message.total_attempts,
             repeat=repeat,
-        )  # fmt: skip
+        )
         return text if self._bracketed else one_line(text)
 
     def _stands(self, screen: Screen, message: MessageRow) -> bool:
@@ -266,18 +292,36 @@ class TmuxEndpoint:
         target = self._target
         buffer = self._runtime.new_id("tessera-")
         shown, column, row = seen.cursor
-        same = {"pane_pid": target.pane_pid, "pid": target.server_pid, "start_time": target.server_start,
-                "pane_dead": "0", "pane_in_mode": "0", "pane_input_off": "0",
-                "cursor_flag": shown, "cursor_x": column, "cursor_y": row}  # fmt: skip
+        same = {
+            "pane_pid": target.pane_pid,
+            "pid": target.server_pid,
+            "start_time": target.server_start,
+            "pane_dead": "0",
+            "pane_in_mode": "0",
+            "pane_input_off": "0",
+            "cursor_flag": shown,
+            "cursor_x": column,
+            "cursor_y": row,
+        }
         condition = "1"
         for name, value in same.items():
             condition = f"#{{&&:{condition},#{{==:#{{{name}}},{value}}}}}"
         flags = "-p -r" if step is Do.PASTE else "-r"
         paste = f"paste-buffer {flags} -d -b {buffer} -t {target.pane} ; display-message -p WROTE"
         words: tuple[Any, ...] = (
-            "load-buffer", "-b", buffer, "-", ";", "if-shell", "-F", "-t", target.pane, condition, paste,
+            "load-buffer",
+            "-b",
+            buffer,
+            "-",
+            ";",
+            "if-shell",
+            "-F",
+            "-t",
+            target.pane,
+            condition,
+            paste,
             f"delete-buffer -b {buffer} ; display-message -p REFUSED",
-        )  # fmt: skip
+        )
         given = text.encode() if step is Do.PASTE else b"\r"
         said = await asyncio.to_thread(lambda: run_tmux(target.socket, *words, given=given))
         if said.strip() != "WROTE":

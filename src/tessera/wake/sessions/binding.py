@@ -53,9 +53,10 @@ def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
     for one in found:
         session = one.session
         earlier = [
-            row for row in own
+            row
+            for row in own
             if row.name == session.name or (row.name not in names and _is_process(row, session))
-        ]  # fmt: skip
+        ]
         terminal = _terminal(one, attached)
         if terminal is not None:
             takes_messages = not session.trouble and _may_take_messages(terminal, session)
@@ -112,32 +113,52 @@ def _is_process(row: EndpointRow, session: Session) -> bool:
 def _endpoint(tx: Transaction, session: Session, repo: str, same: EndpointRow | None) -> EndpointRow:
     """The session's own endpoint as it should be stored."""
     target = SessionTarget(
-        program=session.program, session_id=session.session_id, pid=session.pid, started=session.started,
-        home=session.home, folder=session.folder,
-    )  # fmt: skip
+        program=session.program,
+        session_id=session.session_id,
+        pid=session.pid,
+        started=session.started,
+        home=session.home,
+        folder=session.folder,
+    )
     if same is not None:
         return replace(same, name=session.name, target=json_text(msgspec.structs.asdict(target)))
     return EndpointRow(
-        endpoint_id=tx.runtime.new_id("e_"), name=session.name, kind=states.FOUND_KIND,
-        target=json_text(msgspec.structs.asdict(target)), harness=session.program, repos=json_text([repo]),
-        ack_mode="acknowledged", max_attempts=ATTEMPTS_DEFAULT,
-        ack_timeout_ms=SESSION_ACK_SECONDS * SECOND_MS, state=states.LIVE, reason=None, activity="unknown",
-        owner_pid=session.pid, owner_start=session.started,
-        resume_sha256=endpoint_registry.hash_of(tx.runtime.token()), registered_at=tx.now, last_seen=tx.now,
+        endpoint_id=tx.runtime.new_id("e_"),
+        name=session.name,
+        kind=states.FOUND_KIND,
+        target=json_text(msgspec.structs.asdict(target)),
+        harness=session.program,
+        repos=json_text([repo]),
+        ack_mode="acknowledged",
+        max_attempts=ATTEMPTS_DEFAULT,
+        ack_timeout_ms=SESSION_ACK_SECONDS * SECOND_MS,
+        state=states.LIVE,
+        reason=None,
+        activity="unknown",
+        owner_pid=session.pid,
+        owner_start=session.started,
+        resume_sha256=endpoint_registry.hash_of(tx.runtime.token()),
+        registered_at=tx.now,
+        last_seen=tx.now,
         away_since=None,
-    )  # fmt: skip
+    )
 
 
 def _step(
-    tx: Transaction, session: Session, endpoint: EndpointRow, before: EndpointRow | None,
+    tx: Transaction,
+    session: Session,
+    endpoint: EndpointRow,
+    before: EndpointRow | None,
     earlier: list[EndpointRow],
-) -> _Step:  # fmt: skip
+) -> _Step:
     ending = [row for row in earlier if row.endpoint_id != endpoint.endpoint_id]
     repos = msgspec.json.decode(endpoint.repos)
     moving = [
-        message for row in ending for message in tx.all("unfinished_on", endpoint_id=row.endpoint_id)
+        message
+        for row in ending
+        for message in tx.all("unfinished_on", endpoint_id=row.endpoint_id)
         if message.target_repo in repos and (message.total_attempts == 0 or not _is_process(row, session))
-    ]  # fmt: skip
+    ]
     return _Step(endpoint, before, ending, moving)
 
 

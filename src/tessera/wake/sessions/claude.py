@@ -68,10 +68,17 @@ def _session(home: Path, path: Path) -> Session | None:
         return None  # the file was left by a process that has ended
     address = told.get("messagingSocketPath")
     return Session(
-        program=PROGRAM, session_id=session_id, pid=pid, started=since, folder=folder, home=str(home),
-        status=_STATUS.get(str(told.get("status")), "unknown"), address=str(address or ""),
-        version=str(told.get("version", "")), trouble="" if _is_own_socket(address) else "no_inbox",
-    )  # fmt: skip
+        program=PROGRAM,
+        session_id=session_id,
+        pid=pid,
+        started=since,
+        folder=folder,
+        home=str(home),
+        status=_STATUS.get(str(told.get("status")), "unknown"),
+        address=str(address or ""),
+        version=str(told.get("version", "")),
+        trouble="" if _is_own_socket(address) else "no_inbox",
+    )
 
 
 def _is_own_socket(path: object) -> bool:
@@ -87,9 +94,13 @@ async def deliver(session: Session, message_id: str, text: str) -> Result:
     begins a turn of its own afterwards; with `next` it would be mixed into the turn under way.
     """
     line = {
-        "msgV": 1, "msg_id": _uuid(message_id), "type": "user",
-        "priority": "later", "from": "tessera", "message": {"role": "user", "content": text},
-    }  # fmt: skip
+        "msgV": 1,
+        "msg_id": _uuid(message_id),
+        "type": "user",
+        "priority": "later",
+        "from": "tessera",
+        "message": {"role": "user", "content": text},
+    }
     return await asyncio.to_thread(_write, session, json.dumps(line).encode() + b"\n")
 
 

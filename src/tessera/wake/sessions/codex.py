@@ -45,9 +45,10 @@ def find(homes: Iterable[Path]) -> list[Session]:
     is queued for them.
     """
     terminals = [
-        process for process in running_programs.processes(PROGRAM)
+        process
+        for process in running_programs.processes(PROGRAM)
         if _NO_TERMINAL.isdisjoint(running_programs.words(process)[1:])
-    ]  # fmt: skip
+    ]
     if not terminals:
         return []
     return [session for home in homes for session in _of_home(home, terminals)]
@@ -73,9 +74,14 @@ def _served(home: Path, terminals: list[psutil.Process]) -> Iterator[Session]:
                 terminal = _terminal(server.terminal_port(thread.id), thread, terminals)
             if terminal is not None:
                 yield from _session(
-                    home, terminal, thread.id, folder=thread.cwd, status=thread.doing,
-                    version=thread.cli_version, address=str(codex_server.socket_path(home)),
-                )  # fmt: skip
+                    home,
+                    terminal,
+                    thread.id,
+                    folder=thread.cwd,
+                    status=thread.doing,
+                    version=thread.cli_version,
+                    address=str(codex_server.socket_path(home)),
+                )
 
 
 def _alone(home: Path, terminals: list[psutil.Process]) -> Iterator[Session]:
@@ -85,9 +91,12 @@ def _alone(home: Path, terminals: list[psutil.Process]) -> Iterator[Session]:
         about = _first_line(home, thread_id)
         if isinstance(about.get("source", ""), str):  # of an agent that a session started it is an object
             yield from _session(
-                home, terminal, thread_id, folder=about.get("cwd") or running_programs.folder(terminal),
+                home,
+                terminal,
+                thread_id,
+                folder=about.get("cwd") or running_programs.folder(terminal),
                 version=str(about.get("cli_version", "")),
-            )  # fmt: skip
+            )
 
 
 def _terminal(port: int | None, thread: Thread, terminals: Iterable[psutil.Process]) -> psutil.Process | None:
@@ -103,9 +112,14 @@ def _session(home: Path, terminal: psutil.Process, thread_id: str, **about: Any)
     since = started(terminal.pid)
     if since is not None:  # it may have ended just now
         yield Session(
-            program=PROGRAM, session_id=thread_id, pid=terminal.pid, started=since, home=str(home),
-            executable=running_programs.executable(terminal), **about,
-        )  # fmt: skip
+            program=PROGRAM,
+            session_id=thread_id,
+            pid=terminal.pid,
+            started=since,
+            home=str(home),
+            executable=running_programs.executable(terminal),
+            **about,
+        )
 
 
 def _opened(home: Path, thread_id: str) -> float:
@@ -144,10 +158,15 @@ def _queue(session: Session, text: str) -> Result:
     command = [session.executable, "queue", f"--thread={session.session_id}", f"--message={text}"]
     try:
         ran = subprocess.run(  # noqa: S603 - the program that the session runs
-            command, env={**os.environ, "CODEX_HOME": session.home}, cwd=session.home,
-            stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE,
-            timeout=HOOK_SECONDS_MAX, check=False,
-        )  # fmt: skip
+            command,
+            env={**os.environ, "CODEX_HOME": session.home},
+            cwd=session.home,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            timeout=HOOK_SECONDS_MAX,
+            check=False,
+        )
     except subprocess.TimeoutExpired:
         return Result(states.STAGED, "command_timeout")
     except OSError as error:

@@ -64,11 +64,20 @@ def register(payload: dict[str, Any], client: Client, environ: Mapping[str, str]
         {"PATH": path} if path and len(path) <= PATH_CHARS_MAX else {}
     )
     answer = client.call(
-        "register", name=f"codex {session}", repos=[repo], kind="hook", harness="codex", replace=True,
-        target={"command": [program, "queue", f"--thread={session}", "--message={text}"], "cwd": folder,
-                "environment": kept},
-        ack_timeout_s=SESSION_ACK_SECONDS, owner={"pid": agent.pid, "start": started(agent.pid)},
-    )  # fmt: skip
+        "register",
+        name=f"codex {session}",
+        repos=[repo],
+        kind="hook",
+        harness="codex",
+        replace=True,
+        target={
+            "command": [program, "queue", f"--thread={session}", "--message={text}"],
+            "cwd": folder,
+            "environment": kept,
+        },
+        ack_timeout_s=SESSION_ACK_SECONDS,
+        owner={"pid": agent.pid, "start": started(agent.pid)},
+    )
     endpoint_id: str = answer["endpoint_id"]
     return endpoint_id
 

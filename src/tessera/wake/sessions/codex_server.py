@@ -127,9 +127,12 @@ class Server:
         """The port of the terminal that a conversation belongs to; None if the server does not tell it."""
         try:
             told = self._ask(
-                "mcpServerStatus/list", list[_Tools],
-                threadId=thread_id, serverName=TERMINAL_TOOLS, detail="toolsAndAuthOnly",
-            )  # fmt: skip
+                "mcpServerStatus/list",
+                list[_Tools],
+                threadId=thread_id,
+                serverName=TERMINAL_TOOLS,
+                detail="toolsAndAuthOnly",
+            )
         except Refused:
             return None
         return next(
@@ -196,9 +199,13 @@ def connected(home: Path) -> Iterator[Server]:
 
     try:
         connection = unix_connect(
-            path, compression=None, open_timeout=SOCKET_SECONDS_MAX, ping_interval=None,
-            close_timeout=SOCKET_SECONDS_MAX, max_size=_ANSWER_BYTES_MAX,
-        )  # fmt: skip
+            path,
+            compression=None,
+            open_timeout=SOCKET_SECONDS_MAX,
+            ping_interval=None,
+            close_timeout=SOCKET_SECONDS_MAX,
+            max_size=_ANSWER_BYTES_MAX,
+        )
     except TimeoutError as error:
         raise Unanswered(f"{path} is silent") from error
     except OSError as error:

@@ -45,9 +45,13 @@ class LiveSessions:
     """
 
     def __init__(
-        self, run: Run, aside: Run, registry: Registry, runtime: Runtime,
+        self,
+        run: Run,
+        aside: Run,
+        registry: Registry,
+        runtime: Runtime,
         programs: Mapping[str, Program] = PROGRAMS,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.programs = programs
         self._run, self._aside, self._registry, self._runtime = run, aside, registry, runtime
         self._told: dict[str, set[Path]] = {name: set() for name in programs}
@@ -110,18 +114,27 @@ class LiveSessions:
         """Why the sessions of a repository take no wakes; empty if none of them has a trouble."""
         return " ".join(
             f"{one.session.program} in {one.session.folder}: {explained(one.session.trouble)}"
-            for one in self._found.values() if one.repo == repo and one.session.trouble
-        )  # fmt: skip
+            for one in self._found.values()
+            if one.repo == repo and one.session.trouble
+        )
 
     def shown(self) -> list[dict[str, Any]]:
         """Every session that was found, for people."""
         return [
-            {"program": one.session.program, "session_id": one.session.session_id, "pid": one.session.pid,
-             "folder": one.session.folder, "home": one.session.home, "version": one.session.version,
-             "status": one.session.status, "trouble": one.session.trouble or None, "repo": one.repo,
-             "endpoint_id": self._endpoints.get(name)}
+            {
+                "program": one.session.program,
+                "session_id": one.session.session_id,
+                "pid": one.session.pid,
+                "folder": one.session.folder,
+                "home": one.session.home,
+                "version": one.session.version,
+                "status": one.session.status,
+                "trouble": one.session.trouble or None,
+                "repo": one.repo,
+                "endpoint_id": self._endpoints.get(name),
+            }
             for name, one in self._found.items()
-        ]  # fmt: skip
+        ]
 
     def _find(self) -> list[tuple[Session, tuple[int, ...]]]:
         sessions: dict[str, Session] = {}

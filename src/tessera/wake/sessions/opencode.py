@@ -128,10 +128,18 @@ def _session(process: psutil.Process, since: str, home: Path) -> Session:
             except _Refused as refusal:
                 trouble = "no_password" if refusal.status == 401 else "no_inbox"
     return Session(
-        program=PROGRAM, session_id=f"{process.pid}-{since}", pid=process.pid, started=since, folder=folder,
-        home=str(home), status=status, address=address, executable=running_programs.executable(process),
-        version=version, trouble=trouble,
-    )  # fmt: skip
+        program=PROGRAM,
+        session_id=f"{process.pid}-{since}",
+        pid=process.pid,
+        started=since,
+        folder=folder,
+        home=str(home),
+        status=status,
+        address=address,
+        executable=running_programs.executable(process),
+        version=version,
+        trouble=trouble,
+    )
 
 
 def _doing(address: str) -> Status:
@@ -224,9 +232,12 @@ def retried_error(session: Session, times: int) -> str:
 
 
 def _ask(
-    address: str, path: str, kind: type[_T], body: Mapping[str, Any] | None = None,
+    address: str,
+    path: str,
+    kind: type[_T],
+    body: Mapping[str, Any] | None = None,
     seconds: float = SOCKET_SECONDS_MAX,
-) -> _T:  # fmt: skip
+) -> _T:
     """What the server answers to a GET, or to a POST if there is a body."""
     port = urlsplit(address).port
     headers = {"content-type": "application/json"}
