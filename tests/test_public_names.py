@@ -28,5 +28,7 @@ def test_a_program_finds_what_it_imports(program: str) -> None:
 
 def test_a_command_on_a_file_loads_no_http() -> None:
     """What shows answers is loaded by every command; a client for HTTP takes as long as all of it."""
-    program = "import sys, tessera.cli.show_queue; sys.exit(bool({'httpx', 'tomllib'} & sys.modules.keys()))"
+    program = (
+        "import sys, tessera.cli.queues.views; sys.exit(bool({'httpx', 'tomllib'} & sys.modules.keys()))"
+    )
     subprocess.run([sys.executable, "-c", program], check=True)

@@ -16,7 +16,7 @@ from messages.test_crashes import POINTS, mortal
 from messages.test_races import PROCESSES, SENDS, crowd, told_by
 
 from tessera import messages
-from tessera.cli.message_views import certain_count
+from tessera.cli.message.views import certain_count
 from tessera.core.errors import IdempotencyConflict, TesseraError, Unavailable
 from tessera.messages import Mail, folders
 from tessera.messages.errors import IncompleteCoverage, LedgerDamaged, MessageCollision

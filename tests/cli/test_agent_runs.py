@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tessera.swarm.agent_runs import AgentRun, run_in
+from tessera.worker.agent_runs import AgentRun, run_in
 
 WORK = ("work", "q", "--worker", "w1", "--poll", "0.01")
 USAGE = {"input_tokens": 10, "output_tokens": 5, "server_tool_use": {"web_search_requests": 0}}

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.cli.environment import every_name, misspelt
+from tessera.cli.common.environment import every_name, misspelt
 
 
 @pytest.mark.parametrize("left", ["\r", '"', "'"])

@@ -15,7 +15,7 @@ from tessera.cli.main import COMMANDS, main
 from tessera.core.limits import PAGE_DEFAULT
 from tessera.surface import SURFACE
 
-HEAVY = ["apsw", "msgspec", "rich", "uvicorn", "tessera.app", "tessera.library", "tessera.cli.options"]
+HEAVY = ["apsw", "msgspec", "rich", "uvicorn", "tessera.app", "tessera.library", "tessera.cli.common.options"]
 WITHOUT_JSON = {
     "tessera open",
     "tessera export",

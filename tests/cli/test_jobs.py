@@ -6,7 +6,7 @@ from typing import get_args
 
 import pytest
 
-from tessera.cli import jobs
+from tessera.cli.leases import jobs
 from tessera.queue.models import JobStatus
 
 

@@ -12,8 +12,8 @@ import pytest
 from rich.console import Console
 
 from tessera import models
-from tessera.cli.show_answer import view
-from tessera.cli.text_layout import NATURAL_WIDTH, Facts, Group, Text, is_simple, table
+from tessera.cli.common.show_answer import view
+from tessera.cli.common.text_layout import NATURAL_WIDTH, Facts, Group, Text, is_simple, table
 
 
 def test_counts(cli, enqueue) -> None:

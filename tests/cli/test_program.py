@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tessera.cli.run_program import STDOUT_BYTES_MAX, Verdict, judge
-from tessera.cli.safe_text import shortened, visible
 from tessera.core.limits import ERROR_BYTES_MAX
+from tessera.core.safe_text import shortened, visible
+from tessera.worker.program import STDOUT_BYTES_MAX, Verdict, judge
 
 
 def test_exit_0_with_json_is_the_output() -> None:

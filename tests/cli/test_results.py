@@ -8,7 +8,7 @@ import json
 
 import pytest
 
-from tessera.cli import results
+from tessera.cli.tasks import results
 
 
 @pytest.fixture

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from tessera.cli import work_handler
-from tessera.cli.circuit_breaker import CircuitBreaker
 from tessera.library import Tessera
 from tessera.worker import Worker
+from tessera.worker import command_handler as work_handler
+from tessera.worker.circuit_breaker import CircuitBreaker
 
 WORK = ("work", "q", "--worker", "w1", "--poll", "0.01")
 TESSERA = f"{shlex.quote(sys.executable)} -m tessera.cli.main"

@@ -12,13 +12,13 @@ from alerts.polling import fail_with
 from alerts.rules import look_once
 from errors.test_grouping import CORPUS, LOG
 
-from tessera.cli.circuit_breaker import CircuitBreaker
-from tessera.cli.run_program import Program
 from tessera.library import Tessera
 from tessera.swarm.agent_limits import AgentLimits, Budget
 from tessera.testing import World
 from tessera.triage.causes import cause_of
 from tessera.worker import Failed, Worker
+from tessera.worker.circuit_breaker import CircuitBreaker
+from tessera.worker.program import Program
 
 SAME = [*CORPUS["anthropic 429"], *CORPUS["anthropic 429"][:2]]
 DIFFERENT = [f"API Error: {status}" for status in (429, 500, 401, 502, 529)]

@@ -17,7 +17,7 @@ from tessera.access.grants import OWNER
 from tessera.alerts.detection import Known, detect
 from tessera.alerts.rules_file import Channel, Rule, Rules
 from tessera.cli.main import main
-from tessera.cli.top_picture import picture
+from tessera.cli.monitoring.top_picture import picture
 from tessera.limits.stalled import STALLED_SECONDS
 from tessera.service.pages.trouble import Watch
 from tessera.surface import SURFACE

@@ -38,7 +38,7 @@ try:
     main(["message", "--help"])
 except SystemExit:
     pass
-assert not {"tessera.messages", "tessera.cli.message_options", "msgspec", "json", "rich"} & set(sys.modules)
+assert not {"tessera.messages", "tessera.cli.message.options", "msgspec", "json", "rich"} & set(sys.modules)
 """
     plain = {name: value for name, value in os.environ.items() if not name.startswith("TESSERA_")}
     subprocess.run([sys.executable, "-c", code], check=True, env=plain, stdout=subprocess.DEVNULL)

@@ -12,7 +12,7 @@ from tessera.access.grants import OWNER, Caller
 from tessera.access.guard import Guarded
 from tessera.core import limits
 from tessera.core.errors import InvalidState
-from tessera.queue import page_queries
+from tessera.queue import dashboard_queries
 from tessera.queue.models import TaskRef
 
 VERBS = ()
@@ -36,7 +36,7 @@ def test_the_longest_parked_come_first(bench: Bench, monkeypatch: pytest.MonkeyP
     """Parks are listed by how long they wait, not by the age of their tasks, up to a number, and the list
     says whether there are more.
     """
-    monkeypatch.setattr(page_queries, "PARKED_SHOWN_MAX", 2)
+    monkeypatch.setattr(dashboard_queries, "PARKED_SHOWN_MAX", 2)
     first = park(bench)
     bench.world.pass_seconds(1)
     second = park(bench)
@@ -44,11 +44,11 @@ def test_the_longest_parked_come_first(bench: Bench, monkeypatch: pytest.MonkeyP
     bench.world.pass_seconds(1)
     lease = bench.store.claim("q", worker="w")
     bench.store.park(first, lease.fencing_token, "again")
-    found = look(bench, page_queries.parked, page_queries.AskParked())
+    found = look(bench, dashboard_queries.parked, dashboard_queries.AskParked())
     assert ([one.task_id for one in found.tasks], found.more) == ([second, first], False)
     bench.world.pass_seconds(1)
     park(bench)
-    found = look(bench, page_queries.parked, page_queries.AskParked())
+    found = look(bench, dashboard_queries.parked, dashboard_queries.AskParked())
 
     assert ([one.task_id for one in found.tasks], found.more) == ([second, first], True)
 
@@ -59,14 +59,14 @@ def test_a_park_whose_time_is_up_is_not_offered(bench: Bench) -> None:
     """
     task_id = park(bench, resume_within=10)
     bench.world.pass_seconds(9.9)
-    assert [one.task_id for one in look(bench, page_queries.parked, page_queries.AskParked()).tasks] == [
-        task_id
-    ]
+    assert [
+        one.task_id for one in look(bench, dashboard_queries.parked, dashboard_queries.AskParked()).tasks
+    ] == [task_id]
     bench.world.pass_seconds(0.1)
 
-    assert look(bench, page_queries.parked, page_queries.AskParked()).tasks == []
+    assert look(bench, dashboard_queries.parked, dashboard_queries.AskParked()).tasks == []
     with pytest.raises(InvalidState):
-        look(bench, page_queries.parked_task, TaskRef(task_id=task_id))
+        look(bench, dashboard_queries.parked_task, TaskRef(task_id=task_id))
 
 
 def told(bench: Bench, task_id: str) -> tuple[list[int], int]:
@@ -74,7 +74,7 @@ def told(bench: Bench, task_id: str) -> tuple[list[int], int]:
     seqs: list[int] = []
     since, stretches = None, 0
     while True:
-        story = look(bench, page_queries.story, page_queries.AskStory(task_id, since))
+        story = look(bench, dashboard_queries.story, dashboard_queries.AskStory(task_id, since))
         seqs += [one.seq for one in story.events]
         stretches += 1
         if (since := story.next) is None:
@@ -90,7 +90,7 @@ def test_a_log_is_told_on_after_a_restore(bench: Bench) -> None:
     bench.reopened()
     bench.store.claim("q", "w")
 
-    story = look(bench, page_queries.story, page_queries.AskStory(task_id, None))
+    story = look(bench, dashboard_queries.story, dashboard_queries.AskStory(task_id, None))
 
     assert [one.type for one in story.events].count("claimed") == 2
     assert story.next is None
@@ -103,8 +103,8 @@ def test_a_log_is_told_whole(
     """However short the stretches, together they tell every line of a task once and in order, and none of
     another's.
     """
-    monkeypatch.setattr(page_queries, "EVENTS_SEARCHED_MAX", searched)
-    monkeypatch.setattr(page_queries, "EVENTS_SHOWN_MAX", shown)
+    monkeypatch.setattr(dashboard_queries, "EVENTS_SEARCHED_MAX", searched)
+    monkeypatch.setattr(dashboard_queries, "EVENTS_SHOWN_MAX", shown)
     tasks = [park(bench) for _ in range(5) if bench.world.pass_seconds(1) is None]
     for task_id in reversed(tasks):
         bench.store.resume(task_id, 1)
@@ -120,14 +120,14 @@ def test_a_log_is_told_whole(
 
 def test_a_family_has_its_bounds(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     """Of many relatives so many are told of, and the story says that it is not the whole family."""
-    monkeypatch.setattr(page_queries, "RELATIVES_MAX", 3)
+    monkeypatch.setattr(dashboard_queries, "RELATIVES_MAX", 3)
     task_id = bench.store.enqueue(queue="q", kind="k", brief={})
     lease = bench.store.claim("q", worker="w")
     bench.store.split(task_id, lease.fencing_token, [{"brief": {}}] * 3)
-    whole = look(bench, page_queries.story, page_queries.AskStory(task_id)).family
+    whole = look(bench, dashboard_queries.story, dashboard_queries.AskStory(task_id)).family
     for _ in range(4):
         bench.store.enqueue(queue="q", kind="k", brief={}, depends_on=[task_id])
-    cut = look(bench, page_queries.story, page_queries.AskStory(task_id)).family
+    cut = look(bench, dashboard_queries.story, dashboard_queries.AskStory(task_id)).family
 
     assert (len(whole.relatives), whole.whole) == (3, True)
     assert (len(cut.relatives), cut.whole) == (6, False)

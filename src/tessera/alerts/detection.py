@@ -37,7 +37,7 @@ from tessera.core.names import EVENT_NUMBER
 from tessera.core.states import ENDED, STATES
 from tessera.limits import stalled
 from tessera.lineage.lineages import Lineages
-from tessera.queue.page_queries import first_line_at
+from tessera.queue.dashboard_queries import first_line_at
 from tessera.queue.rows import HealthRow
 from tessera.storage.port import Transaction
 from tessera.triage.causes import cause_of

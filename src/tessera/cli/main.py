@@ -13,100 +13,106 @@ from typing import Any, Final
 
 import click
 
-from tessera.cli import environment
 from tessera.cli.command_table import Table
+from tessera.cli.common import environment
 from tessera.core.errors import TesseraError
 
 # heading -> command -> (module of this package that holds it under the same name, what it does)
 COMMANDS: Final[dict[str, dict[str, tuple[str, str]]]] = {
     "Agents on a repository": {
-        "init": ("swarm", "Write `swarm.toml`, which says which agents work on this repository."),
-        "up": ("swarm", "Start the agents that `swarm.toml` names, and keep them running."),
-        "down": ("swarm", "End the agents of this repository."),
-        "open": ("swarm", "Sit down at a live session, or open the conversation of a task's agent."),
+        "init": ("workers.swarm", "Write `swarm.toml`, which says which agents work on this repository."),
+        "up": ("workers.swarm", "Start the agents that `swarm.toml` names, and keep them running."),
+        "down": ("workers.swarm", "End the agents of this repository."),
+        "open": ("workers.swarm", "Sit down at a live session, or open the conversation of a task's agent."),
     },
     "Queues and tasks": {
-        "queues": ("queues", "Define, list, pause and resume queues."),
-        "limits": ("limits", "Say how many tasks may run at once, and pause what must wait."),
-        "enqueue": ("tasks", "Put a task on a queue."),
-        "enqueue-batch": ("batch_commands", "Put the tasks of a file on queues."),
-        "tasks": ("tasks", "List and find tasks, show one, requeue or cancel many."),
-        "results": ("results", "List or export what became of all tasks of a queue."),
+        "queues": ("queues.commands", "Define, list, pause and resume queues."),
+        "limits": ("queues.limits", "Say how many tasks may run at once, and pause what must wait."),
+        "enqueue": ("tasks.commands", "Put a task on a queue."),
+        "enqueue-batch": ("tasks.batches", "Put the tasks of a file on queues."),
+        "tasks": ("tasks.commands", "List and find tasks, show one, requeue or cancel many."),
+        "results": ("tasks.results", "List or export what became of all tasks of a queue."),
         "schedules": (
-            "schedules",
+            "queues.schedules",
             "Enqueue tasks by the clock: define, list, pause, run and remove schedules.",
         ),
-        "notes": ("handover", "Leave notes on tasks and queues, and read them."),
-        "questions": ("handover", "Ask about a task while you work on it; list questions and answer them."),
-        "instructions": ("handover", "Say what whoever works on a queue has to know."),
-        "cancel": ("tasks", "End a task and its unfinished descendants."),
-        "requeue": ("tasks", "Run a dead task again."),
+        "notes": ("handover.commands", "Leave notes on tasks and queues, and read them."),
+        "questions": (
+            "handover.commands",
+            "Ask about a task while you work on it; list questions and answer them.",
+        ),
+        "instructions": ("handover.commands", "Say what whoever works on a queue has to know."),
+        "cancel": ("tasks.commands", "End a task and its unfinished descendants."),
+        "requeue": ("tasks.commands", "Run a dead task again."),
     },
     "Working": {
-        "work": ("work", "Run a command, or an agent, for each task of a queue."),
-        "land": ("land", "Merge the branches that agents have finished, one at a time."),
-        "claim": ("lease_commands", "Take the next task of one or more queues."),
-        "heartbeat": ("lease_commands", "Keep a lease alive."),
-        "read-lease": ("lease_commands", "Read what came with a lease, piece by piece."),
-        "submit": ("lease_commands", "Hand in what came of a lease."),
-        "submit-batch": ("batch_commands", "Hand in what came of many leases, each standing alone."),
-        "split": ("lease_commands", "Turn a task into children and let it wait for them."),
-        "park": ("lease_commands", "Give a lease back until somebody supplies what is missing."),
-        "resume": ("lease_commands", "Supply what a parked task waits for."),
-        "release": ("lease_commands", "Give a lease back unharmed."),
-        "guide": ("guide", "Print what a worker has to know, on one page."),
-        "jobs": ("jobs", "Note the model jobs of a lease, update and list them."),
+        "work": ("workers.work", "Run a command, or an agent, for each task of a queue."),
+        "land": ("workers.land", "Merge the branches that agents have finished, one at a time."),
+        "claim": ("leases.commands", "Take the next task of one or more queues."),
+        "heartbeat": ("leases.commands", "Keep a lease alive."),
+        "read-lease": ("leases.commands", "Read what came with a lease, piece by piece."),
+        "submit": ("leases.commands", "Hand in what came of a lease."),
+        "submit-batch": ("tasks.batches", "Hand in what came of many leases, each standing alone."),
+        "split": ("leases.commands", "Turn a task into children and let it wait for them."),
+        "park": ("leases.commands", "Give a lease back until somebody supplies what is missing."),
+        "resume": ("leases.commands", "Supply what a parked task waits for."),
+        "release": ("leases.commands", "Give a lease back unharmed."),
+        "guide": ("leases.guide", "Print what a worker has to know, on one page."),
+        "jobs": ("leases.jobs", "Note the model jobs of a lease, update and list them."),
     },
     "Documents and files": {
-        "records": ("records", "Keep JSON documents under a key of a store, every version of them."),
-        "feeds": ("feeds", "Publish documents to feeds, and follow them."),
-        "blobs": ("blobs", "Store bytes under their hash, and read them back verified."),
-        "buckets": ("objects", "Make, describe and list buckets."),
-        "objects": ("objects", "Keep files under a key of a bucket, every version of them."),
-        "nouns": ("nouns", "Find records and objects by their words, look at them, read parts."),
-        "reflex": ("reflex", "Learn a step for something, and recall it later."),
+        "records": ("data.records", "Keep JSON documents under a key of a store, every version of them."),
+        "feeds": ("data.feeds", "Publish documents to feeds, and follow them."),
+        "blobs": ("data.blobs", "Store bytes under their hash, and read them back verified."),
+        "buckets": ("data.objects", "Make, describe and list buckets."),
+        "objects": ("data.objects", "Keep files under a key of a bucket, every version of them."),
+        "nouns": ("data.nouns", "Find records and objects by their words, look at them, read parts."),
+        "reflex": ("data.reflex", "Learn a step for something, and recall it later."),
     },
     "Watching": {
-        "top": ("top", "Watch who works on what and what waits for you, and act on it."),
-        "counts": ("overview", "Show how many tasks are in each state."),
-        "health": ("overview", "Show whether the store answers, and what is late in it."),
-        "workers": ("triage", "Show who works on what, and who fell silent."),
-        "costs": ("triage", "Show what model jobs have cost."),
-        "events": ("overview", "Read the log, or follow it."),
-        "alerts": ("alerts", "Tell people what needs them: questions, dead tasks, queues that stand still."),
-        "reap": ("overview", "Settle everything that has fallen due."),
+        "top": ("monitoring.top", "Watch who works on what and what waits for you, and act on it."),
+        "counts": ("monitoring.overview", "Show how many tasks are in each state."),
+        "health": ("monitoring.overview", "Show whether the store answers, and what is late in it."),
+        "workers": ("tasks.triage", "Show who works on what, and who fell silent."),
+        "costs": ("tasks.triage", "Show what model jobs have cost."),
+        "events": ("monitoring.overview", "Read the log, or follow it."),
+        "alerts": (
+            "monitoring.alerts",
+            "Tell people what needs them: questions, dead tasks, queues that stand still.",
+        ),
+        "reap": ("monitoring.overview", "Settle everything that has fallen due."),
     },
     "Serving": {
-        "serve": ("serve", "Serve the store over HTTP."),
-        "openapi": ("openapi", "Print the description of the HTTP interface."),
-        "mcp": ("mcp", "Give an agent the tools of a worker, over MCP."),
+        "serve": ("service.serve", "Serve the store over HTTP."),
+        "openapi": ("service.openapi", "Print the description of the HTTP interface."),
+        "mcp": ("mcp.commands", "Give an agent the tools of a worker, over MCP."),
     },
     "Upkeep": {
-        "verify": ("upkeep", "Compute again what the store claims about itself."),
-        "export": ("export_store", "Write the store, or some of its queues, as lines of JSON."),
-        "import": ("export_store", "Read what `export` has written."),
-        "backup": ("upkeep", "Copy the store to a file, as of one instant, while others work."),
-        "restore": ("upkeep", "Make the store of a backup."),
-        "new-epoch": ("upkeep", "Let nothing count that was handed out before."),
+        "verify": ("maintenance.commands", "Compute again what the store claims about itself."),
+        "export": ("maintenance.export_store", "Write the store, or some of its queues, as lines of JSON."),
+        "import": ("maintenance.export_store", "Read what `export` has written."),
+        "backup": ("maintenance.commands", "Copy the store to a file, as of one instant, while others work."),
+        "restore": ("maintenance.commands", "Make the store of a backup."),
+        "new-epoch": ("maintenance.commands", "Let nothing count that was handed out before."),
         "migrate-store": (
-            "migrate_store",
+            "maintenance.migrate_store",
             "Move the whole store between SQLite, PostgreSQL and Cloudflare D1.",
         ),
-        "retention": ("retention", "Say how long things are kept."),
-        "doctor": ("upkeep", "Say what is wrong with the store, in plain words."),
+        "retention": ("maintenance.retention", "Say how long things are kept."),
+        "doctor": ("maintenance.commands", "Say what is wrong with the store, in plain words."),
     },
     "Workspaces": {
         "lite": ("lite", "Give work to a workspace's agents, and prove who won it."),
     },
     "Messages": {
-        "message": ("message", "Send, read and verify mail between agents."),
+        "message": ("message.commands", "Send, read and verify mail between agents."),
     },
     "Terminals": {
         "wake": ("wake", "Wake agents in their terminals, and learn whether they have it."),
     },
     "Keys": {
-        "keys": ("keys", "Issue, list and revoke keys."),
-        "approvals": ("keys", "Approve a key that may hold the `public` effect class."),
+        "keys": ("access.keys", "Issue, list and revoke keys."),
+        "approvals": ("access.keys", "Approve a key that may hold the `public` effect class."),
     },
 }
 
@@ -132,7 +138,7 @@ class Commands(Table):
         if "_TESSERA_COMPLETE" in os.environ:
             from click.shell_completion import add_completion_class
 
-            from tessera.cli.bash_completion import WholeWords
+            from tessera.cli.common.bash_completion import WholeWords
 
             add_completion_class(WholeWords)
         return super().main(*args, **options)

@@ -24,8 +24,8 @@ from tessera.core.limits import SECOND_US
 from tessera.core.models import Nothing
 from tessera.core.names import VERSION
 from tessera.core.states import STATES
+from tessera.queue.dashboard_queries import every_queue
 from tessera.queue.models import Health, QueueConfig
-from tessera.queue.page_queries import every_queue
 from tessera.service import answers
 from tessera.service.admission import AdmissionQueue
 from tessera.service.answers import Send, Words

@@ -27,9 +27,9 @@ from msgspec import Struct
 from tessera.core.names import VERSION
 from tessera.core.process_group import Leash
 from tessera.swarm import strays
-from tessera.swarm.agent_runs import AgentRun
 from tessera.swarm.permissions import ALLOW, REFUSE, TOOL_SERVER, Request, request_of
 from tessera.swarm.programs import Program
+from tessera.worker.agent_runs import AgentRun
 
 START_SECONDS: Final = 120.0  # to answer for the first time; some load for long on a busy machine
 CANCEL_SECONDS: Final = 10.0  # to end a turn that was cancelled, and to write the conversation down

@@ -15,10 +15,10 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.library import Tessera
-from tessera.swarm.agent_runs import AgentRun, register
 from tessera.swarm.permissions import ALLOW, Request
 from tessera.triage.costs import tokens_in
 from tessera.worker import Context
+from tessera.worker.agent_runs import AgentRun, register
 
 USD, TOKENS = "USD", "tokens"
 

@@ -27,7 +27,7 @@ from tessera.lineage.selection import Selection
 from tessera.lineage.succession import Succession
 from tessera.queue import event_log, tasks, transitions
 from tessera.queue.cancel import carry_out, plan_cancellation
-from tessera.queue.page_queries import first_line_at, next_line
+from tessera.queue.dashboard_queries import first_line_at, next_line
 from tessera.queue.rows import EventRow, TaskRow
 from tessera.storage.port import Transaction
 from tessera.triage.models import (

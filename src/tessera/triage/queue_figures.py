@@ -12,7 +12,7 @@ from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import EVENTS_SEARCHED_MAX, FAILURES_LOOKED_MAX, SECOND_US
 from tessera.core.names import EVENT_NUMBER
 from tessera.lineage.lineages import Lineages
-from tessera.queue.page_queries import first_line_at
+from tessera.queue.dashboard_queries import first_line_at
 from tessera.storage.port import Transaction
 from tessera.triage.rows import DoneInMinute, HandledDead
 

@@ -16,7 +16,7 @@ from tessera.core.limits import (
     WAL_BYTES_LARGE,
 )
 from tessera.limits import stalled, waiting
-from tessera.queue.page_queries import AskParked, parked
+from tessera.queue.dashboard_queries import AskParked, parked
 from tessera.recall import index
 from tessera.storage.disk_state import READ_ONLY
 from tessera.storage.port import Transaction

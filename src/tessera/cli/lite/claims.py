@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from tessera.cli import options
+from tessera.cli.common import options
 
 if TYPE_CHECKING:
     from tessera import models

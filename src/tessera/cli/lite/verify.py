@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from tessera.cli import options
-from tessera.cli.upkeep import progress
+from tessera.cli.common import options
+from tessera.cli.maintenance.commands import progress
 from tessera.core.limits import PAGE_MAX
 
 if TYPE_CHECKING:

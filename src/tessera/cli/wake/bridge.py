@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from tessera.cli import options
+from tessera.cli.common import options
 from tessera.cli.wake import common
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ def bridge(store: Tessera, client: Client, rules_path: Path, from_start: bool, o
     Example:
       tessera wake bridge --store work.db --rules wakes.toml
     """
-    from tessera.cli.wait_until import ask_until
+    from tessera.cli.common.wait_until import ask_until
     from tessera.core.errors import NotFound
     from tessera.wake import folders
     from tessera.wake.event_bridge import Bridge, load_rules

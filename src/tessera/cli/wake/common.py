@@ -56,7 +56,7 @@ def _say(answer: Any, text: Callable[[], str] | str) -> None:
 
 def table(columns: str, rows: Iterable[Iterable[object]], none: str) -> str:
     """Columns of text, as wide as they need to be, nothing in them able to drive a terminal."""
-    from tessera.cli.safe_text import shortened
+    from tessera.core.safe_text import shortened
 
     heads = columns.split(", ")
     cells = [["" if value is None else shortened(str(value), 60) for value in row] for row in rows]

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from tessera.cli.options import WholeSeconds
+from tessera.cli.common.options import WholeSeconds
 from tessera.cli.wake import common
 
 if TYPE_CHECKING:

@@ -126,7 +126,7 @@ def show(client: Client, say: Any, message_id: str) -> None:
 
 
 def _shown(message: dict[str, Any]) -> str:
-    from tessera.cli.safe_text import visible
+    from tessera.core.safe_text import visible
     from tessera.wake.delay_reasons import explained
 
     why = ("deferred_reason", "last_failure_reason")
@@ -150,7 +150,7 @@ def _shown(message: dict[str, Any]) -> str:
 
 
 def _attempt(one: dict[str, Any]) -> str:
-    from tessera.cli.safe_text import visible
+    from tessera.core.safe_text import visible
     from tessera.wake.delay_reasons import explained
 
     reason = f" ({visible(explained(one['reason']))})" if one["reason"] else ""

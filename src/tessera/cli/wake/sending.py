@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from tessera.cli.options import SECONDS
+from tessera.cli.common.options import SECONDS
 from tessera.cli.wake import common
 
 if TYPE_CHECKING:
@@ -110,7 +110,7 @@ def _advice_for_agent(name: str) -> str | None:
 
 def _require_a_way(message_id: str, answer: dict[str, Any]) -> None:
     """Exit 1, with the reason, when the service will not deliver this wake by itself."""
-    from tessera.cli.safe_text import visible
+    from tessera.core.safe_text import visible
     from tessera.wake import delay_reasons
 
     if answer["state"] == "failed":
@@ -125,7 +125,7 @@ def _require_a_way(message_id: str, answer: dict[str, Any]) -> None:
 
 def _outcome(client: Client, message: dict[str, Any]) -> str:
     """How a wake stands, with the reason if it has not arrived, which may be that of the one before it."""
-    from tessera.cli.safe_text import visible
+    from tessera.core.safe_text import visible
     from tessera.wake import delay_reasons
 
     reason, behind = delay_reasons.why(message), ""
@@ -141,7 +141,7 @@ def _outcome(client: Client, message: dict[str, Any]) -> str:
 
 
 def _wait(client: Client, message_id: str, wanted: str, within: float) -> dict[str, Any]:
-    from tessera.cli.wait_until import ask_until
+    from tessera.cli.common.wait_until import ask_until
     from tessera.wake.delay_reasons import ENDPOINT_ENDED
 
     def ask() -> dict[str, Any]:

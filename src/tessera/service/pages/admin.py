@@ -10,7 +10,7 @@ from tessera.core.limits import KEYS_SHOWN_MAX, NOTES_SHOWN_MAX
 from tessera.core.models import ListNames
 from tessera.core.states import STATE_NUMBER
 from tessera.core.timestamps import rfc3339
-from tessera.queue import page_queries
+from tessera.queue import dashboard_queries
 from tessera.queue.models import Cancel, QueueRef, TaskRef
 from tessera.queue.rows import Relative
 from tessera.service.answers import Answer
@@ -22,7 +22,7 @@ from tessera.service.pages.trouble import Watch
 from tessera.service.pages.visit import PageActions, Visit, elsewhere, refuse_fields
 from tessera.triage.about import About, about
 
-_STORY = Guarded(page_queries.story, None)
+_STORY = Guarded(dashboard_queries.story, None)
 _ABOUT = Guarded(about, None)
 
 
@@ -35,8 +35,8 @@ class Admin:
     async def task(self, visit: Visit) -> Answer:
         """One task's whole story."""
         refuse_fields(visit.fields, "since", "did", "change")
-        ask = page_queries.AskStory(_task_id(visit), _since(visit.fields.get("since")))
-        story: page_queries.Story = await self._desk.look(visit, _STORY, ask)
+        ask = dashboard_queries.AskStory(_task_id(visit), _since(visit.fields.get("since")))
+        story: dashboard_queries.Story = await self._desk.look(visit, _STORY, ask)
         about_it: About = await self._desk.look(visit, _ABOUT, TaskRef(task_id=ask.task_id))
         task = story.view
         itself = Relative(
@@ -167,5 +167,5 @@ def _since(text: str | None) -> int | None:
     return int(text)
 
 
-def _parent(story: page_queries.Story) -> int | None:
+def _parent(story: dashboard_queries.Story) -> int | None:
     return next((one.serial for one in story.family.relatives if one.task_id == story.view.parent_id), None)

@@ -15,7 +15,7 @@ from tessera.access.guard import Guarded
 from tessera.core.limits import BOARD_SECONDS, CHARTS_MAX, SECOND_US
 from tessera.core.models import Nothing
 from tessera.core.timestamps import rfc3339
-from tessera.queue import page_queries
+from tessera.queue import dashboard_queries
 from tessera.service.answers import NO_STORE, Answer
 from tessera.service.key_cache import NOBODY
 from tessera.service.pages.activity import Activity
@@ -46,7 +46,7 @@ class Board:
         self._activity = Activity()
         self._reading = asyncio.Lock()  # or two would add the same lines
         self._health = SURFACE["health"].run()
-        self._queues = Guarded(page_queries.every_queue, None)
+        self._queues = Guarded(dashboard_queries.every_queue, None)
         self._rendering = asyncio.Lock()
         self._rendered: dict[bool, tuple[int, bytes, bytes]] = {}  # by whether it refreshes: when, and what
 

@@ -10,14 +10,14 @@ from tessera.access.guard import Guarded
 from tessera.core.models import Nothing
 from tessera.core.states import STATES
 from tessera.core.timestamps import rfc3339
-from tessera.queue import page_queries
+from tessera.queue import dashboard_queries
 from tessera.service.answers import Answer
 from tessera.service.pages.changes import Changes
 from tessera.service.pages.spans import SPANS, since
 from tessera.service.pages.trouble import Watch
 from tessera.service.pages.visit import PageActions, Visit, refuse_fields
 
-_QUEUES: Final = Guarded(page_queries.every_queue, None)
+_QUEUES: Final = Guarded(dashboard_queries.every_queue, None)
 
 
 class Overview:

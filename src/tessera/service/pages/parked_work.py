@@ -12,7 +12,7 @@ from tessera import models
 from tessera.access.guard import Guarded
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.timestamps import rfc3339
-from tessera.queue import page_queries
+from tessera.queue import dashboard_queries
 from tessera.queue.models import Resume, TaskRef
 from tessera.service.answers import Answer
 from tessera.service.pages import schema_form
@@ -20,8 +20,8 @@ from tessera.service.pages.templates_rendering import path_of, seconds_between
 from tessera.service.pages.trouble import Watch
 from tessera.service.pages.visit import PageActions, Visit, elsewhere, refuse_fields
 
-_PARKED = Guarded(page_queries.parked, None)
-_ONE = Guarded(page_queries.parked_task, None)
+_PARKED = Guarded(dashboard_queries.parked, None)
+_ONE = Guarded(dashboard_queries.parked_task, None)
 _MODES = ("fields", "text", "json")
 NULL: Final = b"null"
 
@@ -36,7 +36,9 @@ class Work:
         """The parked tasks that the key may answer."""
         refuse_fields(visit.fields, "queue", "resumed")
         queue = visit.fields.get("queue") or None
-        found: page_queries.ParkedTasks = await self._desk.look(visit, _PARKED, page_queries.AskParked(queue))
+        found: dashboard_queries.ParkedTasks = await self._desk.look(
+            visit, _PARKED, dashboard_queries.AskParked(queue)
+        )
         return await self._watch.page(
             visit,
             "work.html",
@@ -114,11 +116,11 @@ class Work:
         fields = _fields(await self._one(visit)) if mode == "fields" else None
         return _given(visit, mode, fields)
 
-    async def _one(self, visit: Visit) -> page_queries.ParkedTask:
+    async def _one(self, visit: Visit) -> dashboard_queries.ParkedTask:
         ask = TaskRef(task_id=visit.named["task_id"])
         if len(ask.task_id) > 128:
             raise NotFound("no such task")
-        found: page_queries.ParkedTask = await self._desk.look(visit, _ONE, ask)
+        found: dashboard_queries.ParkedTask = await self._desk.look(visit, _ONE, ask)
         return found
 
     async def _form(self, visit: Visit, mode: str | None, wrong: str | None) -> Answer:
@@ -160,7 +162,7 @@ def _fields_of(question: models.Question) -> list[schema_form.Field] | None:
     return None if schema == NULL else schema_form.fields_of(schema.decode())
 
 
-def _fields(found: page_queries.ParkedTask) -> list[schema_form.Field] | None:
+def _fields(found: dashboard_queries.ParkedTask) -> list[schema_form.Field] | None:
     return None if found.schema is None else schema_form.fields_of(found.schema)
 
 

@@ -16,14 +16,14 @@ from tessera.access.guard import Guarded
 from tessera.core.limits import PARKED_SHOWN_MAX, SECOND_US, TROUBLE_SECONDS
 from tessera.core.models import Nothing
 from tessera.limits.stalled import STALLED_SECONDS
-from tessera.queue import page_queries
+from tessera.queue import dashboard_queries
 from tessera.service.answers import Answer
 from tessera.service.pages.visit import PageActions, Visit, drawn
 from tessera.triage.queue_figures import settled_dead
 
 CALLERS_MAX: Final = 1_000  # whose trouble is remembered
-_PARKED = Guarded(page_queries.parked, None)
-_QUEUES = Guarded(page_queries.every_queue, None)
+_PARKED = Guarded(dashboard_queries.parked, None)
+_QUEUES = Guarded(dashboard_queries.every_queue, None)
 SETTLED_DEAD = Guarded(settled_dead, None)
 
 
@@ -41,7 +41,7 @@ class Trouble(Struct, frozen=True):
 
     failures: list[models.FailureGroup]
     more_failures: bool
-    questions: page_queries.ParkedTasks
+    questions: dashboard_queries.ParkedTasks
     aside: list[models.Question]  # asked by workers that go on meanwhile
     still: list[StillQueue]
     silent: list[models.WorkerView]
@@ -102,7 +102,9 @@ class Watch:
 
     async def _look(self, visit: Visit) -> Trouble:
         failures: models.FailureGroups = await self._desk.look(visit, "failures", models.AskFailures())
-        questions: page_queries.ParkedTasks = await self._desk.look(visit, _PARKED, page_queries.AskParked())
+        questions: dashboard_queries.ParkedTasks = await self._desk.look(
+            visit, _PARKED, dashboard_queries.AskParked()
+        )
         workers: models.Workers = await self._desk.look(visit, "workers", models.AskWorkers())
         health: models.Health = await self._desk.look(visit, "health", Nothing())
         queues: list[models.QueueConfig] = await self._desk.look(visit, _QUEUES, Nothing())

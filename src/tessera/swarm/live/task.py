@@ -11,12 +11,12 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
 from tessera.queue.models import Lease
 from tessera.swarm import task_prompt
-from tessera.swarm.agent_runs import AgentRun
 from tessera.swarm.live.session import LiveSession
 from tessera.swarm.task_costs import ModelJob
 from tessera.swarm.usage_limits import is_limit, limited_until
 from tessera.swarm.worktree_handler import PROGRESS_CHARS_MAX, Settings, Trouble, is_held
 from tessera.worker import Context
+from tessera.worker.agent_runs import AgentRun
 
 LOOK_SECONDS: Final = 0.5  # at a session that starts, or has a task
 STILL_LOOKS: Final = 3  # without a change, before a turn counts as over: a program writes its record late

@@ -1,0 +1,1 @@
+"""Options, input, output and formatting that all commands share."""

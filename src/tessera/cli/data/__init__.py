@@ -1,0 +1,1 @@
+"""Commands for records, feeds, blobs, objects and search."""

@@ -1,0 +1,1 @@
+"""Commands for notes, questions and queue instructions."""

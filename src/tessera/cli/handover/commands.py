@@ -1,0 +1,205 @@
+"""`tessera notes`, `questions` and `instructions`: what workers and people tell each other."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from tessera.cli.common import options
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+
+_QUESTION = click.argument("question_id", metavar="QUESTION")
+_TEXT = click.argument("text", type=options.TEXT)
+_OF_TASK = click.option(
+    "--task",
+    "task_id",
+    metavar="TASK",
+    shell_complete=options.complete_tasks,
+    help="The task that it is about.",
+)
+_OF_QUEUE = click.option(
+    "--queue",
+    metavar="QUEUE",
+    shell_complete=options.complete_queues,
+    help="The queue that it is about, as a whole.",
+)
+
+
+@click.group()
+def notes() -> None:
+    """Leave notes on tasks and queues, and read them.
+
+    \b
+    Example:
+      tessera notes add "The brief names the wrong file: it is b.py." --task t_0198c2
+    """
+
+
+@notes.command("add")
+@_TEXT
+@_OF_TASK
+@_OF_QUEUE
+@click.option("--worker", metavar="NAME", help="Who leaves it. A lease's holder need not say.")
+@options.prints
+@options.takes_store
+def add(store: Tessera, say: Any, text: str, **about: Any) -> None:
+    """Leave a note on a task or on a queue. TEXT may be @FILE or - for standard input.
+
+    It comes with the next lease of the task, or of every task of the queue.
+
+    \b
+    Example:
+      tessera notes add "Skip the vendored files." --queue review --worker ann
+    """
+    say(store.note(text, **about))
+
+
+@notes.command("list")
+@click.option(
+    "--task", "task_id", metavar="TASK", shell_complete=options.complete_tasks, help="Only this task."
+)
+@click.option(
+    "--queue",
+    metavar="QUEUE",
+    shell_complete=options.complete_queues,
+    help="Only this queue, with its tasks.",
+)
+@options.paged("note", "ID")
+@options.prints
+@options.takes_store
+def list_notes(store: Tessera, say: Any, **which: Any) -> None:
+    """List a page of notes, oldest first.
+
+    \b
+    Example:
+      tessera notes list --task t_0198c2
+    """
+    say(store.notes(**which))
+
+
+@click.group()
+def questions() -> None:
+    """Ask about a task while you work on it; list questions and answer them.
+
+    \b
+    Example:
+      tessera questions list --open
+    """
+
+
+@questions.command()
+@options.task
+@options.token
+@click.argument("question", type=options.TEXT)
+@click.option(
+    "--answer-schema",
+    type=options.DOCUMENT,
+    metavar="JSON",
+    help="A JSON Schema that the answer must satisfy; may be @FILE or -.",
+)
+@options.prints
+@options.takes_store
+def ask(store: Tessera, say: Any, task_id: str, fencing_token: int, question: str, **terms: Any) -> None:
+    """Ask something about a task that you hold, and go on working.
+
+    \b
+    Example:
+      tessera questions ask t_0198c2 1 "Which licence?"
+    """
+    say(store.ask(task_id, fencing_token, question, **terms))
+
+
+@questions.command()
+@_QUESTION
+@click.argument("answer", type=options.DOCUMENT)
+@click.option("--worker", metavar="NAME", help="Who answers. Left out: the key's name.")
+@options.prints
+@options.takes_store
+def answer(store: Tessera, say: Any, question_id: str, answer: Any, worker: str | None) -> None:
+    """Answer a question. ANSWER is JSON, @FILE, or - for standard input. A task parked on it goes on.
+
+    \b
+    Example:
+      tessera questions answer q_0198c2 '"Apache-2.0"' --worker ann
+    """
+    say(store.answer(question_id, answer, worker=worker))
+
+
+@questions.command()
+@_QUESTION
+@options.prints
+@options.takes_store
+def show(store: Tessera, say: Any, question_id: str) -> None:
+    """Show one question and its answer.
+
+    \b
+    Example:
+      tessera questions show q_0198c2 --json
+    """
+    say(store.question(question_id))
+
+
+@questions.command("list")
+@click.option(
+    "--task", "task_id", metavar="TASK", shell_complete=options.complete_tasks, help="Only this task."
+)
+@click.option("--queue", metavar="QUEUE", shell_complete=options.complete_queues, help="Only this queue.")
+@click.option("--open", "open", is_flag=True, help="Only those that wait for an answer.")
+@options.paged("question", "ID")
+@options.prints
+@options.takes_store
+def list_questions(store: Tessera, say: Any, **which: Any) -> None:
+    """List a page of questions with their answers.
+
+    \b
+    Example:
+      tessera questions list --queue review --open
+    """
+    say(store.questions(**which))
+
+
+@click.group()
+def instructions() -> None:
+    """Say what whoever works on a queue has to know.
+
+    \b
+    Example:
+      tessera instructions set review @how-we-review.md
+    """
+
+
+@instructions.command("set")
+@options.queue
+@_TEXT
+@click.option("--kind", metavar="KIND", help="Only for this kind of its tasks.")
+@options.prints
+@options.takes_store
+def set_(store: Tessera, say: Any, queue: str, text: str, kind: str | None) -> None:
+    """Set a queue's instructions. TEXT may be @FILE or - for standard input; an empty one takes them back.
+
+    Each worker is shown the text once, with a lease.
+
+    \b
+    Example:
+      tessera instructions set review "Answer in English." --kind code
+    """
+    say(store.set_instructions(queue, text, kind=kind))
+
+
+@instructions.command("show")
+@options.queue
+@options.prints
+@options.takes_store
+def show_instructions(store: Tessera, say: Any, queue: str) -> None:
+    """Show a queue's instructions: those for every kind first.
+
+    \b
+    Example:
+      tessera instructions show review
+    """
+    from tessera import models
+
+    say(models.QueueInstructions(store.instructions(queue)))

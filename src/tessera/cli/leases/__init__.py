@@ -1,0 +1,1 @@
+"""Commands that a worker runs while it holds a lease."""

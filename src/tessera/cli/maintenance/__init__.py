@@ -1,0 +1,1 @@
+"""Commands that verify, back up, export, migrate and prune a store."""

@@ -1,0 +1,1 @@
+"""Commands that give an agent Tessera's tools over MCP."""

@@ -1,0 +1,1 @@
+"""Commands for mail between agents."""

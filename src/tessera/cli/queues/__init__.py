@@ -1,0 +1,1 @@
+"""Commands for queues, their limits and their schedules."""

@@ -1,0 +1,1 @@
+"""Commands that enqueue, find, inspect, cancel and requeue tasks."""

@@ -1,0 +1,295 @@
+"""Tasks from outside a lease: enqueue, look, wait, cancel, requeue."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from tessera.cli.common import options
+from tessera.cli.tasks.triage import (
+    cancel_found,
+    dismiss_found,
+    edit_found,
+    failures,
+    find,
+    requeue_found,
+    requeue_options,
+    undo,
+)
+from tessera.core.errors import TesseraError
+from tessera.core.limits import SECOND_US, WAIT_SECONDS_MAX
+from tessera.core.states import ENDED_STATES, STATES
+
+if TYPE_CHECKING:
+    from tessera import models
+    from tessera.library import Tessera
+
+_follow = click.option(
+    "--follow", is_flag=True, help="If the task was requeued, use the task that continues its work."
+)
+
+
+@click.command()
+@options.queue
+@click.argument("kind")
+@click.argument("brief", type=options.DOCUMENT)
+@click.option(
+    "--effect", "effect_class", type=options.EFFECT, help="What the task may change. Left out: read."
+)
+@click.option("--priority", type=int, help="High goes first, -1000 to 1000. Left out: 0.")
+@click.option(
+    "--depends-on",
+    multiple=True,
+    metavar="ID",
+    shell_complete=options.complete_tasks,
+    help="Wait for this task; may be repeated.",
+)
+@click.option(
+    "--task-id", metavar="ID", help="The task's id; one that the queue has already changes nothing."
+)
+@click.option("--delay", "delay_seconds", type=options.SECONDS, metavar="SECONDS", help="Not before.")
+@click.option(
+    "--cancel-after",
+    "cancel_after_seconds",
+    type=options.SECONDS,
+    metavar="SECONDS",
+    help="Cancel it then, if it has not ended.",
+)
+@click.option("--title", help="What lists call it. Left out: what the brief calls it.")
+@click.option(
+    "--uses",
+    multiple=True,
+    metavar="NAME",
+    help="What limits may be about, as account:acme; may be repeated.",
+)
+@click.option(
+    "--alone",
+    multiple=True,
+    metavar="NAME",
+    help="What no other task may use meanwhile, as path:src; may be repeated.",
+)
+@click.option("--traceparent", help="W3C trace context to carry along.")
+@click.option(
+    "--unique-key", metavar="KEY", help="Make no second task with this key while the queue has one."
+)
+@click.option(
+    "--unique-until", type=click.Choice(["claimed", "ended"]), help="When the key is free. Left out: ended."
+)
+@click.option(
+    "--unique-for",
+    "unique_seconds",
+    type=options.SECONDS,
+    metavar="SECONDS",
+    help="Keep the key so much longer after success.",
+)
+@options.prints
+@options.takes_store
+def enqueue(store: Tessera, say: Any, **spec: Any) -> None:
+    """Put a task on a queue and print its id. BRIEF is a JSON object, @FILE, or - for standard input.
+
+    \b
+    Example:
+      tessera enqueue builds compile '{"target": "docs"}' --priority 5
+      tessera enqueue builds compile @brief.json --depends-on t_0198c2
+      tessera enqueue builds compile '{"target": "docs"}' --unique-key docs
+    """
+    from tessera import models
+    from tessera.core.canonical_json import strict_json
+
+    answer = store.door.call("enqueue", strict_json(options.given(**spec)))
+    say(models.Enqueued(answer.task_id))
+    if isinstance(answer, models.EnqueuedElsewise):
+        click.echo(f"warning: {answer.task_id} is there already and keeps its own brief", err=True)
+
+
+@click.group()
+def tasks() -> None:
+    """List and find tasks, show one, requeue or cancel many.
+
+    \b
+    Example:
+      tessera tasks list --queue builds --state waiting
+    """
+
+
+@tasks.command("list")
+@click.option("--queue", shell_complete=options.complete_queues, help="Only this queue.")
+@click.option("--state", type=click.Choice(STATES), help="Only this state.")
+@click.option("--kind", help="Only this kind.")
+@options.paged("task", "ID")
+@options.prints
+@options.takes_store
+def list_(store: Tessera, say: Any, **which: Any) -> None:
+    """List a page of tasks, oldest first.
+
+    \b
+    Example:
+      tessera tasks list --queue builds --state dead --json
+    """
+    say(store.tasks(**which))
+
+
+@tasks.command()
+@click.option("--queue", shell_complete=options.complete_queues, help="Only this queue.")
+@click.option("--state", type=click.Choice(STATES), help="Only this state.")
+@click.option("--kind", help="Only this kind.")
+@options.paged("task", "ID")
+@options.prints
+@options.takes_store
+def overview(store: Tessera, say: Any, **which: Any) -> None:
+    """List in short who works on what, and how far it is.
+
+    \b
+    Example:
+      tessera tasks overview --queue builds --state leased
+    """
+    say(store.overview(**which))
+
+
+@tasks.command()
+@options.task
+@options.prints
+@options.takes_store
+def handover(store: Tessera, say: Any, task_id: str) -> None:
+    """Show what others pass on: notes, answers, a checkpoint.
+
+    \b
+    Example:
+      tessera tasks handover t_0198c2
+    """
+    say(store.handover(task_id))
+
+
+@tasks.command("show")
+@options.task
+@_follow
+@options.prints
+@options.takes_store
+def show_(store: Tessera, say: Any, task_id: str, follow: bool) -> None:
+    """Show one task: its state, lease, brief, and what to do next.
+
+    \b
+    Example:
+      tessera tasks show t_0198c2
+    """
+    task = store.task(task_id, follow=follow)
+    say(task)
+    _mention_successor(store, task)
+
+
+@tasks.command()
+@options.task
+@_follow
+@options.prints
+@options.takes_store
+def results(store: Tessera, say: Any, task_id: str, follow: bool) -> None:
+    """List every submit of a task, oldest first.
+
+    \b
+    Example:
+      tessera tasks results t_0198c2 --json
+    """
+    from tessera import models
+
+    say(models.Results(store.results(store.task(task_id, follow=True).task_id if follow else task_id)))
+
+
+@tasks.command()
+@click.argument("task_ids", metavar="TASK...", nargs=-1, required=True, shell_complete=options.complete_tasks)
+@click.option("--timeout", type=options.SECONDS, metavar="SECONDS", help="Wait no longer. Left out: no end.")
+@_follow
+@options.prints
+@options.takes_store
+def wait(store: Tessera, say: Any, task_ids: tuple[str, ...], timeout: float | None, follow: bool) -> None:
+    """Wait until each task is done, dead or cancelled. Exits 0 if all are done; 1 if not, or not in time.
+
+    \b
+    Example:
+      tessera tasks wait t_0198c2 t_0198c3 --timeout 600
+    """
+    from tessera import models
+
+    left = _time_left(timeout)
+    seen = {task_id: _ended(store, task_id, left, follow) for task_id in task_ids}
+    unfinished = sum(task.state not in ENDED_STATES for task in seen.values())
+    say(models.Tasks(list(seen.values()), next=None))
+    for task in seen.values():
+        _mention_successor(store, task)
+    if unfinished:
+        click.echo(f"{unfinished} of {len(seen)} tasks had not ended after {timeout:g} s.", err=True)
+    if any(task.state != "done" for task in seen.values()):
+        raise click.exceptions.Exit(1)
+
+
+def _mention_successor(store: Tessera, task: models.TaskView) -> None:
+    """Point out on standard error that a failed task was requeued."""
+    if task.state not in ("dead", "cancelled"):
+        return
+    with suppress(TesseraError):  # the successor may be in a queue that this key cannot read
+        current = store.task(task.task_id, follow=True)
+        if current.task_id != task.task_id:
+            note = f"{task.task_id} was requeued as {current.task_id}, which is {current.state}."
+            click.echo(f"{note} Add --follow to use that task.", err=True)
+
+
+def _time_left(timeout: float | None) -> Callable[[], float]:
+    """How many seconds of so many are left, whenever asked."""
+    from tessera.core.clock_and_chance import real_runtime
+
+    elapsed_us = real_runtime().elapsed_us
+    start_us = elapsed_us()
+    if timeout is None:
+        return lambda: WAIT_SECONDS_MAX
+    return lambda: max(0.0, timeout - (elapsed_us() - start_us) / SECOND_US)
+
+
+def _ended(store: Tessera, task_id: str, left: Callable[[], float], follow: bool) -> models.TaskView:
+    """The task once it has ended, or as it is when no time is left."""
+    while True:
+        seconds = min(WAIT_SECONDS_MAX, left())
+        task = store.task(task_id, wait_seconds=seconds, follow=follow)
+        if task.state in ENDED_STATES or not seconds:
+            return task
+
+
+@click.command()
+@options.task
+@click.argument("reason")
+@options.prints
+@options.takes_store
+def cancel(store: Tessera, say: Any, task_id: str, reason: str) -> None:
+    """End a task and its unfinished descendants.
+
+    \b
+    Example:
+      tessera cancel t_0198c2 "no longer needed"
+    """
+    say(store.cancel(task_id, reason))
+
+
+@click.command()
+@options.task
+@requeue_options
+@options.prints
+@options.takes_store
+def requeue(store: Tessera, say: Any, task_id: str, downstream: bool, from_scratch: bool) -> None:
+    """Run a dead task again, and print its successor's id.
+
+    The successor takes the dead task's place: it keeps its dependencies, finished children, resume inputs
+    and checkpoint, and replaces it in a parent or dependent that is still waiting.
+
+    \b
+    Example:
+      tessera requeue t_0198c2
+      tessera requeue t_0198c2 --downstream
+    """
+    from tessera import models
+
+    say(models.Enqueued(store.requeue(task_id, downstream=downstream, from_scratch=from_scratch)))
+
+
+for _command in (find, failures, requeue_found, cancel_found, dismiss_found, edit_found, undo):
+    tasks.add_command(_command)
