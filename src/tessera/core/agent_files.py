@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import difflib
-import os
 import sys
 from pathlib import Path
 from typing import Any
 
+from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import InvalidRequest
 from tessera.core.exact_json import document
 from tessera.core.json_editing import edited
@@ -72,8 +72,5 @@ def write(path: Path, text: str) -> None:
     """Replace the file in one go; a link is followed, the file's mode and encoding are kept."""
     path = path.resolve()
     path.parent.mkdir(parents=True, exist_ok=True)
-    mode = path.stat().st_mode & 0o777 if path.exists() else 0o600
-    beside = path.with_name(f".{path.name}.tessera-{os.getpid()}")
-    beside.write_bytes(encoded_like(text, path.read_bytes() if path.exists() else b""))
-    beside.chmod(mode)
-    beside.replace(path)
+    with atomic_write(path) as file:
+        file.write(encoded_like(text, path.read_bytes() if path.exists() else b""))

@@ -6,13 +6,14 @@ So one that can be locked is nobody's any more. It gets its name only once it is
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shutil
 import tempfile
 from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
+
+from tessera.core.file_lock import try_lock
 
 
 class Scratch:
@@ -23,7 +24,7 @@ class Scratch:
         made = tempfile.mkdtemp(prefix=f".{prefix}")
         self._lock: int | None = os.open(made, os.O_RDONLY)
         with suppress(OSError):  # where nothing can be locked, `sweep` removes nothing
-            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            try_lock(self._lock)
         self.path = Path(made).with_name(Path(made).name.removeprefix("."))
         Path(made).rename(self.path)
 
@@ -49,7 +50,7 @@ def sweep(prefix: str) -> None:
         with suppress(OSError):  # it is another user's, or gone, or no folder
             lock = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
             try:
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                shutil.rmtree(path, ignore_errors=True)
+                if try_lock(lock):
+                    shutil.rmtree(path, ignore_errors=True)
             finally:
                 os.close(lock)

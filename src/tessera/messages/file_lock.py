@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import re
 import stat
@@ -13,6 +12,7 @@ from typing import Final
 
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Unavailable
+from tessera.core.file_lock import try_lock
 from tessera.core.limits import LEDGER_LOCK_SECONDS_MAX, SECOND_US
 from tessera.messages.errors import LedgerDamaged
 from tessera.messages.folders import Folder
@@ -30,7 +30,7 @@ def exclusive(folder: Folder, runtime: Runtime, seconds: float = LEDGER_LOCK_SEC
     Raises `Unavailable` naming the holder after `seconds`, OSError, and `LedgerDamaged` if something else
     stands in the file's place.
     """
-    fd = _held(folder, fcntl.LOCK_EX, os.O_RDWR | os.O_CREAT, runtime, seconds)
+    fd = _held(folder, os.O_RDWR | os.O_CREAT, runtime, seconds)
     try:
         yield
     finally:
@@ -43,7 +43,7 @@ def shared(folder: Folder, runtime: Runtime, seconds: float = LEDGER_LOCK_SECOND
     reading makes no file. Raises as `exclusive` does.
     """
     try:
-        fd = _held(folder, fcntl.LOCK_SH, os.O_RDONLY, runtime, seconds)
+        fd = _held(folder, os.O_RDONLY, runtime, seconds)
     except FileNotFoundError:
         yield False
         return
@@ -53,7 +53,7 @@ def shared(folder: Folder, runtime: Runtime, seconds: float = LEDGER_LOCK_SECOND
         os.close(fd)
 
 
-def _held(folder: Folder, mode: int, flags: int, runtime: Runtime, seconds: float) -> int:
+def _held(folder: Folder, flags: int, runtime: Runtime, seconds: float) -> int:
     """A descriptor that holds the lock of the file which stands under its name now."""
     deadline_us = runtime.elapsed_us() + int(seconds * SECOND_US)
     while True:
@@ -62,7 +62,7 @@ def _held(folder: Folder, mode: int, flags: int, runtime: Runtime, seconds: floa
             about = os.fstat(fd)
             if not stat.S_ISREG(about.st_mode):
                 raise LedgerDamaged(f"{folder.where(NAME)} is no regular file")
-            _wait(fd, folder, mode, runtime, deadline_us)
+            _wait(fd, folder, flags == os.O_RDONLY, runtime, deadline_us)
             if _stands(folder, about.st_ino):
                 return fd
         except BaseException:
@@ -71,16 +71,11 @@ def _held(folder: Folder, mode: int, flags: int, runtime: Runtime, seconds: floa
         os.close(fd)  # somebody put another file in its place: that one counts
 
 
-def _wait(fd: int, folder: Folder, mode: int, runtime: Runtime, deadline_us: int) -> None:
-    while True:
-        try:
-            fcntl.flock(fd, mode | fcntl.LOCK_NB)
-            return
-        except BlockingIOError:
-            left_us = deadline_us - runtime.elapsed_us()
-            if left_us <= 0:
-                detail = f"{_holder(fd)} holds the lock {folder.where(NAME)}; try again"
-                raise Unavailable(detail, definite=True) from None
+def _wait(fd: int, folder: Folder, shared: bool, runtime: Runtime, deadline_us: int) -> None:
+    while not try_lock(fd, shared=shared):
+        left_us = deadline_us - runtime.elapsed_us()
+        if left_us <= 0:
+            raise Unavailable(f"{_holder(fd)} holds the lock {folder.where(NAME)}; try again", definite=True)
         share = min(1, left_us / (LEDGER_LOCK_SECONDS_MAX * SECOND_US))
         runtime.sleep(runtime.uniform(*_PAUSE_SECONDS) * max(_PATIENCE, share))
 

@@ -7,16 +7,16 @@ off is tried again, and its result tells which commit a branch became.
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import hashlib
 import shutil
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 from tessera.core.errors import Forbidden, ScopeDenied, TesseraError
+from tessera.core.file_lock import locked
 from tessera.core.limits import TITLE_CHARS_MAX
 from tessera.library import Tessera
 from tessera.queue.models import Lease, TaskView
@@ -112,7 +112,7 @@ class LandingHandler:
     async def __call__(self, lease: Lease, context: Context) -> Any:
         """Which commit the branch became; or the task that its work went back to."""
         try:
-            with _alone(self._repository.folder("landing.lock")):
+            with locked(self._repository.folder("landing.lock"), busy=BlockingIOError()):
                 outcome = await self._land(lease, context)
         except BlockingIOError:
             return Release(1)  # another process lands in this repository
@@ -326,11 +326,3 @@ def _derived(word: str, task_id: str) -> str:
     if len(derived) <= TASK_ID_CHARS_MAX:
         return derived
     return f"{word}:{hashlib.sha256(task_id.encode()).hexdigest()}"
-
-
-@contextmanager
-def _alone(path: Path) -> Iterator[None]:
-    """Hold a file's lock, which ends with this process. Raises BlockingIOError if somebody has it."""
-    with path.open("wb") as file:
-        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        yield

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import platform
 import re
@@ -14,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
+from tessera.core.file_lock import locked
 
 NODE_MAJOR_MIN: Final = 22
 NODE_VERSION: Final = "24.24.0"  # that is installed where the machine's own is older
@@ -57,8 +57,7 @@ def _folder_by(command: Sequence[str], name: str, env: Mapping[str, str], say: S
     data = Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local" / "share")
     folder = data / "tessera" / "adapters" / name
     folder.parent.mkdir(parents=True, exist_ok=True)
-    with (folder.parent / ".lock").open("a") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    with locked(folder.parent / ".lock") as lock:
         if folder.exists():
             return folder
         if shutil.which(command[0], path=env.get("PATH")) is None:
@@ -73,7 +72,7 @@ def _folder_by(command: Sequence[str], name: str, env: Mapping[str, str], say: S
             capture_output=True,
             text=True,
             check=False,
-            pass_fds=[lock.fileno()],
+            pass_fds=[lock],
         )
         if ran.returncode:
             raise InvalidRequest(f"{command[-1]} could not be installed: {(ran.stderr or ran.stdout)[-500:]}")

@@ -4,10 +4,10 @@ expires.
 
 from __future__ import annotations
 
-import os
 from contextlib import suppress
 from typing import Final
 
+from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import Unauthorized
 from tessera.core.limits import DAY_SECONDS, LABEL_CHARS_MAX, SECOND_US
 from tessera.core.timestamps import instant_us
@@ -23,15 +23,14 @@ def renew(store: Tessera, repository: Repository, now_us: int) -> bool:
     new one.
     """
     path = repository.folder(FILE)
-    expiry, new = path.with_suffix(".expires"), path.with_suffix(".new")
+    expiry = path.with_suffix(".expires")
     with suppress(OSError, ValueError, Unauthorized):
         store.as_key(path.read_text()).queues()
         if int(expiry.read_text()) > now_us + RENEW_DAYS * DAY_SECONDS * SECOND_US:
             return False
     issued = store.issue_key(name=_label(repository), scopes=["admin"])
-    with open(new, "w", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
-        file.write(issued.key)
-    new.replace(path)
+    with atomic_write(path) as file:
+        file.write(issued.key.encode())
     expiry.write_text(str(instant_us(issued.grant.expires_at)))
     return True
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import signal
 import subprocess
@@ -14,6 +13,7 @@ from typing import Final
 
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest
+from tessera.core.file_lock import locked, try_lock
 from tessera.core.limits import SECOND_US
 from tessera.core.process_group import Leash
 from tessera.swarm.programs import TESSERA
@@ -150,20 +150,14 @@ def only_one(path: Path) -> Iterator[None]:
     """Be the only swarm of a repository. The file tells `down` which process that is. Refuses a second one
     with `invalid_request`.
     """
-    with path.open("a+") as file:
-        try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise InvalidRequest(
-                "the agents of this repository are up already: `tessera down` ends them"
-            ) from None
-        file.truncate(0)
-        file.write(str(os.getpid()))
-        file.flush()
+    running = InvalidRequest("the agents of this repository are up already: `tessera down` ends them")
+    with locked(path, busy=running) as fd:
+        os.ftruncate(fd, 0)
+        os.write(fd, str(os.getpid()).encode())
         try:
             yield
         finally:
-            file.truncate(0)
+            os.ftruncate(fd, 0)
 
 
 def was_killed(path: Path) -> bool:
@@ -180,11 +174,9 @@ def end(path: Path, number: signal.Signals) -> bool:
     except FileNotFoundError:
         return False
     with file:
-        try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
+        if not try_lock(file.fileno()):
             with suppress(ProcessLookupError, ValueError):  # it is ending
                 os.kill(int(file.read()), number)
-            fcntl.flock(file, fcntl.LOCK_EX)
-            return True
+            with locked(path):
+                return True
     return False

@@ -5,7 +5,6 @@ Why: docs/decisions/swarm.md#git-may-be-killed-too
 
 from __future__ import annotations
 
-import fcntl
 import hashlib
 import re
 import shutil
@@ -14,6 +13,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from tessera.core.file_lock import locked
 from tessera.swarm.repository import BRANCHES, GitFailed, Repository, Worktree
 
 FOLDER: Final = "worktrees"
@@ -130,13 +130,9 @@ class Worktrees:
         """One process at a time: git removes the folder of all worktrees with the last one, also while
         another git begins to write there.
         """
-        with self._repository.folder("worktrees.lock").open("a") as file:
-            fcntl.flock(file, fcntl.LOCK_EX)
-            try:
-                self._remove_half()
-                yield file.fileno()
-            finally:
-                fcntl.flock(file, fcntl.LOCK_UN)  # also for what git has started in the background
+        with locked(self._repository.folder("worktrees.lock")) as fd:
+            self._remove_half()
+            yield fd
 
     def _change(self, lock: int, path: Path, *words: str) -> None:
         """Add or remove a worktree. Meanwhile a link names it. Git shares the lock, for it may outlive us."""

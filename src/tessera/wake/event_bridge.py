@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import hashlib
 import logging
-import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Annotated, Final, Protocol
@@ -17,6 +16,7 @@ from typing import Annotated, Final, Protocol
 import msgspec
 from msgspec import Meta, Struct
 
+from tessera.core.atomic_write import atomic_write
 from tessera.core.names import EVENT_TYPES
 from tessera.core.text_decoding import decoded
 from tessera.core.toml_documents import parse_toml
@@ -231,9 +231,5 @@ class Bridge:
 
     def _keep(self) -> None:
         """Durably, in one go."""
-        beside = self._path.with_suffix(".next")
-        with open(beside, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
+        with atomic_write(self._path) as file:
             file.write(msgspec.json.encode(self._place))
-            file.flush()
-            os.fsync(file.fileno())
-        beside.replace(self._path)

@@ -4,7 +4,6 @@ processes.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import socket
 import stat
@@ -15,6 +14,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from tessera.core.file_lock import locked
 from tessera.wake.errors import Busy, Forbidden, InvalidRequest
 from tessera.wake.folders import LOCK, SOCKET, check_length, make_private
 from tessera.wake.limits import CONNECTIONS_MAX
@@ -45,12 +45,7 @@ def listen(folder: Path) -> Iterator[Listening]:
     """
     check_length(folder / SOCKET)
     make_private(folder)
-    lock = os.open(folder / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
-    try:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError as error:
-            raise Busy(f"another wake service holds {folder / LOCK}") from error
+    with locked(folder / LOCK, mode=0o600, busy=Busy(f"another wake service holds {folder / LOCK}")):
         listening = _handed_over() or _bind(folder)
         try:
             yield listening
@@ -58,8 +53,6 @@ def listen(folder: Path) -> Iterator[Listening]:
             listening.socket.close()
             if not listening.replaced():
                 listening.path.unlink(missing_ok=True)
-    finally:
-        os.close(lock)
 
 
 def _handed_over() -> Listening | None:
