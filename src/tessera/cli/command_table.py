@@ -1,4 +1,4 @@
-"""A group of commands as a table of their names. It loads what is asked for and nothing else."""
+"""A click group that imports each command's module only when the command is needed."""
 
 from __future__ import annotations
 
@@ -8,34 +8,38 @@ from typing import Any, TypeAlias
 
 import click
 
-# heading -> command -> (module of this package that holds it under the same name, what it does)
+# heading -> command -> (module under `tessera.cli`, summary). The module defines a function named after the
+# command, unless it is given as `module:function`.
 Headings: TypeAlias = dict[str, dict[str, tuple[str, str]]]
 
 
 class Table(click.Group):
-    """A click group that holds names for listing and guessing."""
+    """A group of lazily loaded commands. The table is the only source of their one-line summaries."""
 
     def __init__(self, headings: Headings, **attributes: Any) -> None:
         super().__init__(**attributes)
         self.headings = headings
-        self._modules = {name: module for rows in headings.values() for name, (module, _) in rows.items()}
-        self.commands = {name: click.Command(name) for name in self._modules}
+        self.rows = {name: row for rows in headings.values() for name, row in rows.items()}
+        self.commands = {name: click.Command(name) for name in self.rows}  # for "Did you mean"
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """The names in the table's order."""
-        return list(self._modules)
+        """Return the command names in table order."""
+        return list(self.rows)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """The command itself, out of its module."""
-        module = self._modules.get(cmd_name)
-        if module is None:
+        """Import and return a command, or return None if the table does not have it."""
+        if cmd_name not in self.rows:
             return None
-        name = cmd_name.replace("-", "_") + "_" * iskeyword(cmd_name)
+        location, summary = self.rows[cmd_name]
+        module, _, function = location.partition(":")
+        name = function or cmd_name.replace("-", "_") + "_" * iskeyword(cmd_name)
         command: click.Command = getattr(import_module(f"tessera.cli.{module}"), name)
+        if not function:  # an alias leaves the summary of the original alone
+            command.short_help = summary
         return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """The table, without loading anything."""
+        """List the commands under their headings without importing any of them."""
         for heading, rows in self.headings.items():
             with formatter.section(heading):
-                formatter.write_dl([(name, line) for name, (_, line) in rows.items()])
+                formatter.write_dl([(name, summary) for name, (_, summary) in rows.items()])
