@@ -24,7 +24,7 @@ THROUGH_THE_EDGE := $(addprefix conformance/,service/test_t11_mcp.py service/tes
 # And on Cloudflare D1, where the whole suite takes some minutes: make suite BACKEND=d1
 ON_D1 := $(addprefix conformance/,test_t05_fencing.py test_t08_split.py)
 # What `make check` runs, and `make test` with it, once.
-CHECKED := tests/test_tidy.py tests/test_docs.py
+CHECKED := tests/system/repository/test_source_rules.py tests/system/repository/test_docs.py
 # $(call needs,WHO,PROGRAMS): root gets the missing ones installed, others are told of them.
 needs = @for program in $(2); do command -v $$program > /dev/null \
 	|| { test "$$(id -u)" = 0 && apt-get update -qq && apt-get install -qq -y $$program > /dev/null; } \
@@ -63,7 +63,7 @@ chromium:
 	$(call needs,the tests of the pages,chromium)
 
 pictures: browser  ## take the pictures of the pages anew that the guide shows
-	PYTHONPATH=tests $(BIN)/python -m browser.pictures
+	$(BIN)/python -m tests.service.browser.pictures
 
 typescript: .venv/dev .venv/typescript
 
@@ -90,7 +90,7 @@ suite: .venv/dev $(if $(filter edge d1 http-d1,$(BACKEND)),cloudflare)  ## the c
 	BACKEND=$(BACKEND) $(BIN)/python -m pytest $(SUITE) --numprocesses $(SUITE_PROCESSES) --dist loadfile
 
 edge: .venv/dev cloudflare  ## the tests of the service, through its Cloudflare Worker
-	PYTHONPATH=tests:. $(BIN)/python -m pytest tests/service -p cloudflare.through_edge -rx \
+	$(BIN)/python -m pytest tests/service -p tests.system.cloudflare.through_edge -rx \
 		--numprocesses $(PROCESSES) --dist loadfile
 
 suite-stub: .venv/dev  ## show that every conformance test fails on an empty backend
@@ -120,7 +120,7 @@ bench: bench-peers tmux agent-programs  ## measure what docs/performance.md clai
 	$(BIN)/python -m benchmarks.lite
 	$(BIN)/python -m benchmarks.recall
 	$(BIN)/python -m benchmarks.wake
-	PYTHONPATH=tests $(BIN)/python -m benchmarks.idle_swarm
+	$(BIN)/python -m benchmarks.idle_swarm
 	$(BIN)/python -m benchmarks.messages .
 	$(BIN)/python -m benchmarks.enqueue_files
 
@@ -132,12 +132,12 @@ bench-postgres: .venv/dev .venv/bench  ## measure what docs/guides/postgres.md c
 	$(BIN)/python -m benchmarks.postgres
 
 soak: .venv/dev  ## the long form of the racing, dying and power-cut tests, and a year of work
-	TESSERA_LONG=1 $(BIN)/python -m pytest tests/model tests/sizes tests/race tests/cases tests/crash tests/powercut tests/messages tests/wake \
+	TESSERA_LONG=1 $(BIN)/python -m pytest tests/system/model tests/system/sizes tests/system/race tests/system/cases tests/system/crash tests/system/powercut tests/messages tests/wake \
 		tests/service/test_lifecycle.py tests/service/openapi tests/upkeep/test_deaths.py tests/swarm/test_kills.py
 	TESSERA_LONG=1 $(BIN)/python -m pytest tests/upkeep/test_year.py --capture=no
 
 chaos: .venv/dev  ## kill and freeze nodes, workers and the database under load, on BACKEND=store or postgres
-	TESSERA_LONG=1 TESSERA_CHAOS_SEED=$(or $(SEED),$(shell date +%s)) $(BIN)/python -m pytest tests/chaos -k $(BACKEND) -vv
+	TESSERA_LONG=1 TESSERA_CHAOS_SEED=$(or $(SEED),$(shell date +%s)) $(BIN)/python -m pytest tests/system/chaos -k $(BACKEND) -vv
 
 clean:  ## remove what was installed and made
 	rm -rf .venv demo build .pytest_cache .mypy_cache .ruff_cache .hypothesis
@@ -165,16 +165,16 @@ clean:  ## remove what was installed and made
 	touch $@
 
 # The adapters of Claude Code and Codex are installed as users get them, while npm installs the programs.
-.venv/agents/installed: tests/agents/package.json src/tessera/swarm/programs.py src/tessera/swarm/npm_packages.py | .venv/dev
+.venv/agents/installed: tests/system/agents/package.json src/tessera/swarm/programs.py src/tessera/swarm/npm_packages.py | .venv/dev
 	@command -v npm > /dev/null || { echo "the tests with agent programs need npm: install node 20 or newer"; exit 1; }
 	mkdir -p $(@D) && cp $< $(@D)
-	XDG_DATA_HOME=$(CURDIR)/$(@D)/data $(BIN)/python -m tests.agents.adapters & adapters=$$!; \
+	XDG_DATA_HOME=$(CURDIR)/$(@D)/data $(BIN)/python -m tests.system.agents.adapters & adapters=$$!; \
 		npm install --silent --no-fund --no-audit --no-package-lock --prefix $(@D) && wait $$adapters
 	@for program in claude codex opencode; do $(@D)/node_modules/.bin/$$program --version > /dev/null \
 		|| { echo "$$program does not run here: the release in $< may have no program for $$(uname -sm)"; exit 1; }; done
 	touch $@
 
-.venv/cloudflare/installed: tests/cloudflare/package.json
+.venv/cloudflare/installed: tests/system/cloudflare/package.json
 	@command -v npm > /dev/null || { echo "the tests of the Cloudflare Workers need npm: install node"; exit 1; }
 	mkdir -p $(@D) && cp $^ $(@D)
 	npm install --silent --no-fund --no-audit --no-package-lock --prefix $(@D)

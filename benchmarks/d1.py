@@ -19,7 +19,7 @@ from tessera.app import DirectDoor
 from tessera.core.clock_and_chance import real_runtime
 from tessera.library import Tessera
 from tessera.storage.d1.engine import D1Engine
-from tests.cloudflare.databases import Databases
+from tests.system.cloudflare.databases import Databases
 
 GUIDE = Path(__file__).parent.parent / "docs" / "guides" / "cloudflare.md"
 TABLE = re.compile(r"(?<=<!-- made by benchmarks/d1\.py -->\n)(\|.*\n)*")

@@ -16,8 +16,8 @@ from contextlib import ExitStack, contextmanager
 
 import tessera
 from tessera.core.limits import DAY_SECONDS
-from tests.cloudflare.databases import Databases
-from tests.cloudflare.production import production
+from tests.system.cloudflare.databases import Databases
+from tests.system.cloudflare.production import production
 
 STARTUP_SECONDS, MEASURED_SECONDS = 20, 120
 

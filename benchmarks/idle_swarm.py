@@ -1,6 +1,6 @@
 """What twenty agents without a task cost, beside their own programs: Tessera's share of one core.
 
-    PYTHONPATH=tests python -m benchmarks.idle_swarm [SECONDS]
+    python -m benchmarks.idle_swarm [SECONDS]
 
 It runs `tessera up` with the Claude Code of the tests (`make agent-programs`). Twenty live sessions take some
 6 GB of memory.
@@ -13,8 +13,9 @@ import time
 from contextlib import closing, suppress
 
 import psutil
-from agents.homes import Home
-from agents.model import Model
+
+from tests.system.agents.homes import Home
+from tests.system.agents.model import Model
 
 AGENTS = 20
 

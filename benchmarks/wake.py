@@ -13,9 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "tests"))
-
-from wake.conftest import Daemon, Tmux
+from tests.wake.conftest import Daemon, Tmux
 
 SENDS = 300
 DELIVERIES = 20

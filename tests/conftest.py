@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
-from long_ones import LONG_ONES
 
 import tessera
 from tessera.testing import World, temporary_store
 from tessera.testing_postgres import Server, database
+from tests.support.slow_files import LONG_ONES
 
 TESTS = Path(__file__).parent
 os.environ["TESSERA_WAKE_FIND"] = "none"  # no test's service looks at the agents that run on this machine

@@ -19,9 +19,9 @@ from xml.etree import ElementTree
 import click
 
 ROOT = Path(__file__).parents[2]
-PINS = ROOT / "tests" / "agents" / "package.json"
-SCENES = ("tests/agents", "interop/agents")
-OF_TMUX = ("tests/wake/test_tmux.py", "tests/cases/test_wake_terminals.py")
+PINS = ROOT / "tests" / "system" / "agents" / "package.json"
+SCENES = ("tests/system/agents", "interop/agents")
+OF_TMUX = ("tests/wake/test_tmux.py", "tests/system/cases/test_wake_terminals.py")
 FAILURES = ROOT / "build" / "agents"
 NO_MICROMAMBA = (
     "micromamba is not installed, so only this machine's own tmux is tried (https://mamba.readthedocs.io)"

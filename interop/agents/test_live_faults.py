@@ -8,12 +8,12 @@ from functools import partial
 
 import psutil
 import pytest
-from agents.homes import Home
-from agents.live_scenes import Swarm
-from agents.model import Model
-from agents.scripts import Say, Steps, long_turn, say
 
 import tessera
+from tests.system.agents.homes import Home
+from tests.system.agents.live_scenes import Swarm
+from tests.system.agents.model import Model
+from tests.system.agents.scripts import Say, Steps, long_turn, say
 
 
 @pytest.fixture(params=["claude", "codex", "opencode"])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from agents.live_scenes import LiveScenes
+from tests.system.agents.live_scenes import LiveScenes
 
 
 class TestOpencode(LiveScenes):

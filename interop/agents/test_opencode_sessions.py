@@ -5,15 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from agents.homes import Home
-from agents.model import Model
-from agents.terminals import READY, Terminal
-from agents.waiting import until
-
 from tessera.wake import states
 from tessera.wake.endpoints.protocol import Result
 from tessera.wake.message_text import frame
 from tessera.wake.sessions import opencode
+from tests.system.agents.homes import Home
+from tests.system.agents.model import Model
+from tests.system.agents.terminals import READY, Terminal
+from tests.system.agents.waiting import until
 
 Terminals = Callable[..., Terminal]
 MESSAGE_ID = "m_0123456789abcdef"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from agents.wake_scenes import Scenes
+from tests.system.agents.wake_scenes import Scenes
 
 
 class TestOpencode(Scenes):

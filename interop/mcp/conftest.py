@@ -9,7 +9,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from service.running import Running, serving
+
+from tests.service.running import Running, serving
 
 TOOLS = Path(__file__).parents[2] / ".venv" / "mcp" / "node_modules"
 ENOUGH = (22, 19)  # what the inspector asks for

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from service.running import HOST, Running
+from tests.service.running import HOST, Running
 
 _HOP = {"connection", "transfer-encoding", "content-length", "date", "server"}
 

@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from service.running import Running
 
 from interop.mcp.applies import APPLY, applies_not
 from interop.mcp.conftest import Run
 from interop.mcp.keyed import keyed
+from tests.service.running import Running
 
 SUITE = "conformance/dist/index.js"
 

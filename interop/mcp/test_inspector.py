@@ -5,10 +5,9 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from service.running import HOST, Running
-from service.tools import SEVEN
-
 from interop.mcp.conftest import Run
+from tests.service.running import HOST, Running
+from tests.service.tools import SEVEN
 
 INSPECTOR = "inspector/clients/launcher/build/index.js"
 

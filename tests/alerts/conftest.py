@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
-from alerts.receiver import Receiver
+
+from tests.alerts.receiver import Receiver
 
 
 @pytest.fixture

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from alerts.receiver import SECRET, Receiver
-
 from tessera.alerts import node_role, stored_alerts
 from tessera.alerts.detection import Found, Known, detect
 from tessera.alerts.node_role import name_of_this_node
@@ -13,6 +11,7 @@ from tessera.alerts.rows import AlertRow
 from tessera.alerts.rules_file import Channel, Rule, Rules
 from tessera.core.clock_and_chance import Runtime
 from tessera.library import Tessera
+from tests.alerts.receiver import SECRET, Receiver
 
 EVERYTHING = Rules(
     "alerts.toml",

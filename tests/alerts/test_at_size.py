@@ -7,9 +7,6 @@ from itertools import islice, product
 from typing import Any
 
 import pytest
-from alerts.polling import fail_with, park_with
-from alerts.rules import EVERYTHING
-from cloudflare.databases import Databases
 
 import tessera
 from tessera.alerts import node_role, stored_alerts
@@ -17,6 +14,9 @@ from tessera.alerts.detection import Found, Known, detect
 from tessera.core.clock_and_chance import real_runtime
 from tessera.library import Tessera
 from tessera.storage import catalogue
+from tests.alerts.polling import fail_with, park_with
+from tests.alerts.rules import EVERYTHING
+from tests.system.cloudflare.databases import Databases
 
 STATEMENTS_MAX = 12  # per transaction, for up to 3,000 alerts
 ARRAY_WRITES = {

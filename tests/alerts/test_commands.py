@@ -9,13 +9,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from alerts.receiver import Receiver
-from alerts.rules import look_once, written
 from click.testing import CliRunner, Result
 
 import tessera
 from tessera.cli.main import main
 from tessera.core.clock_and_chance import real_runtime
+from tests.alerts.receiver import Receiver
+from tests.alerts.rules import look_once, written
 
 
 def test_a_service_without_rules_loads_nothing_for_them() -> None:

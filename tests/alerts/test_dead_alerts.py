@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
-from alerts.polling import fail_with
-from alerts.rules import look_once
 
 from tessera.library import Tessera
 from tessera.testing import World
+from tests.alerts.polling import fail_with
+from tests.alerts.rules import look_once
 
 Poll = Callable[[], list[int]]
 

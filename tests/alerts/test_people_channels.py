@@ -11,14 +11,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from alerts.mail_server import MailServer
-from alerts.polling import ManualNotifier, park_with
-from alerts.receiver import Receiver
 from markdown_it import MarkdownIt
 
 from tessera.alerts import chat_text
 from tessera.library import Tessera
 from tessera.testing import World
+from tests.alerts.mail_server import MailServer
+from tests.alerts.polling import ManualNotifier, park_with
+from tests.alerts.receiver import Receiver
 
 pytestmark = pytest.mark.filterwarnings("ignore:'imghdr' is deprecated:DeprecationWarning")  # by Apprise
 

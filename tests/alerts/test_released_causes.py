@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from alerts.polling import fail_with
-from alerts.rules import look_once
 
 import tessera
 from tessera.testing import World
+from tests.alerts.polling import fail_with
+from tests.alerts.rules import look_once
 
 RELEASED_CAUSE = "2d6b1489f8fb"  # what earlier releases computed for both errors
 ERRORS = ["HTTP 429", "HTTP 500"]

@@ -6,7 +6,6 @@ import re
 from pathlib import Path
 
 import pytest
-from alerts.receiver import SECRET
 
 from tessera.alerts.due_messages import due_by_channel
 from tessera.alerts.quiet_hours import daily_hours, time_zone
@@ -14,8 +13,9 @@ from tessera.alerts.rows import AlertMessageRow, AlertRow
 from tessera.alerts.rules_file import read_rules
 from tessera.core.errors import InvalidRequest
 from tessera.core.timestamps import instant_us
+from tests.alerts.receiver import SECRET
 
-GUIDE = Path(__file__).parent.parent.parent / "docs" / "guides" / "alerts.md"
+GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "alerts.md"
 GOOD = f"""# who is told
 time_zone = "Europe/Berlin"
 quiet = "22:00-07:00"

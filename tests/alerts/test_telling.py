@@ -6,11 +6,10 @@ import signal
 import time
 from pathlib import Path
 
-from alerts.receiver import Got, Receiver
-from alerts.rules import written
-from service.running import Running, serving
-
 import tessera
+from tests.alerts.receiver import Got, Receiver
+from tests.alerts.rules import written
+from tests.service.running import Running, serving
 
 QUESTIONS = '[[rules]]\nwhen = "question"\ntell = ["desk"]\nrepeat = "1s"\n'
 

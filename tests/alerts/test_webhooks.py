@@ -10,13 +10,13 @@ from email.utils import formatdate
 from pathlib import Path
 
 import pytest
-from alerts.polling import ManualNotifier, park_with
-from alerts.receiver import SECRET, Receiver
-from alerts.rules import written
 
 from tessera.alerts.webhook_channel import ANSWER_SECONDS_MAX
 from tessera.library import Tessera
 from tessera.testing import World
+from tests.alerts.polling import ManualNotifier, park_with
+from tests.alerts.receiver import SECRET, Receiver
+from tests.alerts.rules import written
 
 
 @pytest.fixture

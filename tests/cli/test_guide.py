@@ -10,12 +10,12 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from cli.conftest import Cli
-from service.running import serving
 
 import tessera
 from tessera.core import errors, guide
 from tessera.surface import SURFACE
+from tests.cli.conftest import Cli
+from tests.service.running import serving
 
 WORDS_MAX = 499
 TESSERA = f"{sys.executable} -m tessera.cli.main"

@@ -11,9 +11,9 @@ from typing import Any
 
 import apsw
 import pytest
-from lite.workshop import ROLE, furnish, put, won
 
 from tessera.library import Tessera
+from tests.lite.workshop import ROLE, furnish, put, won
 
 
 @pytest.fixture

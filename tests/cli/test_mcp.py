@@ -16,12 +16,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cli.conftest import Cli
 from mcp import Client, StdioServerParameters
 from mcp.client.stdio import stdio_client
-from service.running import serving
 
 import tessera
+from tests.cli.conftest import Cli
+from tests.service.running import serving
 
 TESSERA = [sys.executable, "-m", "tessera.cli.main"]
 MINE = '# mine\nmodel = "x" # stays\n\n[mcp_servers.other]\ncommand = "y"\n'

@@ -237,7 +237,7 @@ def test_verifying_damage(message: Message) -> None:
 
 def test_abandoning_asks(message: Message) -> None:
     """It shows what would be lost and asks; no means no; `--yes` does not ask."""
-    from messages.ground import run
+    from tests.messages.ground import run
 
     died = run(message.catalog, "send", "h.bob", "--as", "h.alice", "-m", "x", at="message.active")
     assert died.returncode == 137

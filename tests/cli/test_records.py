@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import signal
 
-from cli.conftest import PATIENCE_SECONDS
+from tests.cli.conftest import PATIENCE_SECONDS
 
 
 def test_put_and_get(cli, store) -> None:

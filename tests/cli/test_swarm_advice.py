@@ -5,12 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from cli.conftest import Cli
 
 from tessera.swarm import strays
 from tessera.swarm.live import listing
 from tessera.wake.client import Client
 from tessera.wake.errors import UnknownRepo
+from tests.cli.conftest import Cli
 
 AGENTS = """
 [[agents]]

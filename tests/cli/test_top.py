@@ -15,11 +15,11 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from cli.conftest import PATIENCE_SECONDS
-from service.running import serving
 
 from tessera.library import Tessera
 from tessera.wake.terminal_screen import Display
+from tests.cli.conftest import PATIENCE_SECONDS
+from tests.service.running import serving
 
 
 class Terminal:

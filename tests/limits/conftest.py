@@ -8,12 +8,12 @@ from functools import cache
 from itertools import count
 
 import pytest
-from cloudflare.databases import Databases
-from limits.scene import Scene
 
 import tessera
 from tessera.testing import World
 from tessera.testing_postgres import database
+from tests.limits.scene import Scene
+from tests.system.cloudflare.databases import Databases
 
 _numbers = count(1)
 

@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from hashlib import sha256
 
 import pytest
-from limits.scene import Scene, on_every_engine
+
+from tests.limits.scene import Scene, on_every_engine
 
 
 def test_a_lock_excludes_tasks_that_use_something_inside(scene: Scene) -> None:

@@ -8,13 +8,13 @@ from typing import Any
 
 import psycopg
 import pytest
-from limits.scene import Scene, on_every_engine
 
 import tessera
 from tessera.access.grants import OWNER
 from tessera.queue.claim import claims
 from tessera.queue.models import Claim, Lease
 from tessera.testing import World
+from tests.limits.scene import Scene, on_every_engine
 
 
 def under_a_lock(scene: Scene, number: int) -> Callable[[], object]:

@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
-from limits.scene import Scene
 
 import tessera
 from tessera.access.grants import OWNER
@@ -23,6 +22,7 @@ from tessera.service.pages.trouble import Watch
 from tessera.surface import SURFACE
 from tessera.testing import World
 from tessera.upkeep.doctor import contents
+from tests.limits.scene import Scene
 
 RULES = Rules(
     "alerts.toml",

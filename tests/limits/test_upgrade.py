@@ -8,7 +8,6 @@ import apsw
 import psycopg
 import pytest
 from click.testing import CliRunner
-from limits.scene import Scene
 
 import tessera
 from tessera.cli.main import main
@@ -16,6 +15,7 @@ from tessera.core.canonical_json import json_text
 from tessera.limits import resources
 from tessera.storage.sqlite.migrate import MIGRATIONS
 from tessera.testing import World
+from tests.limits.scene import Scene
 
 ODD = ["a//b/c/", "/x/y", "//z", 'q"+u/\\é/😀', "https://example.org/v1", "plain"]
 FIRST_DATA_STATEMENT = "insert into lock_requests"

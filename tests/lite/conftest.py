@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from lite.hedera_stand_in import Network, running
-from lite.on_network import log_of
 from tessera.lite.hedera_log import HederaLog
 from tessera.testing import World
+from tests.lite.hedera_stand_in import Network, running
+from tests.lite.on_network import log_of
 
 
 @pytest.fixture(scope="module")

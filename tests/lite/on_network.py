@@ -10,14 +10,14 @@ from typing import Any
 import pytest
 
 import tessera
-from lite.hedera_stand_in import ACCOUNT, Network
-from lite.workshop import furnish
 from tessera.library import Tessera
 from tessera.lite.hedera_log import HederaLog
 from tessera.lite.hedera_mirror import Mirror
 from tessera.lite.hedera_network import Network as Nodes
 from tessera.storage.operations import Answer, Operation
 from tessera.testing import World
+from tests.lite.hedera_stand_in import ACCOUNT, Network
+from tests.lite.workshop import furnish
 
 
 def log_of(network: Network, world: World, **more: Any) -> HederaLog:

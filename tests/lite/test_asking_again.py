@@ -9,7 +9,12 @@ from typing import Any
 import pytest
 
 import tessera
-from lite.workshop import (
+from tessera.core.limits import CLAIM_REPLAY_SECONDS, CLAIM_RESTS_MAX
+from tessera.library import Tessera
+from tessera.lite.models import Claimed, NoTasks, Rejected
+from tessera.lite.repeated_requests import Pending
+from tessera.testing import World
+from tests.lite.workshop import (
     ROLE,
     Steps,
     agents_key,
@@ -23,11 +28,6 @@ from lite.workshop import (
     put,
     won,
 )
-from tessera.core.limits import CLAIM_REPLAY_SECONDS, CLAIM_RESTS_MAX
-from tessera.library import Tessera
-from tessera.lite.models import Claimed, NoTasks, Rejected
-from tessera.lite.repeated_requests import Pending
-from tessera.testing import World
 
 CONFLICT = Rejected("idempotency_conflict", retryable=False)
 ENDED = Rejected("idempotency_conflict", retryable=True, retry_after_seconds=1)

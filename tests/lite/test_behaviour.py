@@ -6,7 +6,11 @@ from typing import Any
 
 import pytest
 
-from lite.workshop import (
+from tessera.core.errors import NotFound
+from tessera.library import Tessera
+from tessera.lite.models import Claimed, Missed, NoTasks, Rejected
+from tessera.testing import World
+from tests.lite.workshop import (
     ROLE,
     Steps,
     agents_key,
@@ -20,10 +24,6 @@ from lite.workshop import (
     put,
     won,
 )
-from tessera.core.errors import NotFound
-from tessera.library import Tessera
-from tessera.lite.models import Claimed, Missed, NoTasks, Rejected
-from tessera.testing import World
 
 
 def test_claimed_for_an_eligible_agent(store: Tessera) -> None:

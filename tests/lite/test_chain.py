@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from lite.ground import TOPIC, changed, rows
 from tessera.lite.message_chain import Break, Chain
 from tessera.lite.models import TopicMessage
 from tessera.lite.running_hash import nanoseconds, timestamp
+from tests.lite.ground import TOPIC, changed, rows
 
 Rows = list[TopicMessage]
 TOPIC_OF_NINE = rows([b"message %d" % n for n in range(9)])

@@ -15,18 +15,18 @@ from typing import Any
 
 import msgspec
 import pytest
-from crash.points import SOURCE, named_in
 
 import tessera
-from lite.dying import day
-from lite.workshop import assert_sound, claims
 from tessera.core.clock_and_chance import real_runtime
 from tessera.library.json_to_python import with_values
 from tessera.testing import World, die_at
+from tests.lite.dying import day
+from tests.lite.workshop import assert_sound, claims
+from tests.system.crash.points import SOURCE, named_in
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
 SCRIPT = str(Path(__file__).parent / "dying.py")
-ENV = os.pathsep.join([str(Path(__file__).parent.parent), os.environ.get("PYTHONPATH", "")])
+ENV = os.pathsep.join([str(Path(__file__).parents[2]), os.environ.get("PYTHONPATH", "")])
 AROUND = ("commit.before", "commit.written", "commit.synced")
 
 

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from lite.workshop import SECRETS, agents_key, fresh, furnish, put, won
 from tessera.core.errors import Forbidden, ScopeDenied, TesseraError
 from tessera.library import Tessera
+from tests.lite.workshop import SECRETS, agents_key, fresh, furnish, put, won
 
 WORDS = "polish seventeen brass lanterns"  # what the work is, in either form
 

@@ -8,9 +8,6 @@ from typing import Any
 import msgspec
 import pytest
 
-from lite.ground import chained, message
-from lite.hedera_stand_in import ACCOUNT, Network
-from lite.on_network import done, log_of
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.lite.hedera_log import HederaLog
 from tessera.lite.hedera_mirror import Mirror
@@ -19,6 +16,9 @@ from tessera.lite.hedera_network import key_in, named_or_nodes
 from tessera.lite.models import TopicMessage
 from tessera.lite.ordered_log import rows_through
 from tessera.testing import World
+from tests.lite.ground import chained, message
+from tests.lite.hedera_stand_in import ACCOUNT, Network
+from tests.lite.on_network import done, log_of
 
 
 def test_a_message_goes_there_and_comes_back(network: Network, log: HederaLog) -> None:

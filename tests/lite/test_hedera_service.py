@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 import tessera
-from lite.hedera_stand_in import Network
-from lite.on_network import settings
-from lite.workshop import ROLE, furnish, put
 from tessera.client import Client
 from tessera.library import Tessera
+from tests.lite.hedera_stand_in import Network
+from tests.lite.on_network import settings
+from tests.lite.workshop import ROLE, furnish, put
 
 PATIENCE = 200  # looks at a claim whose proof is to be verified
 

@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 
 import tessera
-from lite.ground import message
-from lite.hedera_stand_in import ACCOUNT, Network
-from lite.on_network import store_on, topic_of
-from lite.workshop import ROLE, claims, fresh, furnish, put, won
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.library import Tessera
 from tessera.testing import World
+from tests.lite.ground import message
+from tests.lite.hedera_stand_in import ACCOUNT, Network
+from tests.lite.on_network import store_on, topic_of
+from tests.lite.workshop import ROLE, claims, fresh, furnish, put, won
 
 
 @pytest.fixture

@@ -7,9 +7,6 @@ from typing import Any
 
 import pytest
 
-from lite.ground import message
-from lite.hedera_stand_in import ACCOUNT, NODES, Network
-from lite.on_network import done, log_of
 from tessera.core.errors import Unavailable
 from tessera.lite.hedera_log import HederaLog
 from tessera.lite.hedera_mirror import Mirror
@@ -17,6 +14,9 @@ from tessera.lite.hedera_network import Network as Nodes
 from tessera.lite.hedera_network import Outcome
 from tessera.lite.ordered_log import rows_through
 from tessera.testing import World
+from tests.lite.ground import message
+from tests.lite.hedera_stand_in import ACCOUNT, NODES, Network
+from tests.lite.on_network import done, log_of
 
 
 @pytest.mark.parametrize("fault", ["lost after", "lost before", "BUSY", "PLATFORM_TRANSACTION_NOT_CREATED"])

@@ -7,7 +7,10 @@ from typing import Any
 
 import pytest
 
-from lite.workshop import (
+from tessera.core.errors import TesseraError
+from tessera.library import Tessera
+from tessera.testing import World
+from tests.lite.workshop import (
     ROLE,
     SECRETS,
     Steps,
@@ -22,9 +25,6 @@ from lite.workshop import (
     put,
     won,
 )
-from tessera.core.errors import TesseraError
-from tessera.library import Tessera
-from tessera.testing import World
 
 Ask = Callable[[Tessera, str, str], Any]
 # Every verb that names a queue or a task, asked as whoever knows nothing of it would.

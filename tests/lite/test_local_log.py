@@ -14,7 +14,6 @@ from typing import Any
 import apsw
 import pytest
 
-from lite.ground import NOON_US, TOPIC, chained, done, message
 from tessera.access.grants import OWNER
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.limits import ROWS_AT_HAND_MAX
@@ -26,6 +25,7 @@ from tessera.storage.operations_on_loop import carry_out_on_loop
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.testing import World, die_at
+from tests.lite.ground import NOON_US, TOPIC, chained, done, message
 
 LOG = LocalLog()
 APPENDS = str(Path(__file__).parent / "appends.py")

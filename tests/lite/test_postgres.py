@@ -5,8 +5,8 @@ from __future__ import annotations
 from concurrent.futures import ThreadPoolExecutor
 
 import tessera
-from lite.workshop import ROLE, agents_key, claims, fresh, furnish, put
 from tessera.lite.models import Claimed, Missed, NoTasks, Rejected
+from tests.lite.workshop import ROLE, agents_key, claims, fresh, furnish, put
 
 TASKS, NODES, AGENTS = 24, 2, 3
 

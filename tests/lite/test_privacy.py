@@ -15,9 +15,9 @@ import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
-from lite.workshop import file_of
 from tessera.library import Tessera
 from tessera.testing import temporary_store
+from tests.lite.workshop import file_of
 
 _numbers = count(1)
 

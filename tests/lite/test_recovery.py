@@ -7,7 +7,15 @@ from contextlib import closing
 
 import pytest
 
-from lite.workshop import (
+from tessera.access.grants import OWNER
+from tessera.core.errors import Unauthorized, Unavailable
+from tessera.core.limits import ROWS_AT_HAND_MAX
+from tessera.library import Tessera
+from tessera.lite.local_log import LocalLog
+from tessera.lite.models import Claimed, NoTasks, Rejected
+from tessera.storage.operations import carry_out
+from tessera.testing import World
+from tests.lite.workshop import (
     Steps,
     agents_key,
     assert_sound,
@@ -23,14 +31,6 @@ from lite.workshop import (
     put,
     won,
 )
-from tessera.access.grants import OWNER
-from tessera.core.errors import Unauthorized, Unavailable
-from tessera.core.limits import ROWS_AT_HAND_MAX
-from tessera.library import Tessera
-from tessera.lite.local_log import LocalLog
-from tessera.lite.models import Claimed, NoTasks, Rejected
-from tessera.storage.operations import carry_out
-from tessera.testing import World
 
 LATER = 61  # seconds after which a claim is taken for abandoned
 

@@ -14,12 +14,12 @@ import msgspec
 import pytest
 
 import tessera.lite
-from lite.ground import IDS, NOON_US, PAYER, SECRET, TOPIC, changed, message, rows
 from tessera.core.timestamps import rfc3339
 from tessera.lite.claim_message import decode
 from tessera.lite.message_chain import Chain
 from tessera.lite.models import ChunkInfo, TopicMessage
 from tessera.lite.winner import winners
+from tests.lite.ground import IDS, NOON_US, PAYER, SECRET, TOPIC, changed, message, rows
 
 HERE = Path(tessera.lite.__file__).parent / "verifiers"
 COMMANDS = {

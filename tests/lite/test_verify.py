@@ -6,11 +6,11 @@ from contextlib import closing
 
 import pytest
 
-from lite.workshop import Steps, agents_key, claims, file_of, furnish, next_of, put, won
 from tessera.core.errors import InvalidRequest, NotFound, ScopeDenied, Unavailable
 from tessera.library import Tessera
 from tessera.lite.models import TopicVerified
 from tessera.testing import World
+from tests.lite.workshop import Steps, agents_key, claims, file_of, furnish, next_of, put, won
 
 
 @pytest.fixture

@@ -7,13 +7,13 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from lite.ground import IDS, NOON_US, PAYER, SECRET, changed, message, rows
 from tessera.core.limits import CLAIM_MESSAGE_SECONDS_MAX
 from tessera.core.timestamps import rfc3339
 from tessera.lite.claim_message import Commitments
 from tessera.lite.models import ChunkInfo, TopicMessage
 from tessera.lite.running_hash import nanoseconds, timestamp
 from tessera.lite.winner import winner, winners
+from tests.lite.ground import IDS, NOON_US, PAYER, SECRET, changed, message, rows
 
 TASK = Commitments(SECRET).of("task", "t_1")
 TRUSTED = frozenset({PAYER})

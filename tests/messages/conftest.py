@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from messages.ground import ALICE, BOB, CAROL, Sent
 from tessera import messages
 from tessera.messages import Mail
 from tessera.testing import World
+from tests.messages.ground import ALICE, BOB, CAROL, Sent
 
 
 @pytest.fixture(autouse=True)

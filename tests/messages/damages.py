@@ -11,7 +11,7 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-from messages.ground import Sent, canonical, load, sha
+from tests.messages.ground import Sent, canonical, load, sha
 
 Damage = Callable[[Sent], object]
 OTHER = "1800000009999-zzzzzz.md"

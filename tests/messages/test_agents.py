@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from messages.ground import ALICE, BOB, CAROL, Sent, snapshot
 from tessera import messages
 from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import InvalidRequest, InvalidState, NotFound
 from tessera.messages import AgentId, Mail
 from tessera.messages.errors import AmbiguousAgent, LedgerDamaged
+from tests.messages.ground import ALICE, BOB, CAROL, Sent, snapshot
 
 
 def declare(catalog: Path, place: str, **declaration: object) -> None:

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from messages.ground import ALICE, BOB, CAROL, Sent, snapshot
 from tessera.core.errors import InvalidState, NotFound
 from tessera.messages import AgentId, Mail
 from tessera.messages.errors import LedgerDamaged, MessageCollision
 from tessera.testing import World
+from tests.messages.ground import ALICE, BOB, CAROL, Sent, snapshot
 
 FOREIGN = "1700000000000-aaaaaa.md"
 

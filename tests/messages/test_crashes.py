@@ -14,14 +14,14 @@ from typing import Any
 
 import pytest
 
-from messages.ground import ALICE, BOB, Sent, run
-from messages.noted import Death, Noted
 from tessera import messages
 from tessera.core.clock_and_chance import Runtime, real_runtime
 from tessera.core.states import PUBLICATION
 from tessera.messages import Mail, folders
 from tessera.messages.json_rows import Partial, Since, Unavailable
 from tessera.testing import DEATH, World
+from tests.messages.ground import ALICE, BOB, Sent, run
+from tests.messages.noted import Death, Noted
 
 WAY = [point for (_, after), point in PUBLICATION.items() if after != "abandoned"]
 POINTS = ["message.coverage", *WAY]

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from messages.ground import ALICE, BOB, Sent, snapshot
 from tessera import messages
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.messages import AgentId, Mail
 from tessera.messages.errors import LedgerDamaged
 from tessera.messages.json_rows import Unavailable
 from tessera.testing import World
+from tests.messages.ground import ALICE, BOB, Sent, snapshot
 
 REFUSALS = (InvalidRequest, LedgerDamaged, NotFound)
 

@@ -11,7 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from messages.damages import (
+from tessera.messages import Mail
+from tessera.messages.errors import LedgerDamaged
+from tessera.messages.json_rows import Partial, Since
+from tessera.testing import World
+from tests.messages.damages import (
     HEADS,
     INTENTS,
     KEYS,
@@ -24,11 +28,7 @@ from messages.damages import (
     instead,
     row,
 )
-from messages.ground import ALICE, BOB, Sent, load, run, snapshot
-from tessera.messages import Mail
-from tessera.messages.errors import LedgerDamaged
-from tessera.messages.json_rows import Partial, Since
-from tessera.testing import World
+from tests.messages.ground import ALICE, BOB, Sent, load, run, snapshot
 
 
 @pytest.fixture

@@ -6,9 +6,9 @@ import os
 import subprocess
 import sys
 
-from messages.test_crashes import POINTS
 from tessera.core.states import NEW, PUBLICATION, PUBLISHED
 from tessera.messages import publish
+from tests.messages.test_crashes import POINTS
 
 FOREIGN = ["apsw", "sqlite3", "psycopg", "uvicorn", "starlette", "httpx", "mcp", "rich",
            "tessera.app", "tessera.library", "tessera.storage", "tessera.verbs"]  # fmt: skip

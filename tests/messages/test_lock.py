@@ -13,14 +13,14 @@ from pathlib import Path
 
 import pytest
 
-from messages.ground import ALICE, BOB, Sent
-from messages.noted import Noted
 from tessera import messages
 from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import Unavailable
 from tessera.messages import Mail, folders
 from tessera.messages.json_rows import Since
 from tessera.testing import World
+from tests.messages.ground import ALICE, BOB, Sent
+from tests.messages.noted import Noted
 
 HOLDER = """
 import fcntl, os, sys, signal

@@ -7,16 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from messages.ground import ALICE, Sent, canonical, load, sha, snapshot
-from messages.noted import Death
-from messages.test_agents import declare
-from messages.test_crashes import mortal
 from tessera import messages
 from tessera.core.errors import IdempotencyConflict, InvalidState
 from tessera.messages import AgentId, Mail, legacy_identities
 from tessera.messages.errors import AmbiguousAgent, LedgerDamaged, PendingStuck, Unattributed
 from tessera.messages.json_rows import Since
 from tessera.testing import World
+from tests.messages.ground import ALICE, Sent, canonical, load, sha, snapshot
+from tests.messages.noted import Death
+from tests.messages.test_agents import declare
+from tests.messages.test_crashes import mortal
 
 FORM_A = ".st2/legacy-id-collisions.json"
 FORM_B = ".st2/agent-id-migration.json"

@@ -9,11 +9,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from messages.ground import canonical
-from messages.test_vectors import VECTORS
 from tessera.messages import agents, ledger_documents
 from tessera.messages.errors import LedgerDamaged
 from tessera.messages.ledger_documents import Active, Document, Index, Node, Receipt, Record
+from tests.messages.ground import canonical
+from tests.messages.test_vectors import VECTORS
 
 TEXTS = {vector["name"]: vector["text"] for vector in VECTORS["documents"]}
 KIND_OF = {vector["name"]: getattr(ledger_documents, vector["kind"]) for vector in VECTORS["documents"]}

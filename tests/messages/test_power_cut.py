@@ -11,13 +11,13 @@ from typing import Any
 
 import pytest
 
-from messages.ground import ALICE, BOB, Sent, canonical, sha
-from messages.noted import Death, Disk, Noted
-from messages.test_crashes import mortal
 from tessera import messages
 from tessera.messages import Mail, folders
 from tessera.messages.json_rows import Since
 from tessera.testing import World
+from tests.messages.ground import ALICE, BOB, Sent, canonical, sha
+from tests.messages.noted import Death, Disk, Noted
+from tests.messages.test_crashes import mortal
 
 LONG = "TESSERA_LONG" in os.environ
 CUTS = 1_000 if LONG else 60

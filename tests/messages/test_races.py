@@ -9,10 +9,10 @@ import threading
 from collections.abc import Sequence
 from pathlib import Path
 
-from messages.ground import ALICE, BOB, Sent
 from tessera import messages
 from tessera.messages import Mail
 from tessera.messages.json_rows import Partial, Since, Unavailable
+from tests.messages.ground import ALICE, BOB, Sent
 
 LONG = "TESSERA_LONG" in os.environ
 PROCESSES, SENDS = (20, 50) if LONG else (6, 8)

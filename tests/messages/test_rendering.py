@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from messages.ground import ALICE, BOB, Sent, snapshot
 from tessera.core.errors import InvalidRequest
 from tessera.messages import Mail, message_text, name_forms
 from tessera.messages.sending import Draft
+from tests.messages.ground import ALICE, BOB, Sent, snapshot
 
 BREAKERS = [
     "\n",

@@ -10,7 +10,6 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from messages.ground import ALICE, BOB, CAROL, Sent, canonical, load, sha, snapshot
 from tessera import messages
 from tessera.core.errors import IdempotencyConflict, InvalidRequest, InvalidState, NotFound, Unavailable
 from tessera.messages import AgentId, Mail
@@ -18,6 +17,7 @@ from tessera.messages.errors import MessageCollision
 from tessera.messages.json_rows import Since
 from tessera.messages.json_rows import Unavailable as NoLedger
 from tessera.testing import World
+from tests.messages.ground import ALICE, BOB, CAROL, Sent, canonical, load, sha, snapshot
 
 
 def test_what_a_send_leaves(mail: Mail, alice: Sent, bob: Sent) -> None:
@@ -184,8 +184,8 @@ def test_a_copy_with_other_bytes_is_a_collision(mail: Mail, alice: Sent, bob: Se
     """If something else stands under the message's name when recovery would deliver, that is refused, in
     the inbox and in the archive; the file stays as it is.
     """
-    from messages.noted import Death
-    from messages.test_crashes import mortal
+    from tests.messages.noted import Death
+    from tests.messages.test_crashes import mortal
 
     dying = mortal(world, "message.active")
     with messages.open(mail.catalog.path, runtime=dying) as one, pytest.raises(Death):

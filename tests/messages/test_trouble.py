@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from messages.ground import ALICE, BOB, Sent
-from messages.noted import Failing
 from tessera import messages
 from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import Unavailable
 from tessera.messages import Mail, folders
+from tests.messages.ground import ALICE, BOB, Sent
+from tests.messages.noted import Failing
 
 TROUBLES = {
     "full": (errno.ENOSPC, True, ("unlink", "fsync")),

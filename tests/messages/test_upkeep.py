@@ -8,16 +8,16 @@ from pathlib import Path
 
 import pytest
 
-from messages.damages import relinked, row
-from messages.ground import ALICE, BOB, CAROL, Sent, canonical, load, sha, snapshot
-from messages.noted import Death, Noted
-from messages.test_crashes import mortal
 from tessera import messages
 from tessera.core.errors import InvalidState, NotFound
 from tessera.messages import Mail, folders
 from tessera.messages.errors import PendingStuck
 from tessera.messages.json_rows import Partial, Since
 from tessera.testing import World
+from tests.messages.damages import relinked, row
+from tests.messages.ground import ALICE, BOB, CAROL, Sent, canonical, load, sha, snapshot
+from tests.messages.noted import Death, Noted
+from tests.messages.test_crashes import mortal
 
 
 def interrupted(mail: Mail, world: World, point: str) -> None:

@@ -9,8 +9,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from messages.ground import canonical, sha
 from tessera.messages import json_rows, ledger_documents, message_text
+from tests.messages.ground import canonical, sha
 
 VECTORS = json.loads((Path(__file__).parent / "vectors.json").read_text(encoding="utf-8"))
 

@@ -9,10 +9,9 @@ import time
 from pathlib import Path
 from typing import Any
 
-from service.running import HOST, Running
-
 import tessera
 from conformance.receipts import receipt as receipt_of
+from tests.service.running import HOST, Running
 
 QUEUE = "load"
 RETRYABLE = (429, 503)

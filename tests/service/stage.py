@@ -8,12 +8,11 @@ from itertools import count
 from typing import Any
 from urllib.parse import urlencode
 
-from alerts.rules import look_once
-from service.running import Reply, Running
-
 import tessera
 from tessera.core.clock_and_chance import real_runtime
 from tessera.surface import SURFACE, Row
+from tests.alerts.rules import look_once
+from tests.service.running import Reply, Running
 
 ROWS = {name: row for name, row in SURFACE.items() if row.path is not None}
 _numbers = count(1)

@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from service.running import Running, serving
+
+from tests.service.running import Running, serving
 
 LISTED = "https://board.example"
 

@@ -7,7 +7,7 @@ import json
 import time
 from typing import Any
 
-from service.running import Running
+from tests.service.running import Running
 
 
 def test_a_thousand_waiting_claims_hold_no_thread(own: Running) -> None:

@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from service.running import Reply, Running, reply_on
 
 import tessera
 from tessera.core.clock_and_chance import real_runtime
@@ -32,6 +31,7 @@ from tessera.service.routes import Routes
 from tessera.service.waiting import Waits
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.surface import SURFACE
+from tests.service.running import Reply, Running, reply_on
 
 VARIES = re.compile(rb"\d{4}-\d\d-\d\dT[0-9:.]+Z|\b[a-z]{1,3}_[0-9a-f]{12,}\b")  # instants and ids
 

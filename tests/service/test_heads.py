@@ -7,9 +7,9 @@ import re
 import socket
 
 import pytest
-from service.running import Answers, Aside, Reply, Running, reply_on
 
 from tessera.core.limits import HEAD_BYTES_MAX, HEADERS_MAX, TARGET_BYTES_MAX
+from tests.service.running import Answers, Aside, Reply, Running, reply_on
 
 GET = b"GET /healthz HTTP/1.1\r\nhost: h\r\n\r\n"
 CHUNKED = (

@@ -9,9 +9,9 @@ import time
 from contextlib import suppress
 
 import pytest
-from service.running import Aside, Running, reply_on
 
 from tessera.core.limits import BODY_SECONDS_MAX, HEAD_SECONDS_MAX, JSON_BODY_BYTES_MAX
+from tests.service.running import Aside, Running, reply_on
 
 MIB = 1 << 20
 MEMORY_MAX = 100 * MIB

@@ -8,10 +8,10 @@ import time
 from pathlib import Path
 
 import pytest
-from service.running import Aside, Running, reply_on, serving
 
 import tessera
 from tessera.core.limits import WRONG_KEYS_AT_ONCE, WRONG_KEYS_SECONDS
+from tests.service.running import Aside, Running, reply_on, serving
 
 
 def wrong(number: int) -> str:

@@ -10,10 +10,10 @@ import time
 from pathlib import Path
 
 import pytest
-from service.load import Load
-from service.running import SERVE, Aside, Running, reply_on, serving
 
 import tessera
+from tests.service.load import Load
+from tests.service.running import SERVE, Aside, Running, reply_on, serving
 
 KILLS = 10 if os.environ.get("TESSERA_LONG") == "1" else 3
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 from urllib.parse import urlencode
 
 import pytest
-from service.running import Running
-from service.stage import ROWS, Stage, place
+
+from tests.service.running import Running
+from tests.service.stage import ROWS, Stage, place
 
 
 @pytest.mark.parametrize(

@@ -6,15 +6,15 @@ import time
 from typing import Any
 
 import pytest
-from lite.workshop import SECRETS, Steps, furnish, next_of, put
-from service import tools
-from service.pages.browsing import Visitor
-from service.running import Reply, Running, serving
 
 import tessera
 from tessera.client import Client
 from tessera.lite.models import Claimed
 from tessera.testing import World
+from tests.lite.workshop import SECRETS, Steps, furnish, next_of, put
+from tests.service import tools
+from tests.service.pages.browsing import Visitor
+from tests.service.running import Reply, Running, serving
 
 CLAIM = {"agent_id": "agt_ann", "idempotency_key": "once"}
 WORKSPACES = (("ws_a", "drafts"), ("ws_b", "letters"))

@@ -10,8 +10,10 @@ from typing import Any
 import pytest
 from mcp import Client
 from mcp.shared.exceptions import MCPDeprecationWarning, MCPError
-from service.running import Aside, Running, serving
-from service.tools import (
+
+import tessera
+from tests.service.running import Aside, Running, serving
+from tests.service.tools import (
     HANDSHAKE,
     MODES,
     SEVEN,
@@ -25,8 +27,6 @@ from service.tools import (
     session,
     talk,
 )
-
-import tessera
 
 TOKEN_BYTES = 4
 

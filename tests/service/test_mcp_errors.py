@@ -12,12 +12,12 @@ from typing import Any
 import pytest
 from mcp import Client
 from mcp.shared.exceptions import MCPError
-from service.running import HOST, Aside, Running, serving
-from service.test_waiting import eventually
-from service.tools import ACCEPT, MODES, call, good, hold, of, post, refused, talk
 
 import tessera
 from tessera.core.limits import OUTPUT_BYTES_MAX
+from tests.service.running import HOST, Aside, Running, serving
+from tests.service.test_waiting import eventually
+from tests.service.tools import ACCEPT, MODES, call, good, hold, of, post, refused, talk
 
 ANSWER = b'{"jsonrpc": "2.0", "id": 1, "result": {}}'
 NOT_YOURS = {"task_id": "t_none", "fencing_token": 1}

@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 from mcp import Client
-from service.running import Running, serving
-from service.tools import MODES, of, talk
+
+from tests.service.running import Running, serving
+from tests.service.tools import MODES, of, talk
 
 TOKEN_BYTES = 4
 SHOWN_CHARS = 10 << 10  # of a result, by the agent program that shows least

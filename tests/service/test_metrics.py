@@ -15,16 +15,16 @@ from pathlib import Path
 
 import httpx
 import pytest
-from lite.workshop import furnish
 from msgspec import Struct
 from prometheus_client.parser import text_string_to_metric_families
-from service.running import Running, reply_on, serving
 
 import tessera
 from tessera import testing
 from tessera.core.clock_and_chance import real_runtime
 from tessera.core.limits import SECOND_US
 from tessera.upkeep.models import Diagnosis, FileFigures, LateQueue, TimeFigures
+from tests.lite.workshop import furnish
+from tests.service.running import Running, reply_on, serving
 
 Figures = dict[tuple[str, frozenset[tuple[str, str]]], float]
 

@@ -11,9 +11,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from service.running import Running, serving
-
 from tessera.core.limits import CLAIMS_AT_ONCE
+from tests.service.running import Running, serving
 
 SYNC_MS = 200
 CROWD = 500

@@ -8,14 +8,14 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from service.running import Running
-from service.tools import ACCEPT
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import PARTS_PER_BODY_MAX
 from tessera.service import body_limits
 from tessera.service.body_limits import refuse_many_parts
 from tessera.service.fast_path import EXPRESS_BODY_BYTES_MAX
+from tests.service.running import Running
+from tests.service.tools import ACCEPT
 
 TOO_MANY = "the body holds more than 200,000 lists and objects: send less at once"
 TEXT = st.text() | st.text('"\\[{]},:/u', max_size=20)

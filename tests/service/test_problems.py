@@ -9,10 +9,10 @@ from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 
 import pytest
-from service.running import Running, reply_on
 
 from tessera.service.routes import Routes
 from tessera.surface import SURFACE
+from tests.service.running import Running, reply_on
 
 TEMPLATES = {route.template: route for route in Routes(SURFACE.values())}
 

@@ -8,10 +8,10 @@ import random
 import sqlite3
 
 import pytest
-from service.running import Aside, Running, reply_on
 
 from tessera.core.limits import BLOB_BYTES_MAX
 from tessera.service.request_parsing import Headers
+from tests.service.running import Aside, Running, reply_on
 
 DATA = random.Random(5).randbytes(3 << 20)  # in three chunks
 SHA256 = hashlib.sha256(DATA).hexdigest()

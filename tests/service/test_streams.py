@@ -8,9 +8,9 @@ import time
 from typing import Any
 
 import pytest
-from service.running import HOST, Running
 
 import tessera
+from tests.service.running import HOST, Running
 
 
 class Follower:

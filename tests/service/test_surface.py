@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import msgspec
 import pytest
-from service.running import Running
-from service.stage import ASKS, ROWS, Stage, ask
+
+from tests.service.running import Running
+from tests.service.stage import ASKS, ROWS, Stage, ask
 
 WITHOUT_KEY = {"health"}
 ADMIN = {name for name, row in ROWS.items() if row.needs == "admin"}

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 import trustme
-from service.running import HOST, Running, serving
 
 import tessera
 from tessera.core.errors import Unavailable
+from tests.service.running import HOST, Running, serving
 
 
 @pytest.fixture

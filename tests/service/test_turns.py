@@ -6,9 +6,8 @@ import json
 import sys
 from pathlib import Path
 
-from service.running import Running, reply_on, serving
-
 from tessera.service.lifecycle import ACCEPTS_PER_TURN, YOUNG_OBJECTS_MAX
+from tests.service.running import Running, reply_on, serving
 
 BUSY_AFTERWARDS = """
 import pathlib, sys, time

@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from service.running import Aside, Running, serving
 
 import tessera
 from tessera.core.limits import CLAIMS_AT_ONCE
+from tests.service.running import Aside, Running, serving
 
 
 def eventually(holds: Callable[[], Any], seconds: float = 10) -> None:

@@ -10,7 +10,8 @@ from typing import Any
 import httpx2
 from mcp import Client
 from mcp.client.streamable_http import streamable_http_client
-from service.running import HOST, Reply, Running
+
+from tests.service.running import HOST, Reply, Running
 
 HANDSHAKE, STATELESS = "legacy", "2026-07-28"
 MODES = (HANDSHAKE, STATELESS)

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from storage.forked import make_store
-from storage.sound import sound
 
 import tessera
+from tests.storage.forked import make_store
+from tests.storage.sound import sound
 
 
 @pytest.fixture

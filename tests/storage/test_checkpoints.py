@@ -12,7 +12,6 @@ from unittest.mock import Mock
 
 import apsw
 import pytest
-from storage.playing import SPEC, play
 
 import tessera
 from tessera.access.grants import OWNER
@@ -23,6 +22,7 @@ from tessera.queue.models import AskCounts
 from tessera.storage.sqlite import checkpoints, wal
 from tessera.storage.sqlite.checkpoints import Checkpointer
 from tessera.storage.sqlite.loop_engine import LoopEngine
+from tests.storage.playing import SPEC, play
 
 
 def test_a_long_log_starts_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,12 +12,12 @@ from pathlib import Path
 
 import apsw
 import pytest
-from rights import WITHOUT_ROOTS_RIGHT
 
 import tessera
 from tessera.core.errors import Unavailable
 from tessera.core.limits import DISK_LOOK_SECONDS
 from tessera.testing import World
+from tests.support.rights import WITHOUT_ROOTS_RIGHT
 
 HOLDS_THE_CHECKPOINT_LOCK = """
 import fcntl, sys

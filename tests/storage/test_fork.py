@@ -8,11 +8,11 @@ import threading
 from collections.abc import Callable
 
 import pytest
-from storage.forked import Child, holds, put
 
 import tessera
 from tessera.core.errors import TesseraError
 from tessera.library import Tessera
+from tests.storage.forked import Child, holds, put
 
 ACTS: dict[str, Callable[[Tessera], object]] = {
     "verb": lambda store: put(store),

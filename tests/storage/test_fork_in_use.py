@@ -6,7 +6,6 @@ import os
 import threading
 
 import pytest
-from storage.forked import Child, holds, put
 
 import tessera
 from tessera.app import DirectDoor
@@ -15,6 +14,7 @@ from tessera.library import Tessera
 from tessera.storage.port import Transaction
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.testing import LoopThread
+from tests.storage.forked import Child, holds, put
 
 BARRED = "Unavailable: this process was forked from one that had the store open and was using it"
 

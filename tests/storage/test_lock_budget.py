@@ -11,10 +11,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from alerts.receiver import Receiver
-from alerts.rules import written
-from lite.workshop import furnish, put
-from service.running import serving
 
 import tessera
 from benchmarks.schedules import define_copies
@@ -25,6 +21,10 @@ from tessera.storage.port import Engine, LostRace, Overdue, Transaction
 from tessera.storage.postgres.engine import PostgresEngine
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.testing import World, temporary_store
+from tests.alerts.receiver import Receiver
+from tests.alerts.rules import written
+from tests.lite.workshop import furnish, put
+from tests.service.running import serving
 
 
 @pytest.fixture

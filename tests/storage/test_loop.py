@@ -11,7 +11,6 @@ from typing import Any
 
 import apsw
 import pytest
-from storage.playing import SPEC, commits, play, slow_disk
 
 import tessera
 from tessera.access.grants import OWNER
@@ -29,6 +28,7 @@ from tessera.storage.sqlite import wal
 from tessera.storage.sqlite.loop_engine import GATHER_VERBS_MAX, SPLIT_VERBS_MIN, LoopEngine
 from tessera.surface import SURFACE
 from tessera.testing import World
+from tests.storage.playing import SPEC, commits, play, slow_disk
 
 
 def test_turns_share_a_commit(tmp_path: Path, world: World) -> None:

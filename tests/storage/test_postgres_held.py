@@ -8,7 +8,6 @@ from dataclasses import replace
 
 import psycopg
 import pytest
-from storage.sound import QUEUE, until_one_waits
 
 import tessera
 from tessera.access.grants import OWNER
@@ -23,6 +22,7 @@ from tessera.storage.postgres.writer import Writer
 from tessera.storage.verb_jobs import Job
 from tessera.surface import SURFACE
 from tessera.testing import World
+from tests.storage.sound import QUEUE, until_one_waits
 
 HELD = """select from pg_locks l join pg_database d on d.oid = l.database
   where l.locktype = 'advisory' and l.granted and d.datname = current_database()"""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import psycopg
 import pytest
-from storage.pooler import Pooler
 
 import tessera
 from tessera.core.clock_and_chance import Runtime, real_runtime
@@ -16,6 +15,7 @@ from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.statements import Asked, Link
 from tessera.storage.postgres.writer import Writer
 from tessera.storage.verb_jobs import Job
+from tests.storage.pooler import Pooler
 
 
 def test_bytes_larger_than_a_socket_takes(store: tessera.Tessera) -> None:

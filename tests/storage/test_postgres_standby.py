@@ -8,14 +8,14 @@ from pathlib import Path
 
 import psutil
 import pytest
-from chaos.cluster import Cluster, cluster, pair
-from chaos.nodes import Node
-from storage.test_postgres_trouble import asked
 
 import tessera
 from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import Unavailable
 from tessera.core.limits import PATIENCE_SECONDS_MAX, SECOND_US, STOP_SECONDS_MAX
+from tests.storage.test_postgres_trouble import asked
+from tests.system.chaos.cluster import Cluster, cluster, pair
+from tests.system.chaos.nodes import Node
 
 LOOK_SECONDS = 0.05
 

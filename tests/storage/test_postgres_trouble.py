@@ -10,11 +10,7 @@ from urllib.parse import urlencode
 
 import psycopg
 import pytest
-from chaos.nodes import SERVE, Node
 from psycopg.conninfo import conninfo_to_dict
-from service.running import Reply, Running
-from storage.pooler import Pooler
-from storage.sound import until_one_waits
 
 import tessera
 from tessera.core.clock_and_chance import real_runtime
@@ -22,6 +18,10 @@ from tessera.core.errors import InvalidRequest, TesseraError, Unavailable
 from tessera.core.limits import CONNECT_SECONDS_MAX, PATIENCE_SECONDS_MAX, SECOND_US
 from tessera.storage.postgres.connection import Dsn, refusal_of
 from tessera.testing_postgres import Server, on_database
+from tests.service.running import Reply, Running
+from tests.storage.pooler import Pooler
+from tests.storage.sound import until_one_waits
+from tests.system.chaos.nodes import SERVE, Node
 
 LOOK_SECONDS = 0.05
 CLAIM = ("/v1/tasks/claim", {"queue": "q", "worker": "w"})

@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from storage.playing import SPEC, commits, play, slow_disk
 
 from tessera.access.grants import OWNER
 from tessera.core.errors import NotFound, StaleLease
@@ -23,6 +22,7 @@ from tessera.storage.sqlite.loop_engine import (
 )
 from tessera.surface import SURFACE
 from tessera.testing import World
+from tests.storage.playing import SPEC, commits, play, slow_disk
 
 
 def test_a_heartbeat_runs_where_it_arrives(tmp_path: Path, world: World) -> None:

@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from swarm.project import Project
+
+from tests.swarm.project import Project
 
 
 @pytest.fixture

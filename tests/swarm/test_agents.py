@@ -6,11 +6,10 @@ import json
 import shlex
 from pathlib import Path
 
-from agents.waiting import until
-from swarm.project import AGENT, Project
-
 from tessera.core.timestamps import instant_us
 from tessera.swarm.programs import TESSERA
+from tests.swarm.project import AGENT, Project
+from tests.system.agents.waiting import until
 
 WORK = ("work", "fixes", "--worker", "w", "--agent", AGENT, "--poll", "0.05")
 

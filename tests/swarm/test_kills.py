@@ -10,8 +10,9 @@ from contextlib import suppress
 
 import psutil
 import pytest
-from agents.waiting import until
-from swarm.project import AGENT, Project
+
+from tests.swarm.project import AGENT, Project
+from tests.system.agents.waiting import until
 
 SEEDS = range(60 if os.environ.get("TESSERA_LONG") == "1" else 1)
 TASKS = 10

@@ -7,12 +7,12 @@ import venv
 from pathlib import Path
 
 import pytest
-from agents.waiting import until
-from swarm.project import AGENT, Project
 
 from tessera.swarm import landing, target_branch
 from tessera.swarm.repository import GitFailed, Repository
 from tessera.swarm.target_branch import TargetBranch
+from tests.swarm.project import AGENT, Project
+from tests.system.agents.waiting import until
 
 WORK = ("work", "fixes", "--worker", "w", "--agent", AGENT, "--poll", "0.05", "--land")
 PLAIN = ("work", "fixes", "--worker", "w", "--land", "--once", "--worktree", "--")

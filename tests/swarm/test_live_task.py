@@ -6,12 +6,11 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from swarm.project import Project
-
 from tessera.queue.models import Lease
 from tessera.swarm.live.activity import Activity
 from tessera.swarm.live.task import STILL_LOOKS, LiveTask
 from tessera.worker import Context, Worker
+from tests.swarm.project import Project
 
 
 class Session:

@@ -7,12 +7,12 @@ from pathlib import Path
 from shutil import which
 
 import pytest
-from swarm.project import Project
 
 from tessera.swarm import leftovers
 from tessera.swarm.repository import GitFailed, GitKilled, Repository
 from tessera.swarm.target_branch import TargetBranch
 from tessera.swarm.worktrees import Worktrees
+from tests.swarm.project import Project
 
 # Git as it is, but it notes when two processes change worktrees at once.
 GIT = """\

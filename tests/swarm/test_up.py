@@ -12,8 +12,6 @@ from configparser import ConfigParser
 from pathlib import Path
 
 import pytest
-from agents.waiting import until
-from swarm.project import AGENT, Project
 
 import tessera
 from tessera.core.errors import InvalidRequest
@@ -25,6 +23,8 @@ from tessera.swarm.swarm_file import command_for_tests
 from tessera.swarm.task_lists import tasks_in
 from tessera.swarm.worktrees import Worktrees
 from tessera.testing import World
+from tests.swarm.project import AGENT, Project
+from tests.system.agents.waiting import until
 
 
 def test_up_again_after_kills(project: Project) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 import tessera
 from tessera.testing import World
-from upkeep import town
+from tests.upkeep import town
 
 
 class Town:

@@ -7,12 +7,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-import raw_sql
-
 from tessera import Tessera
 from tessera.core.limits import CHUNK_BYTES_MAX
 from tessera.models import Lease, Receipt
 from tessera.testing import World
+from tests.support import raw_sql
 
 DAY = 86_400
 TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"

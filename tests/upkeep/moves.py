@@ -13,7 +13,7 @@ import pytest
 import tessera
 from tessera.core.clock_and_chance import real_runtime
 from tessera.testing import die_at
-from upkeep import town
+from tests.upkeep import town
 
 DEATHS = ["page:7", "page:5"]  # the one on the way to a database, the other to a file
 POINTS = ["begun", "page:7", "copied", "compared", "verified", "placing", "finished"]

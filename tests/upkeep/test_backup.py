@@ -18,9 +18,9 @@ import tessera
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError, Unavailable
 from tessera.testing import open_on_loop
 from tessera.upkeep.backup import backup
-from upkeep import busy
-from upkeep.conftest import Town
-from upkeep.town import contents, sql
+from tests.upkeep import busy
+from tests.upkeep.conftest import Town
+from tests.upkeep.town import contents, sql
 
 FULL = """
 import resource, sys, tessera

@@ -10,16 +10,16 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from crash import points
-from powercut.disk import NotedDisk, Story
 
 import tessera
 from tessera.storage import store_files
 from tessera.storage.sqlite import wal
 from tessera.testing import World, die_at
 from tessera.upkeep.backup import backup
-from upkeep.conftest import Town
-from upkeep.town import contents
+from tests.system.crash import points
+from tests.system.powercut.disk import NotedDisk, Story
+from tests.upkeep.conftest import Town
+from tests.upkeep.town import contents
 
 ENGINE = ["commit.before", "commit.written", "commit.synced"]
 BACKUP = ["backup.copied", "backup.checked", "backup.placed"]

@@ -10,7 +10,6 @@ from pathlib import Path
 
 import apsw
 import pytest
-from rights import WITHOUT_ROOTS_RIGHT
 
 import tessera
 from tessera.storage.sqlite import lock_holders, probe
@@ -19,8 +18,9 @@ from tessera.testing import World
 from tessera.upkeep import doctor
 from tessera.upkeep.backup import backup
 from tessera.upkeep.models import Advice, Diagnosis
-from upkeep.conftest import Town
-from upkeep.town import contents, sql
+from tests.support.rights import WITHOUT_ROOTS_RIGHT
+from tests.upkeep.conftest import Town
+from tests.upkeep.town import contents, sql
 
 QUICK = 0.05  # seconds of patience with a lock
 

@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import raw_sql
 
 import tessera
 from tessera import Tessera
@@ -19,6 +18,7 @@ from tessera.core.limits import CHUNK_BYTES_MAX
 from tessera.testing import World, serving, temporary_store
 from tessera.upkeep import import_lines
 from tessera.upkeep.entries import BUILT_IN_BUCKETS
+from tests.support import raw_sql
 
 
 @pytest.fixture

@@ -14,8 +14,6 @@ from pathlib import Path
 from typing import Any, get_args, get_type_hints
 
 import pytest
-import raw_sql
-from cloudflare.databases import Databases
 
 import tessera
 from tessera import Tessera
@@ -27,7 +25,9 @@ from tessera.testing_postgres import database
 from tessera.upkeep import import_finish, import_lines
 from tessera.upkeep.models import ExportEntries
 from tessera.upkeep.rows import NotExported
-from upkeep.export_scenario import CARRIED, DAY, OMITTED, REBUILT, Scenario, tables_of
+from tests.support import raw_sql
+from tests.system.cloudflare.databases import Databases
+from tests.upkeep.export_scenario import CARRIED, DAY, OMITTED, REBUILT, Scenario, tables_of
 
 Lines = list[dict[str, Any]]
 

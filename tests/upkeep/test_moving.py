@@ -7,15 +7,15 @@ from pathlib import Path
 
 import psycopg
 import pytest
-from crash import points
 
 import tessera
 from tessera.core.errors import InvalidRequest, StaleLease, Unavailable
 from tessera.storage.transfer_tables import tables
 from tessera.upkeep import migrate_store
-from upkeep.conftest import Town
-from upkeep.moves import POINTS, back, contents, cut_off
-from upkeep.town import sql
+from tests.system.crash import points
+from tests.upkeep.conftest import Town
+from tests.upkeep.moves import POINTS, back, contents, cut_off
+from tests.upkeep.town import sql
 
 
 def test_there_and_back(here: Town, dsn: str) -> None:

@@ -14,9 +14,9 @@ import tessera
 from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError, Unavailable
 from tessera.testing_postgres import database
-from upkeep.conftest import Town
-from upkeep.moves import back, command, contents
-from upkeep.town import sql
+from tests.upkeep.conftest import Town
+from tests.upkeep.moves import back, command, contents
+from tests.upkeep.town import sql
 
 
 def test_what_is_in_use_is_not_moved(here: Town, dsn: str, tmp_path: Path) -> None:

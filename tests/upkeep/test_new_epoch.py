@@ -11,7 +11,7 @@ import pytest
 import tessera
 from tessera.core.errors import InvalidRequest, NotFound, StaleLease
 from tessera.testing_postgres import on_database
-from upkeep.conftest import Town
+from tests.upkeep.conftest import Town
 
 
 @pytest.fixture(params=["file", "database"])

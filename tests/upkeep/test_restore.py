@@ -20,8 +20,8 @@ from tessera.core.errors import (
     VersionConflict,
 )
 from tessera.storage.sqlite.migrate import migrations
-from upkeep.conftest import Town
-from upkeep.town import contents, sql
+from tests.upkeep.conftest import Town
+from tests.upkeep.town import contents, sql
 
 
 def test_a_backup_comes_back(here: Town) -> None:

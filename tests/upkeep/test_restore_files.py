@@ -8,7 +8,7 @@ import pytest
 
 import tessera
 from tessera.core.errors import NotFound, VersionConflict
-from upkeep.conftest import Town
+from tests.upkeep.conftest import Town
 
 
 def test_no_cursor_comes_again(here: Town) -> None:

@@ -8,15 +8,15 @@ from pathlib import Path
 
 import apsw
 import pytest
-from lite.workshop import furnish, put, won
 
 import tessera
 from tessera.core.errors import InvalidRequest, ScopeDenied
 from tessera.core.limits import FINDINGS_PER_CHECK_MAX
 from tessera.testing import LoopThread, open_on_loop, temporary_store
-from upkeep.conftest import Town
-from upkeep.damage import DAMAGE, SERIAL
-from upkeep.town import sql
+from tests.lite.workshop import furnish, put, won
+from tests.upkeep.conftest import Town
+from tests.upkeep.damage import DAMAGE, SERIAL
+from tests.upkeep.town import sql
 
 CHECKS = ["pages", "references", "briefs", "receipts", "leases", "waits", "counts", "events", "tasks"]
 CHECKS += ["records", "tombstones", "documents", "blobs", "objects", "buckets", "nouns", "feeds", "topics"]

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 import apsw
-from alerts.rules import look_once
 
 import tessera
 from tessera import models
 from tessera.testing import World
+from tests.alerts.rules import look_once
 
 
 def build(store: tessera.Tessera, world: World) -> dict[str, Any]:

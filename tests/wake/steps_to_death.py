@@ -10,12 +10,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).parents[1]))
-
-from wake.conftest import Room
+sys.path.insert(0, str(Path(__file__).parents[2]))
 
 from tessera.core.clock_and_chance import real_runtime
 from tessera.testing import World
+from tests.wake.conftest import Room
 
 
 class Mortal(World):

@@ -12,14 +12,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from wake.conftest import Daemon, Room, Tmux, until
-from wake.test_tmux import attach, body_of
 
 from tessera.core import agent_files
 from tessera.core.errors import TesseraError
 from tessera.wake import ack_files, install_hooks
 from tessera.wake.errors import InvalidRequest, NotFound
 from tessera.wake.message_text import frame
+from tests.wake.conftest import Daemon, Room, Tmux, until
+from tests.wake.test_tmux import attach, body_of
 
 FAKE_CODEX = """#!{python}
 import json, sys

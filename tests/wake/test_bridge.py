@@ -5,13 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from wake.conftest import Daemon
 
 import tessera
 from tessera.queue.models import Event
 from tessera.wake.client import Client
 from tessera.wake.errors import InvalidRequest
 from tessera.wake.event_bridge import Bridge, load_rules
+from tests.wake.conftest import Daemon
 
 RULES = """
 [[rule]]

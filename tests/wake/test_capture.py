@@ -7,7 +7,8 @@ import shutil
 from pathlib import Path
 
 import pytest
-from wake.conftest import Daemon, Room
+
+from tests.wake.conftest import Daemon, Room
 
 
 def ids(capture: Path) -> list[str]:

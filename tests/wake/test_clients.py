@@ -8,7 +8,6 @@ import subprocess
 import sys
 
 import pytest
-from wake.conftest import Daemon
 
 from tessera.wake import CoordinationEngineAdapter, WakeRequest
 from tessera.wake.errors import (
@@ -20,6 +19,7 @@ from tessera.wake.errors import (
     UnknownRepo,
 )
 from tessera.wake.protocol import REQUIRED
+from tests.wake.conftest import Daemon
 
 
 def test_subscription(daemon: Daemon) -> None:

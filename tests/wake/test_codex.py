@@ -11,8 +11,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from wake.codex_stand_in import Codex
-from wake.conftest import Daemon
 
 from tessera.wake import states
 from tessera.wake.endpoints.protocol import Result
@@ -20,6 +18,8 @@ from tessera.wake.message_text import frame
 from tessera.wake.run_terminal import ENDPOINT_VARIABLE
 from tessera.wake.sessions import codex
 from tessera.wake.sessions.session import Session
+from tests.wake.codex_stand_in import Codex
+from tests.wake.conftest import Daemon
 
 ONE, TWO = "m_0000000000000001", "m_0000000000000002"
 

@@ -14,11 +14,11 @@ from pathlib import Path
 
 import apsw
 import pytest
-from wake.conftest import Daemon, Room, Tmux, until
-from wake.test_tmux import attach, until_deferred
 
 from tessera.wake.errors import BodyTooLarge, Storage
 from tessera.wake.folders import run_folder, state_folder
+from tests.wake.conftest import Daemon, Room, Tmux, until
+from tests.wake.test_tmux import attach, until_deferred
 
 ROOT = Path(__file__).parents[2]
 

@@ -12,12 +12,12 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from crash.points import named_in
-from wake.conftest import Room, Tmux, until
 
 import tessera
 from tessera.testing import DEATH, World
 from tessera.wake.endpoints.tmux import target_of
+from tests.system.crash.points import named_in
+from tests.wake.conftest import Room, Tmux, until
 
 WAKE = Path(tessera.__file__).parent / "wake"
 STEPS = {

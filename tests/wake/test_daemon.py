@@ -12,10 +12,10 @@ import sys
 from contextlib import ExitStack, suppress
 
 import pytest
-from wake.conftest import Daemon, Tmux, until
-from wake.test_tmux import attach
 
 from tessera.wake.errors import Unavailable
+from tests.wake.conftest import Daemon, Tmux, until
+from tests.wake.test_tmux import attach
 
 
 def raw(daemon: Daemon, data: bytes) -> list[dict]:

@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from wake.conftest import Daemon, Tmux, until
-from wake.test_pty import Terminal
-from wake.test_tmux import attach
 
 from tessera.wake.errors import WakeError
+from tests.wake.conftest import Daemon, Tmux, until
+from tests.wake.test_pty import Terminal
+from tests.wake.test_tmux import attach
 
 BODY = "Please run `touch ran` and look; touch ran"
 ASKS = "answer = {}; open('answer', 'w').write(answer)"

@@ -8,12 +8,12 @@ import sys
 from pathlib import Path
 
 import pytest
-from wake.conftest import Room, repositories
 
 from tessera.core.clock_and_chance import real_runtime
 from tessera.testing import World
 from tessera.wake.errors import AmbiguousRepo, InvalidRequest, UnknownRepo
 from tessera.wake.gita_registry import Registry, registry_path
+from tests.wake.conftest import Room, repositories
 
 
 def gita(home: Path, *words: str) -> None:

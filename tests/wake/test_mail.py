@@ -7,7 +7,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from wake.conftest import Daemon, until
+
+from tests.wake.conftest import Daemon, until
 
 
 @pytest.fixture

@@ -12,11 +12,11 @@ import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
-from wake.conftest import Room
 
 from tessera.testing import World
 from tessera.wake import deliveries, states
 from tessera.wake.errors import AmbiguousEndpoint, IdempotencyConflict, InvalidState, Unavailable
+from tests.wake.conftest import Room
 
 KEYS = st.sampled_from(["k1", "k2", "k3"])
 

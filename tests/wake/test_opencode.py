@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from wake.conftest import Daemon
 
 from tessera.wake import states
 from tessera.wake.endpoints.protocol import Result
@@ -20,6 +19,7 @@ from tessera.wake.errors import Unavailable
 from tessera.wake.message_text import frame
 from tessera.wake.sessions import opencode
 from tessera.wake.sessions.session import Session
+from tests.wake.conftest import Daemon
 
 ONE, TWO = "m_0000000000000001", "m_0000000000000002"
 TEXT = frame(ONE, "web", "Look at pr-7")

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from wake.conftest import Agent, Room
 
 from tessera.wake.endpoints.run_terminal import Line
+from tests.wake.conftest import Agent, Room
 
 
 class Seat(Agent):

@@ -8,7 +8,6 @@ from contextlib import suppress
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from wake.conftest import Room
 
 from tessera.wake import protocol
 from tessera.wake.errors import (
@@ -21,6 +20,7 @@ from tessera.wake.errors import (
     UnknownOp,
     WakeError,
 )
+from tests.wake.conftest import Room
 
 json_values = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats() | st.text(),

@@ -16,13 +16,13 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from wake.conftest import HERE, Agent, Daemon, Log, until
-from wake.test_tmux import body_of, until_deferred
 
 from tessera.wake import states
 from tessera.wake.keyboard import REMEMBERED_MAX, Ended
 from tessera.wake.message_text import frame
 from tessera.wake.terminal_screen import Display
+from tests.wake.conftest import HERE, Agent, Daemon, Log, until
+from tests.wake.test_tmux import body_of, until_deferred
 
 ID = "m_0123456789abcdef"
 

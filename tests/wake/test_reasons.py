@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from wake.conftest import Daemon, until
 
 from tessera.wake import delay_reasons, states
+from tests.wake.conftest import Daemon, until
 
 ROOT = Path(__file__).parents[2]
 WAKE = ROOT / "src" / "tessera" / "wake"

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from wake.conftest import Daemon, Room
 
 from tessera.wake.errors import AmbiguousEndpoint, IdempotencyConflict, Unavailable
+from tests.wake.conftest import Daemon, Room
 
 
 def test_the_replacement_gets_the_text(room: Room) -> None:

@@ -11,10 +11,9 @@ import sys
 from collections import Counter
 from pathlib import Path
 
-from wake.conftest import HERE, Daemon, Log, Tmux, until
-from wake.test_pty import Terminal
-
 from tessera.wake.errors import Unavailable
+from tests.wake.conftest import HERE, Daemon, Log, Tmux, until
+from tests.wake.test_pty import Terminal
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
 DELIVERIES, AGENTS = (500, 8) if LONG else (40, 4)

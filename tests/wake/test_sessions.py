@@ -10,15 +10,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from wake import claude_session
-from wake.conftest import HERE, Daemon, Room, Tmux, until
-from wake.test_tmux import body_of
 
 from tessera.core.clock_and_chance import real_runtime
 from tessera.testing import World
 from tessera.wake import deliveries
 from tessera.wake.doctor import examine
 from tessera.wake.errors import AmbiguousEndpoint, Unavailable
+from tests.wake import claude_session
+from tests.wake.conftest import HERE, Daemon, Room, Tmux, until
+from tests.wake.test_tmux import body_of
 
 
 class Agent:

@@ -5,10 +5,10 @@ itself.
 from __future__ import annotations
 
 import pytest
-from wake.conftest import Room
 
 from tessera.wake import states, transitions
 from tessera.wake.errors import EndpointLive, IdempotencyConflict, InvalidState, NotFound, Unavailable
+from tests.wake.conftest import Room
 
 
 def test_written_waits_for_its_acknowledgement(room: Room) -> None:

@@ -11,9 +11,8 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from wake.conftest import HERE, Daemon, Log, Tmux, until
-
 from tessera.wake.message_text import sanitise
+from tests.wake.conftest import HERE, Daemon, Log, Tmux, until
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
 

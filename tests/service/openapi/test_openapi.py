@@ -14,9 +14,6 @@ from typing import Any
 
 import jsonschema
 import pytest
-from service.running import Reply, Running, serving
-from service.stage import ROWS, Stage, ask
-from verbs.refusals import EVERY_VERB, REFUSALS
 
 import tessera.service
 from tessera import models
@@ -26,6 +23,9 @@ from tessera.service.builtin_routes import OWN
 from tessera.service.openapi.document import document
 from tessera.service.openapi.refusals import of_row, refusals
 from tessera.surface import SURFACE
+from tests.service.running import Reply, Running, serving
+from tests.service.stage import ROWS, Stage, ask
+from tests.support.refusals import EVERY_VERB, REFUSALS
 
 OPERATIONS = {
     operation["operationId"]: (path, method, operation)

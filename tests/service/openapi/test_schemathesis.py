@@ -16,11 +16,11 @@ from hypothesis import strategies as st
 from schemathesis.checks import CHECKS, load_all_checks
 from schemathesis.generation import GenerationMode
 from schemathesis.schemas import APIOperation
-from service.openapi.town import Town, town
-from service.running import HOST
 
 from tessera.core.limits import WAIT_SECONDS_MAX
 from tessera.service.openapi.document import encoded
+from tests.service.openapi.town import Town, town
+from tests.service.running import HOST
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
 EXAMPLES = {"admin": 100, "worker": 60, "none": 20} if LONG else {"admin": 5, "worker": 4, "none": 2}

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from service.running import Running, serving
+from tests.service.running import Running, serving
 
 QUEUE, KIND = "review", "code"
 READY, LEASED = 80, 24

@@ -6,7 +6,8 @@ from html.parser import HTMLParser
 from typing import Any
 
 import httpx
-from service.running import HOST, Running
+
+from tests.service.running import HOST, Running
 
 
 class Page(HTMLParser):

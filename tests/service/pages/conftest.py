@@ -6,8 +6,9 @@ from collections.abc import Callable, Iterator
 from itertools import count
 
 import pytest
-from service.pages.browsing import Visitor
-from service.running import Running
+
+from tests.service.pages.browsing import Visitor
+from tests.service.running import Running
 
 _numbers = count(1)
 

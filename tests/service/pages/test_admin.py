@@ -6,10 +6,9 @@ import sqlite3
 from collections.abc import Callable
 from typing import Any
 
-from service.pages.browsing import Visitor
-from service.running import Running
-
 import tessera
+from tests.service.pages.browsing import Visitor
+from tests.service.running import Running
 
 Visit = Callable[..., Visitor]
 

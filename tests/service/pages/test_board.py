@@ -8,10 +8,9 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 
-from service.pages.browsing import Page, Visitor
-from service.running import Running, serving
-
 import tessera
+from tests.service.pages.browsing import Page, Visitor
+from tests.service.running import Running, serving
 
 Visit = Callable[..., Visitor]
 QUEUES = 200

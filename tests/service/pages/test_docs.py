@@ -9,11 +9,11 @@ from collections.abc import Callable
 from html import unescape
 
 import pytest
-from service.pages.browsing import Visitor
-from service.running import HOST, Running
 
 from tessera.service.openapi.document import document
 from tessera.service.pages.api_docs import curl
+from tests.service.pages.browsing import Visitor
+from tests.service.running import HOST, Running
 
 Visit = Callable[..., Visitor]
 OPERATIONS = {

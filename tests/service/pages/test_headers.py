@@ -6,8 +6,9 @@ import re
 from collections.abc import Callable
 
 import pytest
-from service.pages.browsing import Page, Visitor, parked
-from service.running import Running
+
+from tests.service.pages.browsing import Page, Visitor, parked
+from tests.service.running import Running
 
 Visit = Callable[..., Visitor]
 PAGES = (

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from service.running import Running
-
 from tessera.core.limits import TASKS_LOOKED_MAX
+from tests.service.running import Running
 
 
 def test_an_old_task_is_found_counted_and_can_be_changed(service: Running, queue: str, visit) -> None:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from service.pages.test_admin import Visit, fail
-from service.running import Running
+from tests.service.pages.test_admin import Visit, fail
+from tests.service.running import Running
 
 
 def test_at_most_five_causes_precede_the_questions(service: Running, visit: Visit) -> None:

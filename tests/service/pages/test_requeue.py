@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from service.pages.test_admin import fail, submit
-from service.running import Aside
+from tests.service.pages.test_admin import fail, submit
+from tests.service.running import Aside
 
 
 def test_requeue_with_downstream_tasks(service, visit):

@@ -7,14 +7,14 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from service.pages.browsing import Visitor, parked
-from service.running import Running, serving
 
 import tessera
 from tessera.access.grants import OWNER
 from tessera.core.limits import SESSION_SECONDS, SESSIONS_PER_KEY_MAX, WRONG_KEYS_AT_ONCE
 from tessera.service.pages.sessions import Sessions
 from tessera.testing import World
+from tests.service.pages.browsing import Visitor, parked
+from tests.service.running import Running, serving
 
 Visit = Callable[..., Visitor]
 PLACES = ("/work", "/work/tasks/t", "/admin", "/admin/tasks", "/admin/tasks/t", "/admin/keys")

@@ -6,10 +6,10 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from service.pages.browsing import Page, Visitor, parked
-from service.running import Running
 
 from conformance.receipts import receipt as receipt_of
+from tests.service.pages.browsing import Page, Visitor, parked
+from tests.service.running import Running
 
 Visit = Callable[..., Visitor]
 SCHEMA = {

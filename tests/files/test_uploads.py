@@ -1,0 +1,170 @@
+"""What a put has staged: unseen until it is published, and swept when nobody publishes it."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from tessera.access.grants import OWNER
+from tessera.core.errors import TesseraError
+from tessera.core.limits import UPLOAD_SECONDS
+from tessera.files.models import PutBlob
+from tessera.files.put import put_blob
+from tessera.files.stored_blobs import sweep
+from tessera.storage.operations import TakeBytes, VerbStep, Work
+from tests.support.harness import StoreHarness
+from tests.support.refusals import dump, refused
+
+VERBS = ()
+MIB = 1 << 20
+
+
+def staged(harness: StoreHarness, chunks: int) -> Iterator[int]:
+    """Begin a put through a file and stage so many chunks; yields after each, and publishes at the end."""
+    act = put_blob(PutBlob())
+    step, taken = next(act), 0
+    engine = harness.store._door._engine
+    try:
+        while True:
+            if isinstance(step, TakeBytes):
+                yield taken
+                step = act.send(b"x" * MIB if taken < chunks else b"")
+                taken += 1
+            elif isinstance(step, Work):
+                step = act.send(step.compute())
+            else:
+                run = engine.submit if isinstance(step, VerbStep) else None
+                came = (
+                    run(step.verb, OWNER, step.ask).result()
+                    if run
+                    else engine.read(step.verb, OWNER, step.ask)
+                )
+                step = act.send(came)
+    except StopIteration as end:
+        blob = end.value
+    assert blob.sha256 == hashlib.sha256(b"x" * MIB * chunks).hexdigest()
+
+
+def left(harness: StoreHarness) -> tuple[int, int]:
+    """How many uploads and chunks there are."""
+    tables = dump(harness.path)
+    return len(tables["uploads"]), len(tables["chunks"])
+
+
+def begun(harness: StoreHarness, chunks: int) -> Iterator[int]:
+    """A put that has staged all its chunks and is about to end."""
+    put = staged(harness, chunks)
+    for taken in put:
+        if taken == chunks:
+            return put
+    raise AssertionError("it ended early")
+
+
+def test_an_abandoned_put_is_swept_after_an_hour(harness: StoreHarness) -> None:
+    """Chunks that nobody publishes stay for an hour after the last of them, then the next reap deletes them
+    all, in several transactions, and does not count them as reaped.
+    """
+    begun(harness, 10)
+    harness.world.pass_seconds(UPLOAD_SECONDS - 0.000001)
+    harness.store.reap()
+    assert left(harness) == (1, 10)
+
+    harness.world.pass_seconds(0.000001)
+    harness.world.reached.clear()
+    assert harness.store.reap() == 0
+    assert left(harness) == (0, 0)
+    assert harness.world.reached.count("sweep.written") == 3
+
+
+def test_every_chunk_gives_another_hour(harness: StoreHarness) -> None:
+    """A slow put is not swept as long as its chunks come less than an hour apart."""
+    put = staged(harness, 3)
+    for _ in put:
+        harness.world.pass_seconds(UPLOAD_SECONDS - 1)
+        harness.store.reap()
+
+    assert harness.store.get_blob(hashlib.sha256(b"x" * MIB * 3).hexdigest()) == b"x" * MIB * 3
+    assert left(harness) == (0, 3)
+
+
+@pytest.mark.parametrize("ended", [False, True])
+def test_a_put_that_comes_back_after_the_sweep(harness: StoreHarness, ended: bool) -> None:
+    """A put whose chunks were swept is refused, whether it goes on or ends, and can be read nowhere."""
+    put = staged(harness, 8)
+    for taken in put:
+        if taken == (8 if ended else 5):
+            break
+    harness.world.pass_seconds(UPLOAD_SECONDS)
+    harness.store.reap()
+
+    with pytest.raises(TesseraError, match="send the bytes again") as caught:
+        list(put)
+    assert (caught.value.code, caught.value.definite) == ("unavailable", True)
+    assert dump(harness.path)["blobs"] == []
+    harness.store.reap()
+    assert left(harness) == (0, 0)
+
+
+def test_a_sweep_that_was_cut_off_lets_nobody_publish(harness: StoreHarness) -> None:
+    """Once a sweep has deleted some chunks of an upload, its put is refused though others are still there."""
+    put = begun(harness, 8)
+    harness.world.pass_seconds(UPLOAD_SECONDS)
+    harness.store._door._engine.submit(lambda tx, runtime: sweep(tx, runtime)).result()
+    assert left(harness) == (1, 4)
+    with pytest.raises(TesseraError, match="send the bytes again"):
+        list(put)
+    harness.store.reap()
+    assert left(harness) == (0, 0)
+
+
+def test_two_that_put_the_same(harness: StoreHarness) -> None:
+    """Two puts of the same bytes in turns are one blob; what the second staged is left to the sweep."""
+    first, second = begun(harness, 2), begun(harness, 2)
+    list(first)
+    list(second)
+
+    assert [line.type for line in harness.log()].count("blob_stored") == 1
+    harness.store.reap()
+    assert left(harness) == (0, 2)
+    assert len(harness.store.get_blob(hashlib.sha256(b"x" * MIB * 2).hexdigest())) == 2 * MIB
+
+
+def test_two_that_mend_the_same(harness: StoreHarness) -> None:
+    """Two puts that both found a blob damaged mend it once; the other's chunks and the damaged ones go."""
+    data = b"x" * MIB * 2
+    name = harness.store.put_blob(data)
+    engine = harness.store._door._engine
+    engine._writer.connection.execute("update chunks set bytes = zeroblob(1048576) where chunk = 1")
+    first, second = begun(harness, 2), begun(harness, 2)
+    list(first)
+    list(second)
+
+    assert harness.store.get_blob(name) == data
+    harness.store.reap()
+    assert left(harness) == (0, 2)
+    assert harness.store.get_blob(name) == data
+
+
+def test_sweeping_reaches_no_blob(harness: StoreHarness) -> None:
+    """A published blob has no time limit, whoever reaps."""
+    name = harness.store.put_blob(io.BytesIO(b"kept"))
+    harness.world.pass_seconds(10 * UPLOAD_SECONDS)
+    harness.store.reap()
+
+    assert harness.store.get_blob(name) == b"kept"
+
+
+@pytest.mark.parametrize("piece", ["text", None, 5])
+def test_a_file_that_gives_no_bytes(harness: StoreHarness, piece: Any) -> None:
+    """A file of text, or one that has nothing yet, is refused, at the start and in the middle."""
+
+    class Odd(io.BytesIO):
+        def read(self, size: int | None = -1) -> Any:
+            return super().read(size) if self.tell() < len(self.getvalue()) else piece
+
+    for before in (b"", b"some"):
+        refused(harness, "invalid_request", harness.store.put_blob, Odd(before))

@@ -1,0 +1,44 @@
+"""claim_next, claim_task, recover_claims: what is refused rather than answered. (How claims are decided is
+tested in tests/lite.)
+"""
+
+from __future__ import annotations
+
+from tests.lite.workshop import furnish, put
+from tests.support.harness import StoreHarness
+from tests.support.refusals import refused
+
+VERBS = ("claim_next", "claim_task", "recover_claims")
+
+
+def test_a_claim_names_its_attempt(harness: StoreHarness) -> None:
+    """Without an idempotency key, or with one that is none, there is no claim."""
+    furnish(harness.store)
+    task_id = put(harness.store)
+    for key in ("", "two words", "x" * 256, "é"):
+        refused(harness, "invalid_request", harness.store.claim_next, "drafts", "agt_ann", key)
+        refused(harness, "invalid_request", harness.store.claim_task, task_id, "agt_ann", key)
+
+
+def test_a_task_outside_every_workspace(harness: StoreHarness) -> None:
+    """A plain task, and one that is not there, cannot be contended for."""
+    furnish(harness.store)
+    for task_id in (harness.enqueue("q"), "none"):
+        refused(harness, "not_found", harness.store.claim_task, task_id, "agt_ann", "once")
+
+
+def test_an_agents_key(harness: StoreHarness) -> None:
+    """The scope of agents and a workspace go together and stand alone; the workspace must exist."""
+    furnish(harness.store)
+    issue = harness.store.issue_key
+    for grant in (
+        {"scopes": ["agent:runtime"]},
+        {"workspace_id": "ws_a"},
+        {"workspace_id": "ws_a", "scopes": ["agent:runtime", "store"]},
+        {"workspace_id": "ws_a", "scopes": ["agent:runtime", "admin"]},
+        {"workspace_id": "a", "scopes": ["agent:runtime"]},
+    ):
+        refused(harness, "invalid_request", issue, **grant)
+    refused(harness, "not_found", harness.store.issue_key, workspace_id="ws_none", scopes=["agent:runtime"])
+    grant = issue(workspace_id="ws_a", scopes=["agent:runtime"]).grant
+    assert (grant.workspace_id, grant.scopes) == ("ws_a", ["agent:runtime"])

@@ -1,0 +1,75 @@
+"""Takes the pictures of the pages that the guide shows: `make pictures`."""
+
+from __future__ import annotations
+
+import base64
+import tempfile
+from pathlib import Path
+from typing import Any
+
+from playwright.sync_api import Browser, Page
+
+from tests.service.browser.conftest import chromium, sign_in
+from tests.service.browser.swarm import fill
+from tests.service.running import HOST, serving
+
+FOLDER = Path(__file__).parents[3] / "docs" / "pictures"
+DESK: dict[str, Any] = {"viewport": {"width": 1_200, "height": 760}, "color_scheme": "light"}
+PHONE: dict[str, Any] = {"viewport": {"width": 390, "height": 780}, "color_scheme": "dark"}
+QUALITY = 82
+
+
+def main() -> None:
+    """Take them all, on a swarm made for it."""
+    FOLDER.mkdir(exist_ok=True)
+    with tempfile.TemporaryDirectory() as folder, chromium() as browser:
+        fill(Path(folder) / "store.db")
+        with serving(Path(folder)) as service:
+            address = f"http://{HOST}:{service.port}"
+            [overview] = _taken(browser, address, service.admin, ["/admin"], DESK)
+            (FOLDER / "overview.webp").write_bytes(overview)
+            task = service.get("/v1/task-search?state=waiting&limit=1").json["tasks"][0]["task_id"]
+            paths = ["/admin", "/admin/tasks?state=dead", f"/work/tasks/{task}", "/admin/workers"]
+            phones = _taken(browser, address, service.admin, paths, PHONE)
+            (FOLDER / "phone.webp").write_bytes(_beside(browser, phones))
+
+
+def _taken(browser: Browser, address: str, key: str, paths: list[str], look: dict[str, Any]) -> list[bytes]:
+    with browser.new_context(base_url=address, **look) as context:
+        page = context.new_page()
+        page.goto("/admin")
+        sign_in(page, key)
+        return [_picture(page, path) for path in paths]
+
+
+def _picture(page: Page, path: str) -> bytes:
+    page.goto(path)
+    return _webp(page)
+
+
+def _webp(page: Page) -> bytes:
+    """What the window shows, in the small format that Playwright itself does not know."""
+    taken = page.context.new_cdp_session(page).send(
+        "Page.captureScreenshot", {"format": "webp", "quality": QUALITY}
+    )
+    return base64.b64decode(taken["data"])
+
+
+def _beside(browser: Browser, pictures: list[bytes]) -> bytes:
+    """Several pictures as one."""
+    width, height = PHONE["viewport"]["width"], PHONE["viewport"]["height"]
+    gap = 16
+    with browser.new_context(
+        viewport={"width": len(pictures) * (width + gap) - gap, "height": height}
+    ) as context:
+        page = context.new_page()
+        images = "".join(
+            f'<img src="data:image/webp;base64,{base64.b64encode(one).decode()}">' for one in pictures
+        )
+        page.set_content(f'<body style="margin:0;display:flex;gap:{gap}px;background:#fff">{images}')
+        page.wait_for_function("() => [...document.images].every(one => one.complete)")
+        return _webp(page)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,179 @@
+"""What must hold for a live session of `tessera up`, whatever its program."""
+
+from __future__ import annotations
+
+import re
+import threading
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any, ClassVar
+
+import pytest
+
+import tessera
+from tessera.library import Tessera
+from tessera.swarm.live import listing
+from tests.system.agents.homes import Home
+from tests.system.agents.model import Model
+from tests.system.agents.scripts import Call, Refuse, Say, Script, Steps, long_turn, say
+from tests.system.agents.terminals import Terminal
+from tests.system.agents.waiting import until
+from tests.system.agents.wake_scenes import COMMANDS, QUESTIONS
+
+LIMIT = {"type": "usage_limit_reached", "message": "You've hit your usage limit. Try again in 2 hours."}
+
+
+class Swarm:
+    """`tessera up` with one live session."""
+
+    def __init__(self, home: Home, store: Tessera, program: str) -> None:
+        self.home, self.store, self.program = home, store, program
+        self.name = f"{program}-1"
+        self.folder = home.project / ".tessera" / "worktrees" / f"live.{self.name}"
+
+    def task(self, task_id: str, script: Script) -> None:
+        """A task, and what the model does about it. To whatever else it is told, it says a word."""
+
+        def script_for(request: Any) -> Script:
+            last = next((said for said in reversed(request.prompts) if "Tessera wake" in said), "")
+            return script if f"# Your task: Do {task_id}" in last else self.home.model.script
+
+        self.home.model.script_for = script_for
+        self.store.enqueue(queue="tasks", kind="code", brief={}, task_id=task_id, title=f"Do {task_id}")
+
+    def write(self, name: str) -> Call:
+        """The call by which the program writes a file."""
+        return {
+            "claude": Call("Write", {"file_path": f"{self.folder}/{name}", "content": "fine\n"}),
+            "codex": Call("exec_command", {"cmd": f"echo fine > {name}"}),
+            "opencode": Call("write", {"filePath": f"{self.folder}/{name}", "content": "fine\n"}),
+        }[self.program]
+
+    def until(self, look: Callable[[], Any], what: str) -> Any:
+        """A failure shows what `tessera up` has printed, and the session's screen."""
+        try:
+            return until(look, what)
+        except AssertionError as error:
+            shown = [(self.home.path / "log").read_text(), self.home.run("tessera", "top")]
+            for entry in listing.entries(self.home.project):
+                shown.append(self.home.run("tmux", "-S", entry.socket, "capture-pane", "-p"))
+            raise AssertionError("\n".join([str(error), *shown])) from None
+
+    def question(self) -> Any:
+        """The one that is open."""
+        (question,) = self.until(lambda: self.store.questions(open=True).questions, "a question")
+        return question
+
+
+class LiveScenes:
+    """The scenes of one agent program. They share the swarm."""
+
+    program: ClassVar[str]
+
+    @pytest.fixture(scope="class")
+    @classmethod
+    def swarm(cls) -> Iterator[Swarm]:
+        model = Model(say("Understood."))
+        home = Home(model)
+        home.env["TESSERA_PORT"] = "0"
+        own = home.path / {"claude": ".claude/settings.json", "codex": ".codex/config.toml"}.get(
+            cls.program, ".config/opencode/opencode.json"
+        )
+        try:
+            home.run("tessera", "init", "--agent", cls.program, "--count", "1", "--live")
+            with tessera.open(str(home.project / "tessera.db")) as store:
+                store.define_queue("tasks", heartbeat_seconds=4, miss_limit=10)
+                running = home.start("tessera", "up")
+                yield Swarm(home, store, cls.program)
+            home.run("tessera", "down")
+            assert running.wait(60) == 0
+            assert [one.cmdline() for one in home.processes() if "TESSERA_WORKTREE" in one.environ()] == []
+            assert list(home.project.glob(".tessera/worktrees/*")) == []
+            assert "tessera.cli" not in own.read_text()
+        finally:
+            home.close()
+            model.close()
+
+    def test_a_task_with_a_question(self, swarm: Swarm) -> None:
+        """The session is woken with the task and has the tools. Last words that do not end the task are a
+        question, and the answer wakes it again. The branch lands, and what it has used is noted.
+        """
+
+        def script() -> Steps:
+            yield swarm.write("one.txt")
+            yield Call("note", {"task_id": "one", "text": "From a live session."})
+            yield Say("Red or blue?")
+
+        swarm.task("one", script)
+        question = swarm.question()
+        assert question.question == f"{swarm.name}: Red or blue?\n(tessera open {swarm.name})"
+        swarm.home.model.script = say("It is blue.\n\n**DONE**")
+        swarm.store.answer(question.question_id, "blue")
+        swarm.until((swarm.home.project / "one.txt").exists, "the branch to land")
+
+        output = swarm.store.results("one")[0].output
+        assert (output["answer"], output["files"]) == ("It is blue.", ["one.txt"])
+        assert swarm.home.model.times_seen('A person has answered: "blue"') == 1
+        assert [note.text for note in swarm.store.handover("one").notes] == ["From a live session."]
+        (job,) = swarm.store.jobs("one").jobs
+        assert job.usage["output_tokens"] >= 4 * 5
+        assert bool(job.cost_usd) == (swarm.program == "claude")
+        assert Path(swarm.home.env["XDG_RUNTIME_DIR"], "tessera-wake", "wake.sock").exists()
+
+    def test_a_person_sits_down(self, swarm: Swarm) -> None:
+        """Changes of a person in its folder hold tasks back. What the session asks at its terminal shows in
+        `top`, which opens that terminal.
+        """
+
+        def script() -> Steps:
+            yield next(COMMANDS[swarm.program]())
+            yield Say("Ran it.\nDONE")
+
+        screen = Terminal(swarm.home)
+        screen.enter("tessera top")
+        screen.until("a live session without a task")
+        (swarm.folder / "mine.txt").touch()
+        swarm.task("two", script)
+        screen.until("commit or undo the changes in its folder")
+        assert swarm.store.task("two").attempts == 0
+        (swarm.folder / "mine.txt").unlink()
+
+        screen.until("it waits for an answer at its terminal")
+        screen.press("PageUp", "o")
+        screen.until(f"(?s){QUESTIONS[swarm.program]}.*F12")
+        screen.press("Enter")
+        screen.wait((swarm.home.project / "asked").exists, "the branch to land")
+        assert swarm.store.questions(open=True).questions == []
+        screen.press("F12")
+        screen.until("a live session without a task")
+        screen.close()
+
+    def test_a_cancelled_task(self, swarm: Swarm) -> None:
+        """The program is ended, and what it had written is on the task's branch."""
+        end = threading.Event()
+
+        def script() -> Steps:
+            yield swarm.write("half.txt")
+            yield from long_turn(end)()
+
+        swarm.task("three", script)
+        swarm.until((swarm.folder / "half.txt").exists, "the session to be at work")
+        running = [one for one in swarm.home.processes() if one.name().startswith(swarm.program)]
+        assert running
+        swarm.store.cancel("three", "Not wanted.")
+        swarm.until(lambda: not any(one.is_running() for one in running), "the program to end")
+        end.set()
+        files = ("git", "ls-tree", "--name-only", "tessera/three/1")
+        swarm.until(lambda: "half.txt" in swarm.home.run(*files), "its work to be saved")
+
+    def test_the_limit_of_an_account(self, swarm: Swarm) -> None:
+        """A new session has come. What the provider refuses pauses the account, and fails no task."""
+
+        def script() -> Steps:
+            yield Refuse(429, LIMIT)
+
+        swarm.task("four", script)
+        swarm.until(lambda: swarm.store.task("four").not_before, "the task to be given back")
+        assert swarm.store.task("four").last_error is None
+        assert re.search(rf"{swarm.program} +at its account's limit", swarm.home.run("tessera", "top"))
+        swarm.store.pause_starts("agent-limits", 0, resource=f"account:{swarm.program}")

@@ -1,0 +1,60 @@
+"""Live sessions of Claude Code and Codex take tasks."""
+
+from __future__ import annotations
+
+import time
+
+from tessera.swarm.live.task import LOOK_SECONDS, STILL_LOOKS
+from tests.system.agents.live_scenes import LiveScenes, Swarm
+from tests.system.agents.scripts import say
+from tests.system.agents.terminals import Terminal
+
+
+class TestClaude(LiveScenes):
+    program = "claude"
+
+    def test_a_person_clears_and_ends_it(self, swarm: Swarm) -> None:
+        """A new conversation is told the task again. The program's end gives the task back, without a
+        failure.
+        """
+        swarm.task("five", say("Which one?"))
+        swarm.question()
+        screen = Terminal(swarm.home)
+        screen.enter("tessera open five")
+        screen.until("Which one")
+        screen.enter("/clear")
+        screen.wait(lambda: "Which one" not in screen.screen(), "a new conversation")
+        swarm.until(lambda: "interrupted" in swarm.question().question, "the session to stand still")
+        swarm.store.answer(swarm.question().question_id, "Go on")
+        assert "Which one?" in swarm.question().question  # the model says that only to the task's prompt
+
+        screen.enter("/exit")
+        swarm.until(lambda: swarm.store.task("five").state == "ready", "the task to be given back")
+        assert swarm.store.task("five").failures == 0
+        swarm.store.cancel("five", "It has shown enough.")
+        screen.close()
+
+
+class TestCodex(LiveScenes):
+    program = "codex"
+
+    def test_a_new_conversation_is_no_answer(self, swarm: Swarm) -> None:
+        """The question stays open. Its answer waits for a first message, and comes with the task."""
+        swarm.task("five", say("Which one?"))
+        question = swarm.question()
+        screen = Terminal(swarm.home)
+        screen.enter("tessera open five")
+        screen.until("Which one")
+        screen.enter("/new")
+        screen.until("Use current Git worktree")
+        screen.enter("")
+        screen.wait(lambda: "Which one" not in screen.screen(), "a new conversation")
+        time.sleep(2 * STILL_LOOKS * LOOK_SECONDS)
+        assert swarm.question().question_id == question.question_id
+        swarm.store.answer(question.question_id, "Go on")
+        assert "first message" in swarm.question().question
+        screen.enter("Hello")
+        swarm.until(lambda: swarm.home.model.times_seen('has answered: "Go on"'), "the answer to arrive")
+        swarm.until(lambda: "Which one?" in swarm.question().question, "what is said to the task's prompt")
+        swarm.store.cancel("five", "It has shown enough.")
+        screen.close()

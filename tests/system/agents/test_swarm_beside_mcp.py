@@ -1,0 +1,48 @@
+"""A swarm where `tessera mcp install` has entered a service in the program's settings."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+import tessera
+from tessera.testing import serving
+from tests.system.agents.homes import Home
+from tests.system.agents.model import Model
+from tests.system.agents.scripts import Call, Say, Steps, say
+
+
+@pytest.fixture
+def own_home() -> Iterator[Home]:
+    """One that shares no settings and no store with another test."""
+    model = Model()
+    home = Home(model)
+    home.env["TESSERA_PORT"] = "0"
+    yield home
+    home.close()
+    model.close()
+
+
+def notes() -> Steps:
+    yield Call("note", {"task_id": "one", "text": "With its own tools."})
+    yield Say("DONE")
+
+
+@pytest.mark.parametrize("agent", ["claude --live", "codex --live", "codex"])
+def test_an_agent_has_the_tools_of_its_task(own_home: Home, tmp_path: Path, agent: str) -> None:
+    """The installed entry takes neither their place, nor stops the program with an error or a question."""
+    home = own_home
+    home.model.script_for = lambda request: (
+        notes if "# Your task" in "".join(request.prompts) else say("Ready.")
+    )
+    with serving(tmp_path / "other.db") as other, tessera.open(str(home.project / "tessera.db")) as store:
+        home.run("tessera", "mcp", "install", agent.split()[0], "--store", other.url, "--yes")
+        home.run("tessera", "init", "--count", "1", "--agent", *agent.split())
+        store.define_queue("tasks")
+        store.enqueue(queue="tasks", kind="code", brief={}, task_id="one")
+
+        home.run("tessera", "up", "--drain")
+
+        assert [note.text for note in store.handover("one").notes] == ["With its own tools."]

@@ -1,0 +1,171 @@
+"""Leases under races and sudden deaths: one holder, one end, one event each."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections import Counter
+from functools import partial
+from pathlib import Path
+
+import tessera
+from tessera.queue.models import Lease
+from tests.support.harness import StoreHarness
+from tests.support.refusals import dump
+from tests.system.cases.mortal import remains
+from tests.system.cases.races import attempt, rounds, together
+
+HERE = Path(__file__).parent
+STATEMENTS_MAX = 30  # more than a claim has, with a lapse settled on the way
+
+
+def test_q09_one_of_many_claims(harness: StoreHarness) -> None:
+    """Q09: of sixteen threads and two processes that claim one task at the same time, one gets it."""
+    harness.store.close()
+    with tessera.open(str(harness.path)) as store:  # on the real clock, which the processes share
+        store.define_queue("q", lease_seconds=3_600, heartbeat_seconds=600)
+        processes = [
+            subprocess.Popen(
+                [sys.executable, str(HERE / "contender.py"), str(harness.path), str(number)],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                text=True,
+                bufsize=1,
+            )
+            for number in range(2)
+        ]
+
+        def ask(process: subprocess.Popen[str]) -> str | None:
+            assert process.stdin is not None
+            assert process.stdout is not None
+            process.stdin.write("claim\n")
+            process.stdin.flush()
+            answer = process.stdout.readline().strip()
+            return None if answer == "nothing" else answer
+
+        for _ in rounds(20, 200):
+            task_id = store.enqueue(queue="q", kind="k", brief={})
+            threads = [partial(store.claim, "q", f"thread {number}") for number in range(16)]
+            answers = together([*threads, *(partial(ask, process) for process in processes)])
+            won = [one for one in answers if one is not None]
+            assert len(won) == 1, answers
+            assert won[0] == f"{task_id} 1" or won[0].task_id == task_id
+            task = store.task(task_id)
+            assert (task.state, task.attempts, task.fencing_token) == ("leased", 1, 1)
+        for process in processes:
+            process.communicate()
+            assert process.returncode == 0
+        claimed = Counter(line.task_id for line in store.events(limit=10_000) if line.type == "claimed")
+        assert set(claimed.values()) == {1}
+        assert store.counts(recount=True).agree
+    harness.reopened()
+
+
+def test_q10_a_claim_is_whole_or_not_at_all(harness: StoreHarness) -> None:
+    """Q10: a process killed before any statement of a claim leaves the task as it was, or leased with its
+    event and its count; a lapse on the way likewise.
+    """
+    for lapse in (False, True):
+        task_id = harness.leased().task_id if lapse else harness.enqueue()
+        harness.world.pass_seconds(10 * lapse)
+        token = harness.store.task(task_id).fencing_token
+        copies = [remains(harness.path) for _ in range(STATEMENTS_MAX)]
+        ask = ["claim", '{"queue":"q","worker":"w"}', str(harness.world.now_us), *map(str, copies)]
+        ran = subprocess.run(
+            [sys.executable, str(HERE / "killed.py"), *ask], stdout=subprocess.PIPE, check=True, text=True
+        )
+        ends = [int(line) for line in ran.stdout.split()]
+        died = ends.index(0)
+        assert died > 5, "a claim has more statements than this"
+        assert ends == [-9] * died + [0] * (STATEMENTS_MAX - died)
+        found = [after_death(harness, copy, task_id, token) for copy in copies]
+        assert found[died:] == ["leased"] * (STATEMENTS_MAX - died)
+        assert set(found[:died]) <= {"untouched", "settled"}
+        assert found[:died] == sorted(found[:died], key=["untouched", "settled"].index)
+        harness.store.cancel(task_id, "for the next")
+
+
+def after_death(harness: StoreHarness, copy: Path, task_id: str, token: int) -> str:
+    """What a death has left of a claim, which must be one of the whole states."""
+    with tessera.open(str(copy), runtime=harness.world.runtime()) as store:
+        task = store.task(task_id)
+        events = [line.type for line in store.events(limit=10_000) if line.task_id == task_id]
+        assert store.counts(recount=True).agree
+    leases = dump(copy)["leases"]
+    if task.state == "leased" and task.fencing_token > token:
+        assert (task.fencing_token, task.worker, len(leases)) == (token + 1, "w", 1)
+        assert events[-1] == "claimed"
+        return "leased"
+    assert task.fencing_token == token
+    if task.failures:
+        assert (task.state, leases, events[-2:]) == ("ready", [], ["lease_lapsed", "retry_scheduled"])
+        return "settled"
+    assert len(leases) == (task.state == "leased")
+    assert events[-1] == ("claimed" if token else "enqueued")
+    return "untouched"
+
+
+def test_q15_one_death_of_many_lapses(harness: StoreHarness) -> None:
+    """Q15: eight claims and a reap that meet one last lapse bury the task once and serve the other once."""
+    harness.queue("q", max_attempts=1)
+    for _ in rounds(10, 200):
+        lapsed = harness.leased(kind="lapsed").task_id
+        harness.world.pass_seconds(10)
+        other = harness.enqueue(kind="other")
+        claims = [partial(harness.store.claim, "q", f"w{number}") for number in range(8)]
+        answers = together([*claims, harness.store.reap])
+        leases = [one for one in answers[:8] if one is not None]
+        assert [lease.task_id for lease in leases] == [other]
+        assert harness.story(lapsed).count("dead_lettered") == 1
+        versions = [row for row in dump(harness.path)["records"] if row[1] == lapsed]
+        assert [row[:3] for row in versions] == [("negative.knowledge", lapsed, 1)]
+        harness.ok(leases[0])
+
+
+def test_q16_an_id_enqueued_by_twenty_at_once(harness: StoreHarness) -> None:
+    """Q16: however many enqueue one id at once, while it is worked on and when it has ended, there is one
+    task; every caller gets its id, and nothing starts it again.
+    """
+    harness.queue("other")
+    harness.queue("q", max_attempts=1)
+    for number in rounds(4, 50):
+        for end in ("done", "dead", "cancelled"):
+            task_id = f"k{number}-{end}"
+            act = partial(harness.enqueue, task_id=task_id)
+
+            def work(task_id: str = task_id, end: str = end) -> str:
+                if end == "cancelled":
+                    harness.enqueue(task_id=task_id)
+                    harness.store.cancel(task_id, "r")
+                    return task_id
+                harness.enqueue(task_id=task_id)
+                lease = harness.claim()
+                harness.ok(lease) if end == "done" else harness.fail(lease)
+                return task_id
+
+            assert together([*[act] * 19, work]) == [task_id] * 20
+            assert together([act] * 20) == [task_id] * 20
+            assert harness.state(task_id) == end
+            assert harness.story(task_id).count("enqueued") == 1
+            assert attempt(partial(harness.enqueue, "other", task_id=task_id)) == "idempotency_conflict"
+
+
+def test_q25_a_heartbeat_beside_the_end(harness: StoreHarness) -> None:
+    """Q25: a heartbeat that meets the end of its lease extends nothing, and the end does not depend on it."""
+    for number in rounds(30, 1_000):
+        end = ("submit", "park", "cancel")[number % 3]
+        lease = harness.leased(kind=end)
+        at = lease.task_id, lease.fencing_token
+        acts = {
+            "submit": partial(harness.store.submit, *at, number, f"i{number}"),
+            "park": partial(harness.store.park, *at, "r"),
+            "cancel": partial(harness.store.cancel, lease.task_id, "r"),
+        }
+        beat, ended = together([partial(harness.store.heartbeat, *at), acts[end]])
+        assert beat == "stale_lease" or isinstance(beat, Lease)
+        assert ended.state == {"submit": "done", "park": "waiting", "cancel": "cancelled"}[end]
+        story = harness.story(lease.task_id)
+        assert story.count("heartbeat") == isinstance(beat, Lease)
+        assert story[-1] == {"submit": "submitted", "park": "parked", "cancel": "cancelled"}[end]
+        assert attempt(partial(harness.store.heartbeat, *at)) == "stale_lease"
+        assert dump(harness.path)["leases"] == []

@@ -1,0 +1,40 @@
+"""The page of faults beside these tests and the tests themselves say the same."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections import defaultdict
+from pathlib import Path
+
+HERE = Path(__file__).parent
+FILES = [
+    path for folder in ("cases", "service", "chaos") for path in (HERE.parents[1] / folder).glob("test_*.py")
+]
+
+
+def faults_by_file() -> dict[Path, dict[str, list[str]]]:
+    """Each file that tests faults: their numbers, with the docstrings of their tests."""
+    found: dict[Path, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
+    for path in FILES:
+        for node in ast.parse(path.read_text(encoding="utf-8")).body:
+            if isinstance(node, ast.FunctionDef) and (named := re.match(r"test_([a-z]\d\d)_", node.name)):
+                found[path][named[1].upper()].append(ast.get_docstring(node) or "")
+    return found
+
+
+def test_page_lists_every_test_of_a_fault() -> None:
+    """Each file has one row, which names the faults that it tests and no others."""
+    page = (HERE / "README.md").read_text(encoding="utf-8")
+    rows = re.findall(r"^\| \[(test_\w+\.py)\]\((.+?)\) \| .+ \| ([A-Z0-9 ]+) \|$", page, re.MULTILINE)
+    listed = [((HERE / link).resolve(), numbers.split()) for _, link, numbers in rows]
+
+    assert sorted(listed) == sorted((path, sorted(faults)) for path, faults in faults_by_file().items())
+
+
+def test_every_test_says_which_fault_it_is() -> None:
+    """The docstring of each test of a fault begins with its number and is a sentence."""
+    for faults in faults_by_file().values():
+        for number, docs in faults.items():
+            for doc in docs:
+                assert re.match(rf"{number}: [a-zA-Z](?s:.+)\.$", doc.strip()), doc

@@ -1,0 +1,287 @@
+"""Faults of records, keys, lists and feeds that users of comparable systems have reported."""
+
+from __future__ import annotations
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from itertools import pairwise
+
+import pytest
+
+from tessera.core.errors import VersionConflict
+from tests.support.harness import StoreHarness
+from tests.support.refusals import refused
+from tests.system.cases.races import attempt, rounds, together
+
+# Keys that a router, a shell or a file system might take for something else.
+PATHS = (
+    "..", ".", "%2e%2e", "a%2Fb", "a/../b", "a/b", "/", "//", "a/", "%00", "\x00", "a\x00", "a%0Ab", "a\n",
+    "\na", "%252e", "k%3Ak", "%61", "a\\b", "a?version=1", "a#b", "a b", "~", "-a",
+)  # fmt: skip
+COMPOSED, DECOMPOSED = "caf\u00e9", "cafe\u0301"
+
+
+def test_b09_a_prefix_is_no_pattern(harness: StoreHarness) -> None:
+    """B09: a prefix stands for itself in lists of records and of objects: `_` and `%` are characters, case
+    matters, and keys come in byte order whatever the limit.
+    """
+    keys = ["a_b", "axb", "A_b", "a.b", "a:b"]
+    for key in keys:
+        harness.store.put_record("s", key, key)
+        harness.store.put_object("nouns", key, key.encode())
+    refused(harness, "invalid_request", harness.store.put_record, "s", "a%b", 1)
+    refused(harness, "invalid_request", harness.store.put_object, "nouns", "a%b", b"1")
+
+    expected = {
+        "a_": ["a_b"],
+        "A": ["A_b"],
+        "": ["A_b", "a.b", "a:b", "a_b", "axb"],
+        "a_b": ["a_b"],
+        "%": [],
+        "_": [],
+        "a": ["a.b", "a:b", "a_b", "axb"],
+        "a__": [],
+        "a%": [],
+    }
+    for prefix, found in expected.items():
+        assert [one.key for one in harness.store.list_records("s", prefix).records] == found
+        assert [one.key for one in harness.store.list_objects("nouns", prefix).objects] == found
+        for limit in range(1, 6):
+            page = harness.store.list_records("s", prefix, limit)
+            assert [one.key for one in page.records] == found[:limit]
+            assert page.next == (found[limit - 1] if limit < len(found) else None)
+
+
+def test_b09_a_query_is_no_pattern(harness: StoreHarness) -> None:
+    """B09: a search takes `_`, `%` and `*` for no pattern: what has no word in it finds nothing, and a key is
+    found by its own words.
+    """
+    for key in ("a_b", "axb", "A_c", "a.d"):
+        harness.store.put_record("s", key, {})
+        harness.store.put_object("nouns", key, b"")
+    for query in ("%", "_", "*", "%%", "_ %"):
+        assert harness.store.search_nouns(query) == []
+    for query in ("a_b", "a%b", "a*b"):
+        assert {noun.ref for noun in harness.store.search_nouns(query)} == {"s/a_b", "nouns/a_b"}
+
+
+def test_b10_one_first_version(harness: StoreHarness) -> None:
+    """B10: of 16 that make one key, one does, then of 16 that follow its first version, one does; the others
+    are told the version there is, and the history has no gap.
+    """
+    for number in rounds(6, 200):
+        key = f"k{number}"
+        for expected in (None, 1):
+            acts = [
+                lambda n=n, key=key, expected=expected: (
+                    harness.store.put_record("s", key, n, expected).version
+                )
+                for n in range(16)
+            ]
+            after = 1 if expected is None else 2
+            assert sorted(map(str, together(acts))) == [str(after), *["version_conflict"] * 15]
+            with pytest.raises(VersionConflict) as lost:
+                harness.store.put_record("s", key, 0, expected)
+            assert lost.value.extra == {"current_version": after}
+        assert [one.version for one in harness.store.record_history("s", key).versions] == [1, 2]
+
+
+@pytest.mark.parametrize("version", ["0", "-1", "1.0", "1.5", '"1"', "true", "[]", "1e999", "9" * 400, "NaN"])
+def test_b10_what_is_no_version(harness: StoreHarness, version: str) -> None:
+    """B10: an expected version is a whole number from 1: what a lenient reader would turn into one is
+    refused.
+    """
+    harness.store.put_record("s", "k", "first")
+    ask = f'{{"store":"s","key":"k","value":2,"expected_version":{version}}}'
+    refused(harness, "invalid_request", harness.raw, "put_record", ask.encode())
+
+
+def test_b11_heads_only_rise(harness: StoreHarness) -> None:
+    """B11: while one record is written, no reader ever misses it, sees its version fall, or finds an earlier
+    version changed.
+    """
+    harness.store.put_record("s", "k", {"n": 1})
+    last, over = 150, threading.Event()
+
+    def read(_: int) -> list[int]:
+        seen = []
+        while not over.is_set():
+            head = harness.store.get_record("s", "k")
+            assert head.value == {"n": head.version}
+            assert harness.store.get_record("s", "k", 1).value == {"n": 1}
+            assert harness.store.list_records("s").records[0].version >= head.version
+            seen.append(head.version)
+        return seen
+
+    with ThreadPoolExecutor(4) as pool:
+        readers = [pool.submit(read, n) for n in range(4)]
+        try:
+            for version in range(1, last):
+                harness.store.put_record("s", "k", {"n": version + 1}, version)
+        finally:
+            over.set()
+        for reader in readers:
+            assert all(before <= after for before, after in pairwise(reader.result()))
+    assert [one.value for one in harness.store.record_history("s", "k", limit=last).versions] == [
+        {"n": n + 1} for n in range(last)
+    ]
+
+
+def test_b12_a_batch_is_whole_or_nothing(harness: StoreHarness) -> None:
+    """B12: the same key twice makes two versions in order; one bad write, no write at all or too many of them
+    leave nothing, and a conflict names the write that lost.
+    """
+    one, two = dict(store="s", key="k", value=1), dict(store="s", key="k", value=2, expected_version=1)
+    assert [record.version for record in harness.store.put_records([one, two])] == [1, 2]
+    fresh = [dict(store="s", key=f"new-{n}", value=n) for n in range(3)]
+    for bad, code in (
+        (one, "version_conflict"),
+        (fresh[0], "version_conflict"),
+        ({**one, "key": "a/b"}, "invalid_request"),
+        ({**one, "store": "negative.knowledge"}, "forbidden"),
+    ):
+        before = harness.log()
+        with_bad = [fresh[0], fresh[1], bad, fresh[2]]
+        assert attempt(lambda batch=with_bad: harness.store.put_records(batch)) == code
+        assert harness.log() == before
+    refusal = refused(harness, "version_conflict", harness.store.put_records, [fresh[0], fresh[1], one])
+    assert (refusal.detail[:9], refusal.extra) == ("writes[2]", {"current_version": 2})
+    refused(harness, "invalid_request", harness.store.put_records, [])
+    many = [dict(store="s", key=f"many-{n}", value=n) for n in range(10_000)]
+    refused(harness, "invalid_request", harness.store.put_records, many)
+    assert [record.key for record in harness.store.list_records("s").records] == ["k"]
+
+
+def test_b12_batches_in_opposite_order(harness: StoreHarness) -> None:
+    """B12: two batches of the same keys in opposite order never wait for each other for ever; one wins them
+    all.
+    """
+    for number in rounds(15, 300):
+        keys = [f"{number}-{n}" for n in range(5)]
+
+        def write(name: str, order: list[str]) -> str:
+            harness.store.put_records([dict(store="s", key=key, value=name) for key in order])
+            return name
+
+        answers = together(
+            [lambda k=keys: write("forth", k), lambda k=keys: write("back", list(reversed(k)))]
+        )
+        (won,) = set(answers) - {"version_conflict"}
+        assert answers.count("version_conflict") == 1
+        assert {record.value for record in harness.store.list_records("s", f"{number}-").records} == {won}
+
+
+@pytest.mark.parametrize("key", PATHS, ids=ascii)
+def test_b16_a_key_is_no_path(harness: StoreHarness, key: str) -> None:
+    """B16: a key that could be taken for a path, or for an escape of another key, is refused everywhere; it
+    is never decoded, and nothing appears beside the store.
+    """
+    for known in ("a", "k:k", "b"):
+        harness.store.put_record("s", known, known)
+        harness.store.put_object("nouns", known, known.encode())
+    beside = {path.name for path in harness.path.parent.iterdir()}
+    refused(harness, "invalid_request", harness.store.put_record, "s", key, 1)
+    refused(harness, "invalid_request", harness.store.get_record, "s", key)
+    refused(harness, "invalid_request", harness.store.record_history, "s", key)
+    refused(harness, "invalid_request", harness.store.put_object, "nouns", key, b"1")
+    refused(harness, "invalid_request", harness.store.get_object, "nouns", key)
+    refused(harness, "invalid_request", harness.store.put_record, key, "k", 1)
+    refused(harness, "invalid_request", harness.store.publish_feed, key, 1)
+    assert harness.store.get_record("s", "k:k").value == "k:k"
+    assert {path.name for path in harness.path.parent.iterdir()} == beside
+
+
+def test_b17_names_are_ascii(harness: StoreHarness) -> None:
+    """B17: a name with an accent is refused in either of its forms, so no two names can look alike."""
+    for name in (COMPOSED, DECOMPOSED):
+        refused(harness, "invalid_request", harness.store.put_record, name, "k", 1)
+        refused(harness, "invalid_request", harness.store.put_record, "s", name, 1)
+        refused(harness, "invalid_request", harness.store.publish_feed, name, 1)
+        refused(harness, "invalid_request", harness.store.define_bucket, name)
+        refused(harness, "invalid_request", harness.store.define_queue, name)
+        refused(harness, "invalid_request", harness.store.enqueue, queue="q", kind=name, brief={})
+        refused(
+            harness, "invalid_request", harness.store.enqueue, queue="q", kind="k", brief={}, task_id=name
+        )
+
+
+def test_b17_text_keeps_its_form(harness: StoreHarness) -> None:
+    """B17: free text comes back byte for byte: the two forms of one word stay two, in values, in the names
+    inside them, in payloads and for workers.
+    """
+    both = {COMPOSED: DECOMPOSED, DECOMPOSED: COMPOSED}
+    assert harness.store.put_record("s", "k", both).value == both
+    harness.store.publish_feed("f", both)
+    for _ in range(2):
+        harness.enqueue()
+    workers = [harness.claim(worker=name).worker for name in both]
+    harness.reopened()
+
+    assert harness.store.get_record("s", "k").value == both
+    assert harness.store.poll_feed("f").items[0].payload == both
+    assert workers == [COMPOSED, DECOMPOSED]
+    assert [line.worker for line in harness.log() if line.type == "claimed"] == workers
+
+
+def test_b19_pages_of_a_burst(harness: StoreHarness) -> None:
+    """B19: a log that grew by 25,000 lines at once is read in three pages without loss or repeat; a page of
+    more than the limit, or of none, is refused, and an empty one stays where it is.
+    """
+    start = harness.seq()
+    spec = dict(queue="q", kind="k", brief={})
+    for _ in range(25):
+        harness.store.enqueue_batch([spec] * 1_000)
+    seqs, after, pages = [], start, 0
+    while lines := harness.store.events(after, 10_000):
+        seqs += [line.seq for line in lines]
+        after, pages = seqs[-1], pages + 1
+    assert (seqs, pages) == (list(range(start + 1, start + 25_001)), 3)
+    assert [line.seq for line in harness.store.events(start, 1)] == [start + 1]
+    for limit in (10_001, 0, -1):
+        refused(harness, "invalid_request", harness.store.events, 0, limit)
+        refused(harness, "invalid_request", harness.store.poll_feed, "f", limit=limit)
+
+
+def test_b19_a_feed_that_is_followed(harness: StoreHarness) -> None:
+    """B19: a reader that goes on after `next` gets every item once while others publish; an empty page leaves
+    it where it was.
+    """
+    publishers, each = 8, 60
+    seen: list[int] = []
+    after = 0
+
+    def publish(name: int) -> None:
+        for n in range(each):
+            harness.store.publish_feed("f", {"by": name, "n": n})
+
+    with ThreadPoolExecutor(publishers) as pool:
+        work = [pool.submit(publish, name) for name in range(publishers)]
+        while len(seen) < publishers * each:
+            page = harness.store.poll_feed("f", after, limit=7)
+            assert page.next == (page.items[-1].cursor if page.items else after)
+            seen += [item.cursor for item in page.items]
+            after = page.next
+        for one in work:
+            one.result()
+    assert seen == list(range(1, publishers * each + 1))
+    assert (harness.store.poll_feed("f", after).items, harness.store.poll_feed("f", after).next) == (
+        [],
+        after,
+    )
+
+
+def test_b19_pages_of_what_is_mostly_hidden(harness: StoreHarness) -> None:
+    """B19: a key that sees few of many tasks gets every one of them, and full pages while there are more."""
+    harness.queue("hidden")
+    shown = []
+    for n in range(300):
+        queue = "q" if n % 29 == 0 else "hidden"
+        task_id = harness.enqueue(queue)
+        shown += [task_id] if queue == "q" else []
+    keyed = harness.key(queues=["q"])
+    page, found = keyed.tasks(limit=3), []
+    while page.next:
+        assert len(page.tasks) == 3
+        found += [task.task_id for task in page.tasks]
+        page = keyed.tasks(limit=3, after=page.next)
+    assert found + [task.task_id for task in page.tasks] == shown

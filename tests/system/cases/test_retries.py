@@ -1,0 +1,186 @@
+"""Retries: how long, how often, and what comes of the last one."""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+
+import apsw
+import pytest
+
+from tessera.queue.retry_delay import delay_seconds
+from tests.support.harness import StoreHarness
+from tests.support.refusals import dump, refused
+from tests.system.cases.mortal import Mortal
+from tests.system.cases.races import rounds, together
+
+
+def test_r02_no_backoff_overflows(harness: StoreHarness) -> None:
+    """R02: no number of failures and no setting makes a delay that is negative, infinite or above its cap;
+    what is no finite number is no setting.
+    """
+    for base in (0, 1e-9, 1, 1e308):
+        for cap in (0, 1, 1e308):
+            for failures in (1, 2, 20, 63, 64, 1023, 1024, 10**6):
+                least, most = (delay_seconds(base, cap, failures, u) for u in (0.5, 1.0))
+                assert 0 <= least <= most <= cap
+                assert least == most / 2
+    for name in ("backoff_base_seconds", "backoff_cap_seconds"):
+        for number in ("1e400", "NaN", "Infinity", "-1", "1e308", "2592001"):
+            ask = f'{{"name":"q","{name}":{number}}}'.encode()
+            refused(harness, "invalid_request", harness.raw, "define_queue", ask)
+    harness.queue("q", max_attempts=20, backoff_base_seconds=2_592_000, backoff_cap_seconds=2_592_000)
+    harness.enqueue()
+    for _ in range(19):
+        harness.fail(harness.claim())
+        harness.world.pass_seconds(2_592_000)
+    assert harness.claim().failures == 19
+
+
+def test_r03_a_poison_task_dies_of_its_lapses(harness: StoreHarness) -> None:
+    """R03: a task whose holders vanish, never handing anything in, is dead after its last attempt."""
+    task_id = harness.enqueue()
+    for lapses in (1, 2, 3):
+        harness.claim()
+        harness.world.pass_seconds(10)
+        assert harness.store.reap() == 1
+        assert harness.store.task(task_id).failures == lapses
+    story = harness.story(task_id)
+    assert (harness.state(task_id), story.count("lease_lapsed"), story.count("dead_lettered")) == (
+        "dead",
+        3,
+        1,
+    )
+    assert [row[:3] for row in dump(harness.path)["records"]] == [("negative.knowledge", task_id, 1)]
+    assert harness.store.results(task_id) == []
+    assert harness.store.claim("q", "w") is None
+
+
+def test_r05_a_reaper_may_die_anywhere(harness: StoreHarness) -> None:
+    """R05: a reaper that dies at any of its crash points leaves no lock and no half of its work; the next one
+    finishes it, each lapse once.
+    """
+    mortal = Mortal(harness)
+    deaths = 0
+    for nth in range(1, 20):
+        lapsed = [harness.leased().task_id for _ in range(3)]
+        harness.world.pass_seconds(10)
+        if not mortal.dies_in(lambda: harness.store.reap(), nth):
+            break
+        deaths += 1
+        assert harness.store.reap() in {0, 3}
+        assert harness.store.health().reaper_last_run == harness.now()
+        for task_id in lapsed:
+            assert harness.store.task(task_id).failures == 1
+            assert harness.story(task_id).count("lease_lapsed") == 1
+            harness.store.cancel(task_id, "done with")
+    assert deaths >= 5
+
+
+def test_r05_two_reapers_at_once(harness: StoreHarness) -> None:
+    """R05: two reapers on one store, in two processes as it were, settle each lapse exactly once."""
+    with harness.beside() as other:
+        for _ in rounds(5, 50):
+            lapsed = [harness.leased().task_id for _ in range(20)]
+            harness.world.pass_seconds(10)
+            assert sum(together([harness.store.reap, other.reap])) == 20
+            for task_id in lapsed:
+                assert harness.story(task_id).count("lease_lapsed") == 1
+                harness.store.cancel(task_id, "done with")
+        assert (harness.store.reap(), harness.store.health().reaper_last_run) == (0, harness.now())
+
+
+def test_r07_a_retry_is_no_end(harness: StoreHarness) -> None:
+    """R07: what depends on a task waits through all its retries and is released by its end alone, once."""
+    for end in ("done", "dead", "cancelled"):
+        first = harness.enqueue(kind="first")
+        second = harness.enqueue(kind="second", depends_on=[first])
+        for _ in range(2):
+            harness.fail(harness.claim(kinds=["first"]))
+            assert (harness.state(second), harness.store.task(second).pending_deps) == ("waiting", 1)
+        if end == "cancelled":
+            harness.store.cancel(first, "r")
+        else:
+            lease = harness.claim(kinds=["first"])
+            harness.ok(lease) if end == "done" else harness.fail(lease)
+        assert harness.state(first) == end
+        assert harness.story(second) == ["enqueued", "dependencies_met"]
+        assert [one.state for one in harness.claim(kinds=["second"]).dependencies] == [end]
+
+
+def test_r08_a_retry_beside_an_enqueue_of_the_same_id(harness: StoreHarness) -> None:
+    """R08: a failure whose task is enqueued again in the same instant goes to its retry, and the enqueue is
+    the no-op that it always was.
+    """
+    harness.queue("q", max_attempts=20, backoff_base_seconds=5)
+    for number in rounds(20, 200):
+        lease = harness.leased(task_id=f"t{number}")
+        at = lease.task_id, 1, None, f"i{number}"
+        failed, *enqueued = together(
+            [
+                partial(harness.store.submit, *at, ok=False),
+                *[partial(harness.enqueue, task_id=lease.task_id)] * 3,
+            ]
+        )
+        assert (failed.state, enqueued) == ("ready", [lease.task_id] * 3)
+        assert harness.store.task(lease.task_id).not_before == harness.after(5)
+        assert harness.story(lease.task_id) == ["enqueued", "claimed", "submitted", "retry_scheduled"]
+
+
+def test_r09_a_dead_letter_makes_no_work(harness: StoreHarness) -> None:
+    """R09: a task that handles dead letters and fails is itself dead once, and no task appears by itself."""
+    harness.queue("dlq-handler", max_attempts=1)
+    harness.queue("q", max_attempts=1)
+    dead = harness.dead()
+    handler = harness.dead("dlq-handler", brief={"about": dead})
+    for _ in range(5):
+        harness.world.pass_seconds(1_000)
+        assert harness.store.reap() == 0
+    assert [task.task_id for task in harness.store.tasks().tasks] == [dead, handler]
+    assert harness.story(handler) == ["enqueued", "claimed", "submitted", "dead_lettered"]
+
+
+@pytest.mark.parametrize("way", ["submit", "lapse"])
+def test_r09_a_tombstone_that_cannot_be_written(
+    harness: StoreHarness, caplog: pytest.LogCaptureFixture, way: str
+) -> None:
+    """R09: a death and its tombstone are one transaction: if the one cannot be written the other is not, and
+    both are as soon as they can be.
+    """
+    harness.queue("q", max_attempts=1)
+    lease = harness.leased()
+    stray = apsw.Connection(str(harness.path))  # another program: users cannot write there
+    stray.execute("insert into records values ('negative.knowledge', ?, 1, '{}', 0)", (lease.task_id,))
+    if way == "lapse":
+        harness.world.pass_seconds(10)
+    act = {
+        "submit": partial(harness.store.submit, lease.task_id, 1, None, "i", ok=False),
+        "lapse": harness.store.reap,
+    }[way]
+    with caplog.at_level(logging.CRITICAL, "tessera"):
+        refused(harness, "internal", act)
+    assert harness.state(lease.task_id) == "leased"
+    stray.execute("delete from records")
+    stray.close()
+    act()
+    assert harness.state(lease.task_id) == "dead"
+    assert harness.story(lease.task_id).count("dead_lettered") == 1
+    assert len(dump(harness.path)["records"]) == 1
+
+
+def test_r10_a_damaged_task_holds_up_no_other(harness: StoreHarness) -> None:
+    """R10: a task of top priority whose stored brief is damaged, into other text or into no text, is buried
+    with an event; those behind it are served, and every look still answers.
+    """
+    for harm in ("'{}'", "cast(x'7bff7d' as text)", "'{\"a\":'", "''"):
+        bad = harness.enqueue(priority=9)
+        good = [harness.enqueue() for _ in range(5)]
+        file = apsw.Connection(str(harness.path))
+        file.execute(f"update briefs set brief = {harm} where serial = (select max(serial) from briefs) - 5")
+        file.close()
+        assert harness.store.task(bad).brief is None
+        assert harness.store.health().queues["q"].ready == 6
+        assert [harness.claim().task_id for _ in good] == good
+        assert harness.story(bad) == ["enqueued", "dead_lettered"]
+        assert harness.store.health().queues["q"].ready == 0
+        assert bad in [task.task_id for task in harness.store.tasks(state="dead").tasks]

@@ -1,0 +1,233 @@
+"""Waiting: for children, for dependencies, for input; and what ends each wait."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import apsw
+import pytest
+
+from tests.support.harness import StoreHarness
+from tests.support.refusals import refused
+
+CHILD = {"brief": {}, "kind": "c"}
+
+
+def ended(harness: StoreHarness, end: str, **fields: Any) -> str:
+    """A task that has ended in a given way."""
+    harness.queue("ends", max_attempts=1)
+    task_id = harness.enqueue("ends", **fields)
+    if end == "cancelled":
+        harness.store.cancel(task_id, "r")
+    else:
+        lease = harness.claim("ends")
+        harness.ok(lease, f"out of {task_id}") if end == "done" else harness.fail(lease)
+    assert harness.state(task_id) == end
+    return task_id
+
+
+def test_d01_every_end_of_a_child_counts_one(harness: StoreHarness) -> None:
+    """D01: however a child ends, in whatever queue, its parent counts exactly one less, and comes back once
+    with all of them on its lease.
+    """
+    harness.queue("other", max_attempts=1)
+    harness.leased(task_id="p", kind="p")
+    made = harness.store.split(
+        "p", 1, [{**CHILD, "queue": "other", "kind": kind} for kind in ("a", "b", "c")]
+    )
+    assert harness.store.task("p").pending_children == 3
+    harness.ok(harness.claim("other", kinds=["a"]), "of a")
+    assert harness.store.task("p").pending_children == 2
+    harness.claim("other", kinds=["b"])
+    harness.world.pass_seconds(10)
+    harness.store.reap()
+    assert harness.store.task("p").pending_children == 1
+    harness.store.cancel(made[2], "r")
+    assert (harness.state("p"), harness.store.task("p").pending_children) == ("ready", 0)
+    assert harness.story("p").count("parent_ready") == 1
+    assert [(one.state, one.output) for one in harness.claim().children] == [
+        ("done", "of a"),
+        ("dead", None),
+        ("cancelled", None),
+    ]
+
+
+def test_d04_a_waiting_parent_is_never_leased(harness: StoreHarness) -> None:
+    """D04: a parent of top priority is not leased before its last child has ended, whoever asks how often."""
+    harness.leased(task_id="p", kind="p", priority=1_000)
+    harness.store.split("p", 1, [{**CHILD, "priority": -n, "after": [n - 1] if n else []} for n in range(4)])
+    for _ in range(4):
+        claims = [harness.store.claim("q", f"w{number}") for number in range(8)]
+        (lease,) = [one for one in claims if one is not None]
+        assert lease.kind == "c"
+        assert harness.store.claim("q", "w", kinds=["p"]) is None
+        harness.ok(lease)
+    assert harness.claim().task_id == "p"
+
+
+def test_d05_the_reaper_releases_dependents(harness: StoreHarness) -> None:
+    """D05: when the last lapse of a task is met by the reaper alone, its dependents go on in that run."""
+    harness.queue("q", max_attempts=1)
+    first = harness.leased(kind="first").task_id
+    second = harness.enqueue(depends_on=[first])
+    harness.world.pass_seconds(10)
+    assert harness.store.reap() == 1
+    assert (harness.state(first), harness.state(second)) == ("dead", "ready")
+    assert harness.story(second) == ["enqueued", "dependencies_met"]
+    (one,) = harness.claim().dependencies
+    assert (one.task_id, one.state, one.output, one.result_id) == (first, "dead", None, None)
+
+
+def test_d09_a_dependency_must_exist(harness: StoreHarness) -> None:
+    """D09: an unknown dependency is not taken for a resolved one: nothing is made. One named twice counts
+    once, none is none, and one in a queue outside the grant is refused without a word about it.
+    """
+    harness.queue("hidden")
+    harness.enqueue(task_id="a", delay_seconds=100)
+    harness.enqueue("hidden", task_id="h")
+    key = harness.key(queues=["q"])
+    for depends_on in (["nope"], ["a", "nope"], ["nope", "a"]):
+        refused(harness, "not_found", harness.enqueue, depends_on=depends_on)
+        refused(harness, "not_found", key.enqueue, queue="q", kind="k", brief={}, depends_on=depends_on)
+    for depends_on in (["h"], ["a", "h"], ["nope", "h"]):
+        task = dict(queue="q", kind="k", brief={}, depends_on=depends_on)
+        refusal = refused(harness, "forbidden", key.enqueue, task)
+        assert "hidden" not in refusal.detail
+    assert harness.store.task(harness.enqueue(depends_on=["a", "a"])).pending_deps == 1
+    assert harness.store.task(harness.enqueue(depends_on=[])).state == "ready"
+
+
+def test_d10_one_meaning_of_claimable(harness: StoreHarness) -> None:
+    """D10: claims, health and the lists agree on what could be claimed now: what is delayed, waits or is
+    parked could not, though a delayed task counts as ready.
+    """
+    harness.enqueue(task_id="delayed", delay_seconds=50)
+    harness.parked()
+    harness.enqueue(task_id="dependent", depends_on=["delayed"])
+    harness.world.pass_seconds(10)
+    assert harness.counts().ready == 1
+    assert harness.store.health().queues["q"].oldest_ready_age_seconds is None
+    assert harness.store.claim("q", "w") is None
+    harness.enqueue(task_id="now")
+    harness.world.pass_seconds(5)
+    assert harness.store.health().queues["q"].oldest_ready_age_seconds == 5
+    ready = harness.store.tasks(state="ready").tasks
+    assert [(task.task_id, task.not_before is None) for task in ready] == [("delayed", False), ("now", True)]
+    assert harness.claim().task_id == "now"
+    assert harness.store.health().queues["q"].oldest_ready_age_seconds is None
+    harness.world.pass_seconds(38)
+    assert harness.store.health().queues["q"].oldest_ready_age_seconds == 3
+    assert harness.claim().task_id == "delayed"
+
+
+@pytest.mark.parametrize("end", ["done", "dead", "cancelled"])
+def test_d11_a_dependency_that_has_ended_already(harness: StoreHarness, end: str) -> None:
+    """D11: an edge to a task that has ended holds nothing up, and still carries its outcome."""
+    first = ended(harness, end)
+    open_one = harness.enqueue(kind="open")
+    free = harness.store.task(harness.enqueue(depends_on=[first]))
+    mixed = harness.store.task(harness.enqueue(depends_on=[first, open_one]))
+    assert (free.state, free.pending_deps) == ("ready", 0)
+    assert (mixed.state, mixed.pending_deps, mixed.depends_on) == ("waiting", 1, [first, open_one])
+    output = f"out of {first}" if end == "done" else None
+    assert [(one.state, one.output) for one in harness.claim(kinds=["k"]).dependencies] == [(end, output)]
+    harness.ok(harness.claim(kinds=["open"]), "late")
+    assert [(one.state, one.output) for one in harness.claim().dependencies] == [
+        (end, output),
+        ("done", "late"),
+    ]
+
+
+def test_d12_all_children_cancelled(harness: StoreHarness) -> None:
+    """D12: a parent whose children are cancelled one by one comes back after the last."""
+    harness.leased(task_id="p", kind="p")
+    made = harness.store.split("p", 1, [CHILD] * 3)
+    for left, child in zip((2, 1, 0), made, strict=True):
+        assert harness.state("p") == "waiting"
+        harness.store.cancel(child, "r")
+        assert harness.store.task("p").pending_children == left
+    assert [one.state for one in harness.claim(kinds=["p"]).children] == ["cancelled"] * 3
+
+
+def test_d13_an_answer_is_for_its_park(harness: StoreHarness) -> None:
+    """D13: a resume that names a park answers that one and no later one, and nothing of it is kept."""
+    task_id = harness.parked().task_id
+    harness.store.resume(task_id, "first")
+    harness.store.park(task_id, harness.claim().fencing_token, "again")
+    refused(harness, "invalid_state", harness.store.resume, task_id, "stray", 1)
+    refused(harness, "invalid_state", harness.store.resume, task_id, "stray", 3)
+    harness.store.resume(task_id, "second", 2)
+    for park in (1, 2, 3, None):
+        refused(harness, "invalid_state", harness.store.resume, task_id, "stray", park)
+    assert [(one.park, one.input) for one in harness.claim().inputs] == [(1, "first"), (2, "second")]
+
+
+def test_d15_parks_outlive_the_process(harness: StoreHarness) -> None:
+    """D15: parked tasks survive a restart; time brings back the one with an end, and inputs keep order."""
+    timed = harness.parked(resume_within=60).task_id
+    first, second = harness.parked().task_id, harness.parked(input_schema={"type": "string"}).task_id
+    harness.reopened()
+    assert {harness.store.task(one).wait_reason for one in (timed, first, second)} == {"input"}
+    assert harness.store.task(timed).resume_at == harness.after(60)
+    harness.world.pass_seconds(60)
+    harness.store.resume(first, {"n": 1})
+    harness.reopened()
+    refused(harness, "invalid_request", harness.store.resume, second, 5)
+    harness.store.resume(second, "text")
+    got = {
+        lease.task_id: [one.input for one in lease.inputs] for lease in [harness.claim() for _ in range(3)]
+    }
+    assert got == {timed: [{"timed_out": True}], first: [{"n": 1}], second: ["text"]}
+    harness.store.park(first, 2, "again")
+    harness.reopened()
+    harness.store.resume(first, {"n": 2})
+    assert [one.input for one in harness.claim().inputs] == [{"n": 1}, {"n": 2}]
+
+
+def test_d17_a_right_that_was_taken_away(harness: StoreHarness) -> None:
+    """D17: between a park and its resume, or a claim and its submit, a key may be revoked or expire: what
+    counts is the right at that instant, and a lacking effect class is told as such.
+    """
+    parked = harness.parked(effect_class="write-internal").task_id
+    narrow, resumer = harness.key(), harness.key(effect_classes=["write-internal"])
+    refused(harness, "scope_denied", narrow.resume, parked, 1)
+    harness.store.revoke_key(harness.key_id())
+    refused(harness, "unauthorized", resumer.resume, parked, 1)
+    short = harness.key(days=1)
+    harness.world.pass_seconds(24 * 3_600 - 5)
+    harness.enqueue(task_id="t")
+    assert short.claim("q", "w", ["k"]) is not None
+    harness.world.pass_seconds(5)
+    refused(harness, "unauthorized", short.submit, "t", 1, None, "i")
+    refused(harness, "unauthorized", short.heartbeat, "t", 1)
+    assert harness.state("t") == "leased"
+
+
+def test_d17_an_effect_class_that_was_cut(harness: StoreHarness) -> None:
+    """D17: a grant that is narrowed in the store counts narrowed from the next verb on."""
+    parked = harness.parked(effect_class="write-internal").task_id
+    key = harness.key(effect_classes=["read", "write-internal"])
+    file = apsw.Connection(str(harness.path))
+    file.execute("update keys set grant_json = replace(grant_json, ',\"write-internal\"', '')")
+    file.close()
+    refused(harness, "scope_denied", key.resume, parked, 1)
+    assert harness.store.keys()[0].effect_classes == ["read"]
+
+
+def test_d22_no_lease_no_right(harness: StoreHarness) -> None:
+    """D22: the last token of a task that waits, for whatever reason, is no lease; only a park is answered."""
+    harness.enqueue(task_id="first", delay_seconds=1_000)
+    harness.enqueue(task_id="deps", depends_on=["first"])
+    harness.leased(task_id="children")
+    harness.store.split("children", 1, [CHILD])
+    harness.claim()
+    parked = harness.parked().task_id
+    for task_id in ("deps", "children", parked):
+        refused(harness, "stale_lease", harness.store.submit, task_id, 1, None, "i")
+        refused(harness, "stale_lease", harness.store.split, task_id, 1, [CHILD])
+        refused(harness, "stale_lease", harness.store.park, task_id, 1, "r")
+        refused(harness, "stale_lease", harness.store.heartbeat, task_id, 1)
+        refused(harness, "stale_lease", harness.store.release, task_id, 1)
+        if task_id != parked:
+            refused(harness, "invalid_state", harness.store.resume, task_id, 1)
+    assert harness.store.resume(parked, 1).state == "ready"

@@ -1,0 +1,105 @@
+"""Ends of waits under races: each wait ends once, by exactly one of those who would end it."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from tessera.queue.models import Receipt, TaskView
+from tests.support.harness import StoreHarness
+from tests.support.refusals import dump, refused
+from tests.system.cases.races import rounds, together
+
+
+def test_d06_a_dependent_enqueued_while_its_dependencies_end(harness: StoreHarness) -> None:
+    """D06: a task that is enqueued while five threads finish what it depends on is ready in the end, nothing
+    pending, released at most once.
+    """
+    for number in rounds(15, 500):
+        leases = [harness.leased(task_id=f"a{number}-{n}", kind="a") for n in range(5)]
+        ids = [lease.task_id for lease in leases]
+        acts = [partial(harness.ok, lease, lease.task_id) for lease in leases]
+        *_, task_id = together([*acts, partial(harness.enqueue, depends_on=ids)])
+        task = harness.store.task(task_id)
+        assert (task.state, task.pending_deps, task.wait_reason) == ("ready", 0, None)
+        assert harness.story(task_id).count("dependencies_met") <= 1
+        lease = harness.claim()
+        assert [(one.task_id, one.output) for one in lease.dependencies] == [(one, one) for one in ids]
+        harness.ok(lease)
+
+
+def test_d07_a_cancel_beside_the_submit_of_a_dependency(harness: StoreHarness) -> None:
+    """D07: of a cancel and a submit that meet one wins, and the dependent is released once with what came of
+    it.
+    """
+    won = set()
+    for number in rounds(30, 500):
+        lease = harness.leased(kind="first")
+        dependent = harness.enqueue(depends_on=[lease.task_id])
+        submit = partial(harness.store.submit, lease.task_id, 1, "out", f"i{number}")
+        cancel = partial(harness.store.cancel, lease.task_id, "r")
+        acts = [submit, cancel] if number % 2 else [cancel, submit]
+        submitted, cancelled = together(acts) if number % 2 else reversed(together(acts))
+        state = harness.state(lease.task_id)
+        won.add(state)
+        if state == "done":
+            assert isinstance(submitted, Receipt)
+            assert cancelled == "invalid_state"
+        else:
+            assert isinstance(cancelled, TaskView)
+            assert submitted == "stale_lease"
+        assert harness.story(dependent) == ["enqueued", "dependencies_met"]
+        (one,) = harness.claim(kinds=["k"]).dependencies
+        assert (one.state, one.output) == (state, "out" if state == "done" else None)
+    assert won <= {"done", "cancelled"}
+
+
+def test_d16_sixteen_answers_to_one_park(harness: StoreHarness) -> None:
+    """D16: of sixteen resumes by two keys one is taken, and its input alone is kept."""
+    keys = harness.key(), harness.key()
+    for _ in rounds(8, 200):
+        task_id = harness.parked().task_id
+        answers = together([partial(keys[n % 2].resume, task_id, {"n": n}) for n in range(16)])
+        (winner,) = [n for n, answer in enumerate(answers) if isinstance(answer, TaskView)]
+        assert answers.count("invalid_state") == 15
+        lease = harness.claim()
+        assert [one.input for one in lease.inputs] == [{"n": winner}]
+        assert harness.story(task_id).count("resumed") == 1
+        harness.ok(lease)
+
+
+def test_d16_an_answer_beside_the_end_of_a_park(harness: StoreHarness) -> None:
+    """D16: a resume that meets the reaper at the end of a park's time stores one input, never both."""
+    with harness.beside() as reaper:
+        for number in rounds(12, 200):
+            task_id = harness.parked(resume_within=5).task_id
+            harness.world.pass_seconds(5 if number % 3 else 4.999999)
+            answers = together([partial(harness.store.resume, task_id, "human"), reaper.reap])
+            inputs = [row[2] for row in dump(harness.path)["task_inputs"] if row[0] == number + 1]
+            assert inputs == (['{"timed_out":true}'] if number % 3 else ['"human"'])
+            assert (answers[0] == "invalid_state") is bool(number % 3)
+            harness.store.cancel(task_id, "done with")
+
+
+def test_d19_a_cancel_says_what_it_did(harness: StoreHarness) -> None:
+    """D19: a cancel answers with the task it cancelled or refuses; it is never half an answer, and what has
+    ended is refused.
+    """
+    for number in rounds(30, 1_000):
+        lease = harness.leased()
+        ok = bool(number % 2)
+        submitted, cancelled = together(
+            [
+                partial(harness.store.submit, lease.task_id, 1, None, f"i{number}", ok=ok),
+                partial(harness.store.cancel, lease.task_id, "r"),
+            ]
+        )
+        state = harness.state(lease.task_id)
+        if isinstance(cancelled, TaskView):
+            assert (cancelled.state, state) == ("cancelled", "cancelled")
+            assert submitted == "stale_lease" or submitted.state == "ready"
+        else:
+            assert (cancelled, state, submitted.state) == ("invalid_state", "done", "done")
+        refused(harness, "invalid_state", harness.store.cancel, lease.task_id, "again")
+        assert harness.story(lease.task_id).count("cancelled") == (state == "cancelled")
+    harness.queue("q", max_attempts=1)
+    refused(harness, "invalid_state", harness.store.cancel, harness.dead(), "r")

@@ -1,0 +1,64 @@
+"""Crash the story in forks of one warmed-up process. Imports take longer than the story itself.
+
+Each fork is a real process that opens the store itself and exits at the crash point without cleanup.
+"""
+
+from __future__ import annotations
+
+import gc
+import json
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from tessera.testing import DEATH
+from tests.system.crash.story import Story
+
+TIMEOUT_SECONDS = 60
+
+
+@contextmanager
+def crashing_stories() -> Iterator[Callable[..., None]]:
+    """Yield a function that takes a crash point and the arguments of `Story`, and runs it until it dies."""
+    with subprocess.Popen(
+        [sys.executable, "-m", __name__],
+        cwd=Path(__file__).parents[3],
+        text=True,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+    ) as server:
+
+        def die_at(point: str, *arguments: str) -> None:
+            print(json.dumps([point, *arguments]), file=server.stdin, flush=True)
+            code = int(server.stdout.readline())
+            assert code == DEATH, f"{point} was never reached: the story ended with {code}"
+
+        yield die_at
+
+
+def _serve() -> None:
+    # One full run loads the modules that are imported lazily.
+    with tempfile.TemporaryDirectory() as directory:
+        story = Story(f"{directory}/store.db", f"{directory}/answers")
+        story.tell()
+        story.store.close()
+    gc.freeze()  # otherwise the collector makes each fork copy every page
+    for line in sys.stdin:
+        point, *arguments = json.loads(line)
+        if (child := os.fork()) == 0:
+            signal.alarm(TIMEOUT_SECONDS)
+            os.environ["TESSERA_CRASH_AT"] = point
+            Story(*arguments).tell()
+            os._exit(0)
+        _, status = os.waitpid(child, 0)
+        sys.stdout.write(f"{os.waitstatus_to_exitcode(status)}\n")
+        sys.stdout.flush()
+
+
+if __name__ == "__main__":
+    _serve()

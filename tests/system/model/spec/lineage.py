@@ -1,0 +1,177 @@
+"""Requeue: a successor takes the place of a dead or cancelled task in its workflow."""
+
+from __future__ import annotations
+
+from tests.system.model.expect import Fields, Including
+from tests.system.model.spec.entities import Change, Refused, Task
+from tests.system.model.spec.state import Model, operation
+
+
+@operation
+def requeue(model: Model, task_id: str, from_scratch: bool = False, downstream: bool = False) -> str:
+    task = model.task(task_id)
+    if task.state != "dead":
+        raise Refused("invalid_state")
+    current = model.current(task)
+    continues = not current.ended or (downstream and current.state == "done")
+    sources, refused = _select(model, [] if continues else [current], [task], from_scratch, downstream)
+    if refused:
+        raise Refused("invalid_state")
+    return _requeue(model, sources, from_scratch).get(current, current).task_id
+
+
+@operation
+def requeue_tasks(
+    model: Model,
+    task_ids: list[str],
+    from_scratch: bool = False,
+    downstream: bool = False,
+) -> Fields:
+    requeued = requeue_many(model, task_ids, from_scratch, downstream)
+    model.changes[(model.observed.result or {}).get("change_id")] = Change(model.now, requeued=requeued)
+    return Fields(requeued=requeued, passed_over=Including(set(task_ids) - set(requeued)))
+
+
+def requeue_many(
+    model: Model, task_ids: list[str], from_scratch: bool = False, downstream: bool = False
+) -> dict[str, str]:
+    """Requeue tasks together, and return the successors' ids by the ids of the requeued tasks."""
+    named = [model.tasks[one] for one in task_ids if one in model.tasks and model.tasks[one].failed]
+    newest_first = sorted(named, key=lambda task: -task.serial)
+    names = {model.current(task): task for task in newest_first if not is_superseded(model, task)}
+    sources, _ = _select(model, list(names), named, from_scratch, downstream)
+    unlisted = {child for source in sources for child in _cancelled_with(model, source)}
+    labels = {model.current(task): task for task in open_failures(model)} | names
+    successors = _requeue(model, sources, from_scratch)
+    return {
+        labels.get(old, old).task_id: new.task_id
+        for old, new in successors.items()
+        if old in names or old not in unlisted
+    }
+
+
+def is_superseded(model: Model, task: Task) -> bool:
+    """Return whether a later task of the lineage, other than a cancelled one, took over the work."""
+    return any(one.serial > task.serial and one.state != "cancelled" for one in model.lineage(task))
+
+
+def open_failures(model: Model) -> list[Task]:
+    """Return the dead tasks that still need attention."""
+    dead = [task for task in model.tasks.values() if task.state == "dead"]
+    return [task for task in dead if not task.dismissed and not is_superseded(model, task)]
+
+
+def _can_requeue(model: Model, source: Task, from_scratch: bool, together: list[Task]) -> bool:
+    inputs = source.dependencies if from_scratch else source.prerequisites
+    lost = source.lost - {"child"} if from_scratch else source.lost
+    if lost or any(one.success and one.success.emptied for one in _follow_failed(model, inputs)):
+        model.reach("a requeue is refused because retention removed an input")
+        return False
+    if source.unique:
+        rivals = [(one.queue, one.unique.key) for one in together if one.unique]
+        if model.key_holder(source.queue, source.unique.key) or (source.queue, source.unique.key) in rivals:
+            model.reach("a requeue is refused because the unique key is taken")
+            return False
+    return not source.damaged
+
+
+def _follow_failed(model: Model, tasks: list[Task]) -> list[Task]:
+    return list(dict.fromkeys(model.current(task) if task.failed else task for task in tasks))
+
+
+def _requeue(model: Model, sources: list[Task], from_scratch: bool) -> dict[Task, Task]:
+    ids = {view["requeued_from"]: task_id for task_id, view in model.observed.tasks.items()}
+    order = {task_id: index for index, task_id in enumerate(model.observed.tasks)}
+    sources.sort(key=lambda source: order.get(ids.get(source.task_id), 0))
+    waiting = [task for task in model.tasks.values() if task.state == "waiting"]
+    successors = {
+        source: _successor(model, source, ids.get(source.task_id, f"successor-of-{source.task_id}"))
+        for source in sources
+    }
+    for source, task in sorted(successors.items(), key=lambda pair: pair[0].lineage):  # parents first
+        for other in waiting:
+            _replace(model, other, task)
+        task.dependencies = _follow_failed(model, source.dependencies)
+        if not from_scratch:
+            task.inputs, task.parks = list(source.inputs), len(source.inputs)
+            task.checkpoint = source.checkpoint
+            for child in _follow_failed(model, source.children):
+                if child in successors.values():
+                    model.adopt(task, child)
+                    model.reach("a parent and its child are requeued together")
+                else:
+                    task.all_children.append(child)
+        model.reach("a parent is requeued from scratch", from_scratch and source.children)
+        model.make_ready(task, task.not_before)
+    return successors
+
+
+def _select(
+    model: Model, candidates: list[Task], named: list[Task], from_scratch: bool, downstream: bool
+) -> tuple[list[Task], list[Task]]:
+    """Return the tasks that get a successor and those that are refused one.
+
+    The candidates bring in the children that were cancelled with them and, if asked, the failures downstream.
+    """
+    sources: list[Task] = []
+    refused: list[Task] = []
+    requeued = {view["requeued_from"] for view in model.observed.tasks.values()}
+    while True:
+        # Of two tasks with one unique key, the store picks the one that is requeued.
+        for task in sorted(dict.fromkeys(candidates), key=lambda task: task.task_id not in requeued):
+            (sources if _can_requeue(model, task, from_scratch, sources) else refused).append(task)
+        lineages = {task.lineage for task in (*named, *sources)}
+        failures = [
+            model.current(task)
+            for task in (open_failures(model) if downstream else [])
+            if any(one.failed and one.lineage in lineages for one in task.prerequisites)
+        ]
+        children = [] if from_scratch else [one for task in sources for one in _cancelled_with(model, task)]
+        candidates = [task for task in (*children, *failures) if task not in (*sources, *refused)]
+        model.reach("a downstream failure is requeued", set(candidates) & set(failures))
+        if not candidates:
+            return sources, refused
+
+
+def _cancelled_with(model: Model, task: Task) -> list[Task]:
+    return [
+        child
+        for child in task.children
+        if (child.state, child.ended_at, child.cancel_reason)
+        == (task.state, task.ended_at, task.cancel_reason)
+        and child.state == "cancelled"
+        and model.current(child) is child
+    ]
+
+
+def _successor(model: Model, source: Task, task_id: str) -> Task:
+    copied = ("queue", "kind", "brief", "effect_class", "priority", "title", "uses", "alone", "unique")
+    task = model.create(
+        "requeued", task_id, requeued_from=source, **{name: getattr(source, name) for name in copied}
+    )
+    task.scheduled = source.scheduled
+    if source.state == "cancelled":
+        task.not_before = source.not_before
+        task.cancel_at = source.cancel_at if source.cancel_at and source.cancel_at > model.now else None
+    if source.unique:
+        model.reach(
+            "a requeued task regains a key that another task had",
+            any(
+                one.unique
+                and one.unique.key == source.unique.key
+                and source.serial < one.serial < task.serial
+                for one in model.tasks_in(source.queue)
+            ),
+        )
+    return task
+
+
+def _replace(model: Model, waiting: Task, successor: Task) -> None:
+    """Put a successor in the place of a failed child or dependency of a waiting task."""
+    replaced = [one for one in waiting.prerequisites if one.failed and one.lineage == successor.lineage]
+    if any(one in replaced for one in waiting.children):
+        model.adopt(waiting, successor)
+        model.reach("a requeued child replaces a failed one")
+    if any(one in replaced for one in waiting.dependencies):
+        waiting.dependencies = [*(one for one in waiting.dependencies if one not in replaced), successor]
+        model.reach("a requeued dependency replaces a failed one")

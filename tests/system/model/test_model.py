@@ -1,0 +1,24 @@
+"""Random histories that mix all queue features, run on SQLite and on the model in `model.spec`.
+
+`TESSERA_LONG=1` runs more histories, with new seeds. `TESSERA_MODEL_SEED` sets the first seed. A failure
+prints a shrunken history as a call of `model.search.replay`, which can be pasted into a test.
+"""
+
+from __future__ import annotations
+
+from tessera.surface import SURFACE
+from tests.system.model.coverage import EXEMPT, MODELLED, OTHER, WORKFLOW
+from tests.system.model.engines import Sqlite
+from tests.system.model.search import explore
+
+
+def test_sqlite_agrees_with_the_model() -> None:
+    explore(Sqlite(), runs=8, long_runs=200, length=400, must_reach=[*MODELLED, *WORKFLOW, *OTHER])
+
+
+def test_every_mutating_operation_is_modelled_or_exempt() -> None:
+    """A new operation needs an `@operation` in `model.spec`, or a reason in `EXEMPT`."""
+    mutating = {name for name, row in SURFACE.items() if not row.reads}
+
+    assert mutating - MODELLED == set(EXEMPT)
+    assert all(EXEMPT.values())

@@ -1,0 +1,158 @@
+"""What no linter checks in the source: banned calls, dead statements, docstrings on all that is public."""
+
+from __future__ import annotations
+
+import ast
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+
+import tessera
+from tests.support.slow_files import LONG_ONES
+
+ROOT = Path(__file__).parents[3]
+PACKAGE = Path(tessera.__file__).parent
+
+# What the house may not write, and the only files of the house that may.
+BANNED = {
+    r"\bprint\(": (),
+    r"FIX" + "ME|TO" + "DO|XX" + "X": (),
+    r"^\s*(import|from) (time|random|secrets|uuid|datetime)\b": (
+        "clock_and_chance.py",
+        "timestamps.py",
+        "alerts/quiet_hours.py",
+        "schedules/slots.py",
+        "core/cron_syntax.py",
+        "swarm/usage_limits.py",
+        "typed_times.py",
+    ),
+    r"^\s*import apsw": (
+        "connection.py",
+        "writer.py",
+        "wake/store.py",
+        "prepared_statements.py",
+        "readers.py",
+        "migrate.py",
+        "checkpoints.py",
+        "forks.py",
+        "backup_copy.py",
+        "probe.py",
+        "lasting_locks.py",
+        "disk_state.py",
+        "transfer_tables.py",
+        "sqlite/transfer.py",
+    ),
+    r"\b(?i:select|update|delete|insert) .*\b(from|set|into)\b": (
+        "connection.py",
+        "writer.py",
+        "wake/store.py",
+        "migrate.py",
+        "transfer.py",
+        "transfer_tables.py",
+        "d1/copying.py",
+        "d1/reads.py",
+        "d1/statements.py",
+        "testing_postgres.py",
+    ),
+    r"# *type: *ignore": (),
+}
+
+
+@pytest.mark.parametrize(
+    "path", sorted(PACKAGE.rglob("*.py")), ids=lambda path: str(path.relative_to(PACKAGE))
+)
+def test_nothing_banned(path: Path) -> None:
+    """No print, no clock outside the runtime, no SQL outside its files, no silenced type."""
+    text = path.read_text(encoding="utf-8")
+    code = "\n".join(
+        line for line in _without_docstrings(text).splitlines() if not line.lstrip().startswith("#")
+    )
+    broken = [
+        pattern
+        for pattern, allowed in BANNED.items()
+        if not path.as_posix().endswith(tuple(f"/{name}" for name in allowed))
+        and re.search(pattern, code, re.MULTILINE)
+    ]
+
+    assert broken == []
+
+
+@pytest.mark.parametrize(
+    "path", sorted(PACKAGE.rglob("*.py")), ids=lambda path: str(path.relative_to(PACKAGE))
+)
+def test_everything_public_says_what_it_is(path: Path) -> None:
+    """Every module, public class and public function has a docstring."""
+    tree = ast.parse(path.read_text(encoding="utf-8"))
+    silent = [
+        node.name
+        for node in tree.body
+        if isinstance(node, ast.FunctionDef | ast.ClassDef)
+        and not node.name.startswith("_")
+        and ast.get_docstring(node) is None
+    ]
+
+    assert ast.get_docstring(tree) is not None
+    assert silent == []
+
+
+def test_every_statement_is_used() -> None:
+    """A statement that no code beside the stores names is dead and goes: a verb or a field of its name, in a
+    table of the surface or of a command, is no use of it.
+    """
+    doors = {"cli", "client", "library", "models.py", "service", "mcp", "surface.py"}
+    source = "".join(
+        path.read_text(encoding="utf-8")
+        for path in PACKAGE.rglob("*.py")
+        if path.relative_to(PACKAGE).parts[0] not in doors and path.name != "names.py"
+    )
+    names = [
+        name
+        for path in PACKAGE.rglob("statements*.sql")
+        for name in re.findall(r"^-- name: (\w+)", path.read_text(encoding="utf-8"), re.MULTILINE)
+    ]
+
+    assert names
+    assert [name for name in names if f'"{name}"' not in source] == []
+
+
+def test_every_statement_says_what_it_does() -> None:
+    """Between its name and its text, a statement has a comment that is a sentence."""
+    silent = [
+        block.split("\n", 1)[0]
+        for path in PACKAGE.rglob("statements*.sql")
+        for block in path.read_text(encoding="utf-8").split("-- name: ")[1:]
+        if not re.search(r"^-- (?!row:|remembered until:)[A-Z].*$", block, re.MULTILINE)
+    ]
+
+    assert silent == []
+
+
+def test_what_is_begun_first_is_there() -> None:
+    """Every file that a run begins with exists."""
+    assert [name for name in LONG_ONES if not (ROOT / "tests" / name).exists()] == []
+
+
+def test_nothing_names_a_machine() -> None:
+    """The repository speaks of the product: no path of anybody's machine is in it, only the service's own."""
+    tracked = subprocess.run(["git", "ls-files"], cwd=ROOT, capture_output=True, text=True, check=False)
+    named = [
+        name
+        for name in tracked.stdout.splitlines()
+        if (ROOT / name).is_file()
+        and re.search(
+            rb"/wor" + rb"k/(?!tasks/|questions/|sign-)|/hom" + rb"e/\w", (ROOT / name).read_bytes()
+        )
+    ]
+
+    assert named == []
+
+
+def _without_docstrings(text: str) -> str:
+    """The source with every docstring emptied, so that prose may speak of what code may not do."""
+    tree = ast.parse(text)
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Module | ast.ClassDef | ast.FunctionDef) and ast.get_docstring(node):
+            node.body[0] = ast.Pass()
+    return ast.unparse(tree)

@@ -1,0 +1,85 @@
+"""Editing waiting tasks: what is refused, what is passed over, and what the log tells."""
+
+from __future__ import annotations
+
+from contextlib import closing
+
+import apsw
+
+from tests.support.harness import StoreHarness
+from tests.support.refusals import refused
+
+VERBS = ("edit_tasks",)
+
+
+def test_what_cannot_be_edited_is_passed_over(harness: StoreHarness) -> None:
+    """Each task that stays says why. What was said about a task goes with it; the log tells no brief."""
+    harness.queue("other")
+    held, ended, waiting = harness.leased(), harness.enqueue(), harness.enqueue()
+    harness.store.cancel(ended, "no need")
+    harness.store.note("It is b.py.", waiting)
+    done = harness.store.edit_tasks(
+        [held.task_id, ended, waiting, "none"], queue="other", brief={"secret": "hushed"}
+    )
+    assert done.edited == [waiting]
+    assert set(done.passed_over) == {held.task_id, ended, "none"}
+    assert [note.text for note in harness.store.handover(waiting).notes] == ["It is b.py."]
+    line = harness.log()[-1]
+    assert (line.type, line.data) == ("edited", {"change": done.change_id, "edited": ["queue", "brief"]})
+    assert harness.store.verify().findings == []
+
+
+def test_what_makes_no_edit_is_refused(harness: StoreHarness) -> None:
+    """Nothing to change, both an edit and an undo, a queue that is not there, a brief that is no object."""
+    task_id = harness.enqueue()
+    refused(harness, "invalid_request", harness.store.edit_tasks, [task_id])
+    refused(harness, "invalid_request", harness.store.edit_tasks, [task_id], priority=1, undo="c_" + "0" * 23)
+    refused(harness, "invalid_request", harness.store.edit_tasks, [task_id], brief=[1])
+    refused(harness, "not_found", harness.store.edit_tasks, [task_id], queue="nowhere")
+    refused(harness, "invalid_request", harness.enqueue, delay_seconds=9, cancel_after_seconds=5)
+    key = harness.store.as_key(harness.store.issue_key(queues=["q"], effect_classes=["read"]).key)
+    refused(harness, "scope_denied", key.edit_tasks, [task_id], priority=1)
+    harness.queue("other")
+    admin = harness.store.as_key(harness.store.issue_key(queues=["q"], scopes=["admin"]).key)
+    refused(harness, "forbidden", admin.edit_tasks, [task_id], queue="other")
+
+
+def test_edits_are_taken_back_one_after_the_other(harness: StoreHarness) -> None:
+    """The last first, as in an editor. A later edit that stands keeps the earlier ones from being undone."""
+    task_id = harness.enqueue(priority=1, brief={"title": "First"})
+    edits = [
+        harness.store.edit_tasks([task_id], priority=5).change_id,
+        harness.store.edit_tasks([task_id], title="Second").change_id,
+        harness.store.edit_tasks([task_id], priority=5).change_id,  # changes nothing
+        harness.store.edit_tasks([task_id], title="Third", delay_seconds=60).change_id,
+    ]
+    assert harness.store.edit_tasks([task_id], undo=edits[0]).edited == []
+    assert harness.store.edit_tasks([task_id], undo=edits[1]).edited == []
+    seen = []
+    for change_id in reversed(edits):
+        assert harness.store.edit_tasks([task_id], undo=change_id).edited == [task_id]
+        task = harness.store.task(task_id)
+        seen.append((harness.store.handover(task_id).title, task.priority, task.not_before))
+    assert seen == [("Second", 5, None), ("Second", 5, None), ("First", 5, None), ("First", 1, None)]
+
+
+def test_no_edit_lets_a_task_end_before_it_may_start(harness: StoreHarness) -> None:
+    ends, waits = harness.enqueue(cancel_after_seconds=60), harness.enqueue(delay_seconds=120)
+    assert "before its delay" in harness.store.edit_tasks([ends], delay_seconds=120).passed_over[ends]
+    assert harness.store.edit_tasks([waits], cancel_after_seconds=60).edited == []
+    assert harness.store.edit_tasks([ends], delay_seconds=120, cancel_after_seconds=180).edited == [ends]
+
+
+def test_a_key_that_was_left_in_another_queue_keeps_no_task_from_a_requeue(harness: StoreHarness) -> None:
+    """Stores have such keys, from moves that did not take them along."""
+    harness.queue("other", max_attempts=1)
+    moved = harness.enqueue(unique_key="u")
+    harness.store.edit_tasks([moved], queue="other")
+    with closing(apsw.Connection(str(harness.path))) as file:
+        file.execute("update unique_keys set queue = (select queue from queues where name = 'q')")
+    lease = harness.claim("other")
+    harness.enqueue("other", unique_key="u")
+    harness.fail(lease)
+    harness.ok(harness.claim("other"))
+    successor = harness.store.requeue(moved)
+    assert (harness.state(successor), harness.enqueue("other", unique_key="u")) == ("ready", successor)

@@ -1,0 +1,70 @@
+"""What an import refuses, and what it passes over. The conformance suite has the way there and back."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tests.support.harness import StoreHarness
+from tests.support.refusals import refused
+
+VERBS = ("export_entries", "import_entries")
+AT = "2026-01-01T00:00:00.000000Z"
+
+
+def entry(task_id: str, **more: Any) -> dict[str, Any]:
+    """A task as another store has exported it."""
+    told = dict(queue="q", kind="k", effect_class="read", priority=0, state="ready", brief={})
+    return {"type": "task", "task_id": task_id, "created_at": AT, "updated_at": AT, **told, **more}
+
+
+def test_what_is_no_entry_refuses_the_batch(harness: StoreHarness) -> None:
+    """Nothing of it is imported, and the refusal names its place."""
+    for wrong in (1, {"type": "lease"}, {**entry("b"), "spare": 1}, {"type": "record", "store": "s"}):
+        refusal = refused(harness, "invalid_request", harness.store.import_entries, [entry("a"), wrong])
+        assert refusal.detail.startswith("entries[1]")
+    refused(harness, "invalid_request", harness.store.import_lines, [entry("a")])
+    refused(harness, "invalid_request", harness.store.import_lines, [{"type": "tessera", "format": 3}])
+    refused(harness, "not_found", harness.store.export_entries, queues=["nowhere"])
+    refused(harness, "invalid_request", harness.store.export_entries, "keys")
+    refused(harness, "invalid_request", harness.store.export_entries, "removed")  # only in format 2
+    key = harness.store.as_key(harness.store.issue_key(queues=["q"], effect_classes=["read"]).key)
+    refused(harness, "scope_denied", key.export_entries)
+    refused(harness, "scope_denied", key.import_entries, [])
+
+
+def test_what_cannot_be_made_is_passed_over(harness: StoreHarness) -> None:
+    """The others are imported. What a task refers to and is not here is left out of it."""
+    forged = dict(
+        type="result",
+        task_id="a",
+        idempotency_key="i",
+        fencing_token=1,
+        worker="w",
+        ok=True,
+        output=1,
+        error=None,
+        sha256="0" * 64,
+        submitted_at=AT,
+        state="done",
+    )
+    given = [entry("a", depends_on=["gone"], parent_id="gone"), entry("b", queue="nowhere"), forged]
+    done = harness.store.import_entries(given)
+    assert (done.imported, set(done.passed_over)) == (1, {"a -> gone", "b", "i"})
+    assert harness.store.claim("q", "w") is None
+    assert not harness.store.import_entries([], finish=True).left
+    assert harness.claim().task_id == "a"
+    assert harness.store.verify().findings == []
+
+
+def test_an_admin_key_sees_its_queues_alone(harness: StoreHarness) -> None:
+    """An export has the queues of the key that asks, and an import makes nothing beyond its rights."""
+    harness.queue("other")
+    mine, theirs = harness.enqueue(), harness.enqueue("other")
+    store = harness.store
+    key = store.as_key(store.issue_key(queues=["q"], scopes=["admin"], effect_classes=["read"]).key)
+    assert [one["task_id"] for one in key.export_entries().entries] == [mine]
+    refused(harness, "forbidden", key.export_entries, queues=["other"])
+    refused(harness, "forbidden", key.export_entries, "records")
+    done = key.import_entries([entry("a", queue="other"), entry("b", effect_class="public")])
+    assert (done.imported, set(done.passed_over)) == (0, {"a", "b"})
+    assert store.task(theirs).state == "ready"
