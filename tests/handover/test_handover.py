@@ -6,8 +6,7 @@ from typing import Any
 
 import pytest
 
-from tessera.handover.models import Handover
-from tessera.queue.models import Lease
+from tessera.queue.models import Handover, Lease
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused, refused_after_lapse, unchanged
 

@@ -8,10 +8,10 @@ from tessera.core import text_sizes
 from tessera.core.canonical_json import json_text
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import INSTRUCTIONS_BYTES_MAX
-from tessera.handover import handover
-from tessera.handover.models import AskInstructions, Instructions, QueueInstructions, SetInstructions
-from tessera.handover.rows import InstructionsRow
-from tessera.queue import tasks
+from tessera.handover.models import AskInstructions, QueueInstructions, SetInstructions
+from tessera.queue import handover, tasks
+from tessera.queue.models import Instructions
+from tessera.queue.rows import InstructionsRow
 from tessera.storage.port import Transaction
 
 

@@ -21,11 +21,14 @@ from tessera.core.models import (
     Token,
     Worker,
 )
+from tessera.queue.models import Handover as Handover
+from tessera.queue.models import Instructions as Instructions
+from tessera.queue.models import Note as Note
+from tessera.queue.models import Progress as Progress
+from tessera.queue.models import Question as Question
+from tessera.queue.models import Title as Title
 
 NoteText = Annotated[str, Meta(min_length=1, max_length=limits.NOTE_BYTES_MAX)]
-Line = Annotated[str, Meta(max_length=limits.PROGRESS_BYTES_MAX)]
-Fraction = Annotated[float, Meta(ge=0, le=1)]
-Title = Annotated[str, Meta(max_length=limits.TITLE_CHARS_MAX)]
 
 
 class AddNote(Model, frozen=True):
@@ -35,18 +38,6 @@ class AddNote(Model, frozen=True):
     task_id: KnownId | None = None
     queue: Name | None = None
     worker: Worker | None = None  # who leaves it; the lease's holder need not say
-
-
-class Note(Answer, frozen=True):
-    """A note that somebody has left on a task, or on a queue where `task_id` is null."""
-
-    note_id: str
-    queue: str
-    task_id: str | None
-    worker: str | None
-    key_id: str | None
-    text: str
-    created_at: str
 
 
 class ListNotes(Model, frozen=True):
@@ -72,28 +63,6 @@ class AskQuestion(Model, frozen=True):
     fencing_token: Token
     question: Reason
     answer_schema: Document = NULL  # a JSON Schema that the answer is checked against
-
-
-class Question(Answer, frozen=True):
-    """A question about a task, who asked it, its answer and who gave it. `park` is the number of the park
-    that it was asked with, null if the asker went on working. `timed_out` says that the park's time was up;
-    the question can still be answered. Without an answer `answered_at` is null.
-    """
-
-    question_id: str
-    task_id: str
-    queue: str
-    kind: str
-    question: str
-    answer_schema: Document
-    park: int | None
-    asked_by: str | None
-    asked_key: str | None
-    asked_at: str
-    timed_out: bool
-    answer: Document
-    answered_by: str | None
-    answered_at: str | None
 
 
 class QuestionRef(Model, frozen=True):
@@ -141,45 +110,10 @@ class AskInstructions(Model, frozen=True):
     queue: Name
 
 
-class Instructions(Answer, frozen=True):
-    """The instructions of a queue, or of one `kind` of its tasks. `text` is null on the lease of a worker
-    that has been shown this version before.
-    """
-
-    queue: str
-    kind: str | None
-    version: int
-    text: str | None
-    created_at: str
-
-
 class QueueInstructions(Answer, frozen=True):
     """A queue's instructions: those for every kind first."""
 
     instructions: list[Instructions]
-
-
-class Progress(Answer, frozen=True):
-    """How far an attempt was when it last told. `fencing_token` says which attempt."""
-
-    line: str | None
-    fraction: float | None
-    told_at: str
-    fencing_token: int
-
-
-class Handover(Answer, frozen=True):
-    """What others pass on to whoever works on a task: the queue's instructions, the newest notes about the
-    task and its queue, the newest questions with their answers, how far the last attempt was, and its
-    checkpoint. Of answers that are too long together the oldest are null, with `answered_at` set.
-    """
-
-    title: str
-    instructions: list[Instructions]
-    notes: list[Note]
-    questions: list[Question]
-    progress: Progress | None
-    checkpoint: Document
 
 
 class ListOverview(Model, frozen=True):

@@ -12,10 +12,10 @@ from tessera.core.limits import NOTE_BYTES_MAX, NOTES_SHOWN_MAX
 from tessera.core.paging import page_of
 from tessera.core.states import LEASED
 from tessera.core.timestamps import rfc3339
-from tessera.handover import handover
-from tessera.handover.models import AddNote, AskInstructions, ListNotes, Note, Notes
-from tessera.handover.rows import NoteRow
-from tessera.queue import tasks
+from tessera.handover.models import AddNote, AskInstructions, ListNotes, Notes
+from tessera.queue import handover, tasks
+from tessera.queue.models import Note
+from tessera.queue.rows import NoteRow
 from tessera.storage.port import Transaction
 
 

@@ -11,12 +11,12 @@ from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import OVERVIEW_CHARS_MAX
 from tessera.core.states import LEASED, STATES, WAIT_REASONS
 from tessera.core.timestamps import rfc3339
-from tessera.handover import handover as steps
-from tessera.handover.models import Handover, ListOverview, Overview, Progress, TaskLine
+from tessera.handover.models import ListOverview, Overview, TaskLine
 from tessera.handover.rows import OverviewRow
 from tessera.lineage.lineages import successors
+from tessera.queue import handover as steps
 from tessera.queue import queries, tasks
-from tessera.queue.models import ListTasks, TaskRef
+from tessera.queue.models import Handover, ListTasks, Progress, TaskRef
 from tessera.queue.rows import TaskRow
 from tessera.recall.plain_text import line
 from tessera.storage.port import Transaction

@@ -20,19 +20,11 @@ from tessera.core.models import NULL
 from tessera.core.paging import page_of
 from tessera.core.states import INPUT, WAITING
 from tessera.core.timestamps import rfc3339
-from tessera.handover import handover, stored_questions
-from tessera.handover.models import (
-    AnswerQuestion,
-    AskQuestion,
-    ListQuestions,
-    Question,
-    QuestionRef,
-    Questions,
-)
-from tessera.handover.rows import QuestionRow
-from tessera.queue import input_schema, leases, tasks
+from tessera.handover.models import AnswerQuestion, AskQuestion, ListQuestions, QuestionRef, Questions
+from tessera.queue import handover, input_schema, leases, stored_questions, tasks
+from tessera.queue.models import Question
 from tessera.queue.overdue import TIMED_OUT
-from tessera.queue.rows import TaskRow
+from tessera.queue.rows import QuestionRow, TaskRow
 from tessera.storage.port import Transaction
 
 

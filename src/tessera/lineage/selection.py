@@ -18,9 +18,8 @@ from tessera.core.canonical_json import json_text
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidState, TesseraError
 from tessera.core.states import CANCELLED, DEAD, DONE, ENDED, FAILED, LEASED, READY, STATES
-from tessera.handover import handover, titles
 from tessera.lineage.links import Links, Prerequisite, waiters_of
-from tessera.queue import briefs, tasks, unique_tasks
+from tessera.queue import briefs, handover, tasks, titles, unique_tasks
 from tessera.queue.rows import TaskRow
 from tessera.queue.transitions import NewTask
 from tessera.storage.port import Transaction

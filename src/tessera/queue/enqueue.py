@@ -16,9 +16,8 @@ from tessera.core.limits import DETAIL_CHARS_MAX, SECOND_US
 from tessera.core.names import EFFECT_RANK
 from tessera.core.states import ENDED, FAILED
 from tessera.core.trace_context import well_formed
-from tessera.handover import titles
 from tessera.limits import resources, task_groups
-from tessera.queue import briefs, removed_tasks, tasks, unique_tasks
+from tessera.queue import briefs, removed_tasks, tasks, titles, unique_tasks
 from tessera.queue.models import (
     Enqueued,
     EnqueuedBatch,

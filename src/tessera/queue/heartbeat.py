@@ -12,8 +12,7 @@ from tessera.core.errors import Forbidden
 from tessera.core.limits import CHECKPOINT_BYTES_MAX, PROGRESS_BYTES_MAX
 from tessera.core.models import NULL
 from tessera.core.states import LEASED
-from tessera.handover import handover
-from tessera.queue import cancelled_jobs, event_log, leases, tasks, transitions
+from tessera.queue import cancelled_jobs, event_log, handover, leases, tasks, transitions
 from tessera.queue.models import Heartbeat, Lease
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction

@@ -14,11 +14,10 @@ from tessera.core.models import NULL
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.states import LEASED, STATES
 from tessera.core.timestamps import rfc3339
-from tessera.handover.models import Handover
 from tessera.lineage import lineages
 from tessera.queue import briefs, overdue, removed_tasks, stored_results, tasks
 from tessera.queue.briefs import Brief
-from tessera.queue.models import Input, Lease, Outcome
+from tessera.queue.models import Handover, Input, Lease, Outcome
 from tessera.queue.rows import OutcomeRow, QueueRow, TaskRow
 from tessera.storage.port import Overdue, Transaction
 

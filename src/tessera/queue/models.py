@@ -34,7 +34,6 @@ from tessera.core.models import (
     Wait,
     Worker,
 )
-from tessera.handover.models import Fraction, Handover, Line, Title
 
 # What verbs have taken and given since their MCP tools were released. These tools stay as they were, because
 # clients hold answers against the schema that they were told. The short form has what is newer.
@@ -49,6 +48,9 @@ NEWER: Final[dict[str, frozenset[str]]] = {
     **dict.fromkeys(("park", "resume", "cancel"), frozenset({"cancel_at"})),
     "release": frozenset({"cancel_at", "pause_seconds", "resource"}),
 }
+Line = Annotated[str, Meta(max_length=limits.PROGRESS_BYTES_MAX)]
+Fraction = Annotated[float, Meta(ge=0, le=1)]
+Title = Annotated[str, Meta(max_length=limits.TITLE_CHARS_MAX)]
 
 
 class QueueConfig(Answer, frozen=True):
@@ -369,6 +371,75 @@ class Input(Answer, frozen=True):
     park: int
     input: Document
     resumed_at: str
+
+
+class Note(Answer, frozen=True):
+    """A note that somebody has left on a task, or on a queue where `task_id` is null."""
+
+    note_id: str
+    queue: str
+    task_id: str | None
+    worker: str | None
+    key_id: str | None
+    text: str
+    created_at: str
+
+
+class Question(Answer, frozen=True):
+    """A question about a task, who asked it, its answer and who gave it. `park` is the number of the park
+    that it was asked with, null if the asker went on working. `timed_out` says that the park's time was up;
+    the question can still be answered. Without an answer `answered_at` is null.
+    """
+
+    question_id: str
+    task_id: str
+    queue: str
+    kind: str
+    question: str
+    answer_schema: Document
+    park: int | None
+    asked_by: str | None
+    asked_key: str | None
+    asked_at: str
+    timed_out: bool
+    answer: Document
+    answered_by: str | None
+    answered_at: str | None
+
+
+class Instructions(Answer, frozen=True):
+    """The instructions of a queue, or of one `kind` of its tasks. `text` is null on the lease of a worker
+    that has been shown this version before.
+    """
+
+    queue: str
+    kind: str | None
+    version: int
+    text: str | None
+    created_at: str
+
+
+class Progress(Answer, frozen=True):
+    """How far an attempt was when it last told. `fencing_token` says which attempt."""
+
+    line: str | None
+    fraction: float | None
+    told_at: str
+    fencing_token: int
+
+
+class Handover(Answer, frozen=True):
+    """What others pass on to whoever works on a task: the queue's instructions, the newest notes about the
+    task and its queue, the newest questions with their answers, how far the last attempt was, and its
+    checkpoint. Of answers that are too long together the oldest are null, with `answered_at` set.
+    """
+
+    title: str
+    instructions: list[Instructions]
+    notes: list[Note]
+    questions: list[Question]
+    progress: Progress | None
+    checkpoint: Document
 
 
 class Lease(Answer, frozen=True):

@@ -8,8 +8,7 @@ from tessera.core.canonical_json import canonical
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import INPUT_SCHEMA_BYTES_MAX, REASON_BYTES_MAX
 from tessera.core.models import NULL
-from tessera.handover import stored_questions
-from tessera.queue import cancelled_jobs, input_schema, leases, tasks, transitions
+from tessera.queue import cancelled_jobs, input_schema, leases, stored_questions, tasks, transitions
 from tessera.queue.models import Park, TaskView
 from tessera.storage.port import Transaction
 

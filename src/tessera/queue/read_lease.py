@@ -10,10 +10,8 @@ from tessera.core import text_pieces
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import StaleLease
 from tessera.core.states import LEASED
-from tessera.handover import handover
-from tessera.handover.models import Handover
-from tessera.queue import briefs, leases, removed_tasks, tasks
-from tessera.queue.models import LeaseText, ReadLease
+from tessera.queue import briefs, handover, leases, removed_tasks, tasks
+from tessera.queue.models import Handover, LeaseText, ReadLease
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 

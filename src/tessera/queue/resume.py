@@ -9,8 +9,7 @@ from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidState
 from tessera.core.limits import INPUT_BYTES_MAX
 from tessera.core.states import INPUT, WAITING
-from tessera.handover import stored_questions
-from tessera.queue import tasks
+from tessera.queue import stored_questions, tasks
 from tessera.queue.models import Resume, TaskView
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction

@@ -9,7 +9,6 @@ from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, ScopeDenied
 from tessera.core.limits import DESCENDANTS_UNFINISHED_MAX, NESTING_LEVELS_MAX
 from tessera.core.names import EFFECT_RANK, LITE
-from tessera.handover import titles
 from tessera.limits import resources, task_groups
 from tessera.queue import (
     brief_details,
@@ -18,6 +17,7 @@ from tessera.queue import (
     removed_tasks,
     requirements,
     tasks,
+    titles,
     transitions,
 )
 from tessera.queue.models import Child, Children, Split

@@ -482,3 +482,42 @@ select r.leaf, r.task, r.fencing_token, r.state, r.at, r.sha256, r.removed_on, r
 from json_array_elements(cast(:keys as json)) j (value) join removed_tasks r
     on r.task = decode(j.value ->> 1, 'hex') and r.fencing_token = (j.value ->> 2)::bigint
   join lanes l on l.lane = r.lane join queues q on q.queue = l.queue;
+
+-- name: newest_notes
+-- row: NoteRow
+-- The newest notes about some tasks (a JSON array of serials) and about a queue, oldest first.
+select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at
+from (
+  select note from (
+    select note from notes where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))
+    order by note desc limit :limit) own
+  union all
+  select note from (select note from notes where queue = :queue and serial is null order by note desc limit :limit) its
+) x join notes n on n.note = x.note join queues q on q.queue = n.queue left join tasks t on t.serial = n.serial
+order by n.note;
+
+-- name: question_numbers_of_task
+-- row: Scalar
+-- The newest questions about some tasks: a JSON array of serials.
+select q.question as value
+from json_array_elements_text(cast(:serials as json)) j (value) join lateral (
+  select question from questions where serial = j.value::bigint order by question desc limit :limit) q on true
+order by q.question desc limit :limit;
+
+-- name: each_question
+-- row: QuestionRow
+-- Questions with their answers, oldest first: a JSON array of their numbers.
+select q.question, q.question_id, q.serial, t.task_id, u.name as queue, l.kind, q.park, q.fencing_token, q.worker,
+  q.key_id, q.text, q.answer_schema, q.asked_at, q.answer, coalesce(q.answered_by, k.name, q.answer_key) as answered_by,
+  q.answered_at, i.input as park_input, coalesce(h.name, i.key_id) as park_answered_by, i.resumed_at as park_ended_at
+from json_array_elements_text(cast(:questions as json)) j (value) join questions q on q.question = j.value::bigint
+  join tasks t on t.serial = q.serial join queues u on u.queue = q.queue
+  join lanes l on l.lane = t.lane left join keys k on k.key_id = q.answer_key
+  left join task_inputs i on i.serial = q.serial and i.park = q.park left join keys h on h.key_id = i.key_id
+order by q.question;
+
+-- name: titles_of
+-- row: TitleRow
+-- The titles of some tasks (a JSON array of serials), or the beginnings of their briefs for those of an earlier version.
+select b.serial, b.title, case when b.title is null then convert_to(substr(b.brief, 1, 4000), 'UTF8') end as beginning
+from json_array_elements_text(cast(:serials as json)) j (value) join briefs b on b.serial = j.value::bigint;

@@ -1,0 +1,148 @@
+"""Find the tasks that are next in line for the claims of one transaction."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from itertools import islice
+
+from msgspec import Struct, field
+
+from tessera.access.grants import Caller
+from tessera.core.canonical_json import json_text
+from tessera.core.limits import RETRY_AFTER_SECONDS_MAX, RETRY_HELD_SECONDS
+from tessera.limits.openings import Filters, Openings, Start, first_start
+from tessera.limits.rows import GroupedRow
+from tessera.queue import briefs, retry_after, similar_claims
+from tessera.queue.briefs import Brief
+from tessera.queue.models import Claim
+from tessera.queue.rows import QueueRow, TaskRow
+from tessera.storage.port import Transaction
+
+Scan = tuple[int, str | None, str | None]  # queue number, then kinds and effect classes as JSON (None: any)
+
+
+class LimitCapacity(Struct):
+    """The capacity that claims use up in queues with concurrency limits, rate limits or resource locks."""
+
+    tx: Transaction
+    _by_queue: dict[int, Openings] = field(default_factory=dict)
+    _fast_starts: dict[int, Start] = field(default_factory=dict)  # by task serial
+    _fast_start_taken: Start | None = None
+
+    def first(
+        self, queue: QueueRow, filters: Filters, limit: int, demand: int, taken: set[int], *, single: bool
+    ) -> list[TaskRow]:
+        """Return up to `limit` tasks that the queue's limits allow to start.
+
+        `single` enables a fast path. Set it if the transaction has only one claim, for one task.
+        """
+        startable = self._by_queue.get(queue.queue)
+        if startable is None:
+            if single and queue.limited == 1 and (start := first_start(self.tx, queue, filters)):
+                self._fast_starts[start.task.serial] = start
+                return [start.task]
+            startable = self._by_queue[queue.queue] = Openings(self.tx, queue)
+        return startable.first(filters, limit, demand, taken)
+
+    def take(self, task: TaskRow) -> None:
+        """Count a claimed task against the limits of its queue."""
+        if task.queue in self._by_queue:
+            self._by_queue[task.queue].take(task)
+        else:
+            self._fast_start_taken = self._fast_starts[task.serial]
+
+    def write(self) -> None:
+        """Save the updated usage of every limit."""
+        if self._fast_start_taken is not None:
+            self._fast_start_taken.write(self.tx)
+        for startable in self._by_queue.values():
+            startable.write()
+
+    def seconds_until_available(self, queue: QueueRow) -> int:
+        """Return the number of seconds until a task that is blocked by a limit may be able to start."""
+        startable = self._by_queue.get(queue.queue)
+        if startable is None:
+            return RETRY_AFTER_SECONDS_MAX
+        if startable.passed_over():
+            return 1
+        seconds = retry_after.seconds_until(startable.soonest(), self.tx.now)
+        return min(seconds, RETRY_HELD_SECONDS) if startable.waits_for_leases() else seconds
+
+
+class CandidateTasks(Struct):
+    """The ready tasks that a transaction has read. Similar claims share a query, but never a task."""
+
+    tx: Transaction
+    requests: Sequence[tuple[Caller, Claim]]
+    capacity: LimitCapacity
+    taken: set[int] = field(default_factory=set)  # serials of the tasks already given to a claim
+    intact_briefs: dict[int, Brief] = field(default_factory=dict)  # by task serial
+    # The first tasks of each scan, and True if there are no more.
+    _scans: dict[Scan, tuple[deque[TaskRow], bool]] = field(default_factory=dict)
+    _demands: dict[tuple[object, ...], int] = field(default_factory=dict)  # tasks wanted, by claim signature
+
+    def first(self, queue: QueueRow, filters: Filters, caller: Caller, request: Claim) -> list[TaskRow]:
+        """Return the queue's next tasks for a claim, skipping those that earlier claims have taken."""
+        limit = similar_claims.limit(request)
+        if queue.limited:
+            return self._first_within_limits(queue, filters, limit, self._demand(caller, request, limit))
+        scan = (queue.queue, *filters)
+        if scan not in self._scans:
+            self._read(scan, self._demand(caller, request, limit))
+        while True:
+            ready, exhausted = self._scans[scan]
+            while ready and ready[0].serial in self.taken:
+                ready.popleft()
+            if limit == 1 and ready:
+                return [ready[0]]
+            free = list(islice((task for task in ready if task.serial not in self.taken), limit))
+            if len(free) == limit or exhausted:
+                return free
+            self._read(scan, limit)
+
+    def skipped_locked(self, queue: QueueRow, filters: Filters) -> bool:
+        """Return True if ready tasks were skipped because another transaction has locked them."""
+        kinds, effects = filters
+        taken = json_text(sorted(self.taken))
+        if kinds is None and effects is None:
+            found = self.tx.one("passed_over", queue=queue.queue, taken=taken)
+        else:
+            lanes = self.tx.one("lanes_matching", queue=queue.queue, kinds=kinds, effects=effects).value
+            found = self.tx.one("passed_over_in_lanes", lanes=lanes, taken=taken)
+        return bool(found.value)
+
+    def _demand(self, caller: Caller, request: Claim, limit: int) -> int:
+        """Return the total number of tasks wanted by this claim and all similar ones."""
+        if len(self.requests) == 1:
+            return limit
+        if not self._demands:
+            for other_caller, other in self.requests:
+                signature = similar_claims.looks(other_caller, other)
+                self._demands[signature] = self._demands.get(signature, 0) + similar_claims.limit(other)
+        return self._demands[similar_claims.looks(caller, request)]
+
+    def _first_within_limits(
+        self, queue: QueueRow, filters: Filters, limit: int, demand: int
+    ) -> list[TaskRow]:
+        single = len(self.requests) == 1 and limit == 1
+        found = self.capacity.first(queue, filters, limit, demand, self.taken, single=single)
+        if found and isinstance(found[0], GroupedRow):  # the fast path reads the brief with the task
+            if (brief := briefs.read(found[0])) is not None:
+                self.intact_briefs[found[0].serial] = brief
+        elif unread := [task for task in found if task.serial not in self.intact_briefs]:
+            self.intact_briefs |= briefs.each_intact(self.tx, unread)
+        return found
+
+    def _read(self, scan: Scan, count: int) -> None:
+        """Read far enough to find `count` tasks that are not taken yet, if that many exist."""
+        queue, kinds, effects = scan
+        limit = count + len(self.taken)
+        if kinds is None and effects is None:
+            found = self.tx.all("next_ready", queue=queue, limit=limit)
+        else:
+            lanes = self.tx.one("lanes_matching", queue=queue, kinds=kinds, effects=effects).value
+            found = self.tx.all("next_ready_in_lanes", lanes=lanes, limit=limit)
+        self._scans[scan] = deque(found), len(found) < limit
+        if found:
+            self.intact_briefs |= briefs.each_intact(self.tx, found)

@@ -1,0 +1,67 @@
+"""The `claim` and `claim_batch` operations: run a queue's due schedules, then lease its tasks.
+
+Because every claim checks schedules, they work without a running service. `queue/claim.py` does the leasing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from tessera.access.grants import Caller
+from tessera.core.clock_and_chance import Runtime
+from tessera.core.errors import TesseraError
+from tessera.core.many_callers import only
+from tessera.queue.claim import ScheduleHooks, lease_tasks
+from tessera.queue.models import Claim, ClaimBatch, Empty, Lease, Leases
+from tessera.schedules.rows import SlotClock
+from tessera.schedules.slot_clock import is_due, wall_clock
+from tessera.storage.port import Overdue, Transaction
+
+
+def claim(tx: Transaction, runtime: Runtime, caller: Caller, request: Claim) -> Lease | Empty:
+    """Lease the next ready task.
+
+    Tasks are ordered by highest priority, then oldest, then smallest id. If no task is ready, the response
+    says when to retry. Repeating a request with the same idempotency key returns the same lease while it is
+    live.
+    """
+    return only(lease_tasks(tx, runtime, [(caller, request)], _HOOKS))
+
+
+def claim_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: ClaimBatch) -> Leases | Empty:
+    """Lease up to `limit` tasks in one request.
+
+    Repeating a request with the same idempotency key returns those of its leases that are still live.
+    """
+    return only(lease_tasks(tx, runtime, [(caller, request)], _HOOKS))
+
+
+def claims(
+    tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, Claim]]
+) -> list[Lease | Leases | Empty | TesseraError]:
+    """Process the claims of several callers in one transaction."""
+    return lease_tasks(tx, runtime, requests, _HOOKS)
+
+
+def _require_current(tx: Transaction, runtime: Runtime, queue: int) -> None:
+    """Raise `Overdue` if one of the queue's schedules is due."""
+    clock: SlotClock = tx.one("slot_clock", queue=queue)
+    if (clock.next_at is not None or clock.settled_at is not None) and is_due(clock, wall_clock(runtime)):
+        raise Overdue(partial(_run_due_schedules, queue))
+
+
+def _next_due(tx: Transaction, runtime: Runtime, queue: int) -> int | None:
+    """Return the time of the queue's next slot, converted to the store's clock."""
+    clock: SlotClock = tx.one("slot_clock", queue=queue)
+    return None if clock.next_at is None else tx.now + clock.next_at - runtime.now_us()
+
+
+def _run_due_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
+    from tessera.schedules.making import settle_schedules  # loads cronsim and zoneinfo, which are slow
+
+    return settle_schedules(queue, tx, runtime)
+
+
+_HOOKS: Final = ScheduleHooks(_require_current, _next_due)
