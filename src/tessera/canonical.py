@@ -1,4 +1,4 @@
-"""Canonical JSON (RFC 8785) and the hash of receipts, for programs that check receipts."""
+"""Canonical JSON (RFC 8785) and receipt hashing, for programs that verify receipts."""
 
 from tessera.core.canonical_json import canonical, json_text, receipt_hash, strict_json
 

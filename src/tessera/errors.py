@@ -1,4 +1,4 @@
-"""Every refusal Tessera can give, one class per code, for programs that catch them."""
+"""The exceptions that Tessera raises. Catch `TesseraError` to handle all of them."""
 
 from tessera.core.errors import (
     KINDS,

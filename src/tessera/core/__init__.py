@@ -1,1 +1,1 @@
-"""What every part is made of: errors, limits, time, JSON. It knows no store."""
+"""Building blocks for every other package: errors, limits, time and JSON. Nothing here uses a store."""

@@ -1,4 +1,4 @@
-"""Files that belong to an agent and that we add something to: read as they are, replaced in one go."""
+"""Read and edit the configuration files of agent programs, preserving their formatting and encoding."""
 
 from __future__ import annotations
 
@@ -15,14 +15,15 @@ from tessera.core.text_decoding import NotText, decoded, encoded_like
 
 
 def program() -> str:
-    """Our own command by its full path, for an agent's PATH may be another one."""
+    """Return the full path of the `tessera` command, because an agent may run with a different PATH."""
     beside = Path(sys.executable).with_name("tessera")
     return str(beside) if beside.exists() else "tessera"
 
 
 def text_of(path: Path) -> str:
-    """The file's text, without a byte order mark and with its own line ends; none is empty. Refuses what is
-    no text.
+    """Return a file's text with its original line endings, or an empty string if the file is missing.
+
+    A byte order mark is dropped. Raises `InvalidRequest` if the file cannot be decoded.
     """
     try:
         return decoded(path.read_bytes())
@@ -33,43 +34,45 @@ def text_of(path: Path) -> str:
 
 
 def json_object(path: Path) -> dict[str, Any]:
-    """The JSON object in a file; none, and a blank file, is an empty one. Refuses what is no JSON object, or
-    gives a name twice: its agent reads one of the two, and we might change the other.
+    """Return the JSON object in a file, or an empty dict if the file is missing or blank.
+
+    Raises `InvalidRequest` if the file is not a JSON object or has a duplicate key. With duplicates, Tessera
+    might edit one value while the agent reads the other.
     """
     text = text_of(path)
     try:
         settings = document(text) if text.strip() else {}
     except (ValueError, RecursionError) as error:
-        advice = "mend it first, and take out comments and commas after a last item, if it has any"
-        raise InvalidRequest(f"{path} is not JSON ({error}): {advice}") from error
+        advice = "fix it first. Comments and trailing commas are not allowed"
+        raise InvalidRequest(f"{path} is not valid JSON ({error}): {advice}") from error
     if not isinstance(settings, dict):
         raise InvalidRequest(f"{path} is not a JSON object")
     return settings
 
 
 def with_json(path: Path, after: dict[str, Any]) -> str:
-    """The file's text with this object in it. What says the same as before stays as it is written."""
+    """Return the file's text edited to represent `after`. Unchanged values keep their formatting."""
     return text_of(path) if json_object(path) == after else edited(text_of(path), after)
 
 
 def difference(path: Path, after: str) -> str:
-    """What writing a text would change, as a diff; empty if nothing."""
+    """Return a unified diff from the file's text to `after`, or an empty string if they are equal."""
     before = text_of(path)
     lines = difflib.unified_diff(before.splitlines(), after.splitlines(), str(path), str(path), lineterm="")
     return "\n".join(lines) if before != after else ""
 
 
 def remove(path: Path, below: Path) -> None:
-    """Remove the file, and those folders between it and `below` that are empty then."""
+    """Delete a file and any parent directories that become empty, up to but excluding `below`."""
     path.unlink()
-    for folder in path.parents:
-        if folder == below or any(folder.iterdir()):
+    for directory in path.parents:
+        if directory == below or any(directory.iterdir()):
             return
-        folder.rmdir()
+        directory.rmdir()
 
 
 def write(path: Path, text: str) -> None:
-    """Replace the file in one go; a link is followed, the file's mode and encoding are kept."""
+    """Replace a file atomically, following symbolic links and keeping its permissions and encoding."""
     path = path.resolve()
     path.parent.mkdir(parents=True, exist_ok=True)
     with atomic_write(path) as file:

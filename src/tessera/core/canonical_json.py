@@ -1,11 +1,11 @@
-"""Canonical JSON (RFC 8785), the library's arguments as JSON, and the receipt hash. (Specification §5.4.)
+"""Canonical JSON (RFC 8785), strict JSON encoding of library arguments, and the receipt hash.
 
-The parser and the printer are msgspec's. Only what they leave open is decided here: numbers print as
-JavaScript prints them, keys sort by UTF-16 unit, and a number that JavaScript would round is refused. Nearly
-every document takes the fast path: one decode, one encode. A walk in Python happens only where the text shows
-that it might matter, and to name the path of what is refused.
+msgspec does the parsing and encoding. This module adds the remaining rules: numbers are formatted as in
+JavaScript, keys are sorted by UTF-16 code unit, and integers that JavaScript would round are rejected. Most
+documents take the fast path of one decode and one encode. A document is traversed in Python only if a scan of
+its bytes shows that a rule may apply, or to find the path of an invalid value.
 
-Why: docs/decisions/json.md#canonical-json
+See docs/decisions/json.md#canonical-json.
 """
 
 from __future__ import annotations
@@ -23,39 +23,44 @@ from msgspec import Raw
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DETAIL_CHARS_MAX, INTEGER_MAX
 
-LEVELS_MAX: Final = 500  # half of Python's own limit, so that no caller's stack changes the answer
+# Half of Python's recursion limit, so that the result never depends on the depth of the caller's stack.
+LEVELS_MAX: Final = 500
 
 Result = TypeVar("Result")
 
-_LONG = "an integer beyond 2^53 - 1: write it as a string"
-_HUGE = "a number larger than a double can hold"
-_ENDLESS = "NaN and infinities are no JSON numbers"
-_LONE = "a lone surrogate is no Unicode text"
-_DEEP = f"nested too deeply: more than {LEVELS_MAX} levels"
+_UNSAFE_INTEGER = "integer exceeds 2^53 - 1: send it as a string"
+_OVERFLOW = "number is too large for a double"
+_NOT_FINITE = "NaN and infinity are not valid JSON numbers"
+_LONE_SURROGATE = "a lone surrogate is not valid Unicode"
+_TOO_DEEP = f"nested too deeply: more than {LEVELS_MAX} levels"
 
-_PATH_BYTES_MAX: Final = 128 << 10  # of a document whose fault is looked for: in a longer one that takes long
-
-
-def _refuse(value: object) -> object:
-    """Stop the encoder at what has no text."""
-    raise TypeError(value.reason if isinstance(value, _Unwritable) else f"JSON has no {type(value).__name__}")
+_PATH_BYTES_MAX: Final = 128 << 10  # larger documents take too long to search for an error's path
 
 
-_encode = msgspec.json.Encoder(order="deterministic", enc_hook=_refuse).encode
+def _reject_unsupported(value: object) -> object:
+    """Raise `TypeError` for a value that cannot be encoded. This is the encoder's `enc_hook`."""
+    raise TypeError(
+        value.reason if isinstance(value, _Unwritable) else f"{type(value).__name__} is not JSON serializable"
+    )
+
+
+_encode = msgspec.json.Encoder(order="deterministic", enc_hook=_reject_unsupported).encode
 _encode_as_ordered = msgspec.json.Encoder().encode
 _decode_as_python = msgspec.json.Decoder().decode
 
-_KEPT = b',:[]{}"'  # in a string or around it they stay in the text, but where a name is given twice
+_STRUCTURAL_BYTES = (
+    b',:[]{}"'  # canonicalization never removes these bytes, except along with a duplicate key
+)
 _DIGITS_AS_ZERO = bytes(0x30 if 0x30 <= byte <= 0x39 else 0x20 for byte in range(256))
 _SIXTEEN_DIGITS = b"0" * 16
-_UNPRINTABLE = 10**4300  # Python refuses to print more digits
-_SURROGATE = "[\ud800-\udfff]"  # compiled when it is needed, which is seldom
-_LEADS_BEFORE_SURROGATES = (b"\xee", b"\xef")  # of U+E000 to U+FFFF in UTF-8
-_LEADS_OF_PAIRS = (b"\xf0", b"\xf1", b"\xf2", b"\xf3", b"\xf4")  # of what UTF-16 writes as two units
+_UNPRINTABLE = 10**4300  # Python does not convert integers with more digits to text
+_SURROGATE = "[\ud800-\udfff]"  # rarely needed, so compiled on first use
+_LEADS_BEFORE_SURROGATES = (b"\xee", b"\xef")  # UTF-8 lead bytes of U+E000 to U+FFFF
+_LEADS_OF_PAIRS = (b"\xf0", b"\xf1", b"\xf2", b"\xf3", b"\xf4")  # UTF-8 lead bytes of UTF-16 surrogate pairs
 
 
 class _Unwritable:
-    """Stands in a decoded document for a number that has no canonical text; the encoder stops at it."""
+    """A placeholder for a decoded number that has no canonical form. Encoding it raises an error."""
 
     __slots__ = ("reason",)
 
@@ -64,10 +69,18 @@ class _Unwritable:
 
 
 def canonical(raw: Raw | bytes, where: str, bytes_max: int) -> str:
-    """The RFC 8785 text of a JSON document. Of a name given twice in one object the last counts.
+    """Return the canonical form (RFC 8785) of a JSON document.
 
-    Refuses, as `InvalidRequest` naming the path below `where`, what is no JSON, what JavaScript would round,
-    lone surrogates, more than `LEVELS_MAX` levels, and more than `bytes_max` bytes of canonical text.
+    If an object has a duplicate key, the last value wins.
+
+    Args:
+        raw: The JSON document, in UTF-8.
+        where: The document's name in error messages, such as `output`.
+        bytes_max: The maximum size of the canonical text, in bytes.
+
+    Raises:
+        InvalidRequest: The document is not valid JSON, contains a lone surrogate or an integer that
+            JavaScript would round, is nested more than 500 levels deep, or exceeds `bytes_max`.
     """
     try:
         return _canonical(raw, where, bytes_max)
@@ -76,10 +89,12 @@ def canonical(raw: Raw | bytes, where: str, bytes_max: int) -> str:
 
 
 def on_new_stack(work: Callable[..., Result], *args: Any) -> Result:
-    """Do something in a thread of its own. A document may have as many levels as Python has room for on half
-    a stack, and the caller may have used up more than that.
+    """Call a function in a new thread and return its result.
+
+    A deeply nested document can need half of Python's recursion limit, which is more than the caller's stack
+    may have left.
     """
-    from concurrent.futures import ThreadPoolExecutor  # what next to nobody needs
+    from concurrent.futures import ThreadPoolExecutor  # imported lazily: rarely needed
 
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(work, *args).result()
@@ -87,19 +102,22 @@ def on_new_stack(work: Callable[..., Result], *args: Any) -> Result:
 
 def _canonical(raw: Raw | bytes, where: str, bytes_max: int, is_new_stack: bool = False) -> str:
     document = bytes(raw)
-    if len(document) > bytes_max and len(document) - len(document.translate(None, _KEPT)) > bytes_max:
-        raise _too_long(where, bytes_max)  # before millions of values are made of it
+    if (
+        len(document) > bytes_max
+        and len(document) - len(document.translate(None, _STRUCTURAL_BYTES)) > bytes_max
+    ):
+        raise _too_long(where, bytes_max)  # reject it before decoding millions of values
     try:
         value = _decode(document)
         text = _encode(value)
     except (msgspec.MsgspecError, TypeError, RecursionError) as error:
         if isinstance(error, RecursionError) and not is_new_stack:
             raise
-        raise _refusal(document, where, _reason(error)) from error
+        raise _document_error(document, where, _reason(error)) from error
     if len(text) > bytes_max:
         raise _too_long(where, bytes_max)
     if _may_be_long_or_deep(document):
-        _refuse_long_and_deep(value, document, where)
+        _check_integers_and_depth(value, document, where)
     if not text.isascii() and _orders_may_differ(text):
         _sort_by_utf16(value)
         text = _encode_as_ordered(value)
@@ -111,11 +129,15 @@ def _too_long(where: str, bytes_max: int) -> InvalidRequest:
 
 
 def strict_json(value: object, where: str = "") -> bytes:
-    """A value of the caller's as compact JSON in UTF-8.
+    """Encode a Python value as compact UTF-8 JSON, without coercing any types.
 
-    Takes None, booleans, numbers, strings, lists, tuples and dictionaries with string keys. Refuses the rest,
-    NaN, infinities, lone surrogates and circles as `InvalidRequest` naming the path below `where`: nothing is
-    coerced.
+    Args:
+        value: None, a bool, a number, a string, or a list, tuple or string-keyed dict of such values.
+        where: The value's name in error messages, such as `brief`.
+
+    Raises:
+        InvalidRequest: The value contains another type, NaN, infinity, a lone surrogate or a circular
+            reference. The message gives the path of the offending item.
     """
     try:
         return _strict_json(value, where)
@@ -126,11 +148,12 @@ def strict_json(value: object, where: str = "") -> bytes:
 def _strict_json(value: object, where: str, is_new_stack: bool = False) -> bytes:
     try:
         text = _encode(value)
-        if _decode_as_python(text) != value:  # it holds a tuple, or what msgspec coerces and json refuses
+        # The value contains a tuple, or a type that msgspec coerces and `json` rejects.
+        if _decode_as_python(text) != value:
             _dumps(value)
         return text
     except (msgspec.MsgspecError, TypeError, ValueError, RecursionError):
-        pass  # the walk below says what is wrong
+        pass  # the traversal below finds the offending item
     try:
         fault = _first_fault(value)
         if fault is None:
@@ -138,24 +161,38 @@ def _strict_json(value: object, where: str, is_new_stack: bool = False) -> bytes
     except RecursionError:
         if not is_new_stack:
             raise
-        fault = ("nested too deeply, or inside itself", [])
-    raise _at(where, fault)
+        fault = ("nested too deeply, or contains a circular reference", [])
+    raise _error_at(where, fault)
 
 
 def _dumps(value: object) -> str:
-    import json  # here, for few values need it
+    import json  # imported lazily: rarely needed
 
     return json.dumps(value, ensure_ascii=False, allow_nan=False, sort_keys=True, separators=(",", ":"))
 
 
 def json_text(value: object) -> str:
-    """A value of ours as JSON text with sorted keys, for a statement's parameter or an event's data."""
+    """Encode a trusted value as compact JSON with sorted keys. Use `strict_json` for user input."""
     return _encode(value).decode()
 
 
 def receipt_hash(task_id: str, fencing_token: int, ok: bool, output: str, error: str | None) -> str:
-    """SHA-256 in hex over the canonical document of one outcome; `output` is canonical text already."""
-    import hashlib  # here, for a client computes none
+    """Compute a receipt's hash: the SHA-256 of the task's outcome in canonical JSON.
+
+    Args:
+        task_id: The id of the task.
+        fencing_token: The token of the lease that submitted the result.
+        ok: True if the task succeeded.
+        output: The task's output as canonical JSON text, as returned by `canonical`.
+        error: The submitted error message, or None.
+
+    Returns:
+        The hash as 64 lowercase hex digits.
+
+    Raises:
+        InvalidRequest: `task_id` or `error` contains a lone surrogate.
+    """
+    import hashlib  # imported lazily: clients never compute this hash
 
     document = {
         "task_id": task_id,
@@ -168,21 +205,21 @@ def receipt_hash(task_id: str, fencing_token: int, ok: bool, output: str, error:
         return hashlib.sha256(_encode(document)).hexdigest()
     except UnicodeEncodeError as cause:
         name = "error" if error is not None and re.search(_SURROGATE, error) else "task_id"
-        raise InvalidRequest(f"{name}: {_LONE}") from cause
+        raise InvalidRequest(f"{name}: {_LONE_SURROGATE}") from cause
 
 
 def _number(literal: str) -> object:
-    """A literal with a fraction or exponent, as the value whose printing is JavaScript's."""
+    """Convert a number literal with a fraction or exponent to a value that encodes as in JavaScript."""
     value = float(literal)
     size = abs(value)
     if 1e-5 <= size < INTEGER_MAX and value % 1:
-        return value  # msgspec prints these, and those below 1e-6, as JavaScript does
+        return value  # msgspec formats these, and numbers below 1e-6, like JavaScript
     if size == inf:
-        return _Unwritable(_HUGE)
+        return _Unwritable(_OVERFLOW)
     if size >= 1e21:
         return Raw(repr(value).encode())
     if size > INTEGER_MAX:
-        return _Unwritable(_LONG)
+        return _Unwritable(_UNSAFE_INTEGER)
     if value.is_integer():
         return int(value)
     return Raw(format(Decimal(repr(value)), "f").encode()) if size >= 1e-6 else value
@@ -192,67 +229,72 @@ _decode = msgspec.json.Decoder(float_hook=_number).decode
 
 
 def _orders_may_differ(text: bytes) -> bool:
-    """Whether UTF-16 order may differ from UTF-8 order: only between U+E000…U+FFFF and what lies beyond."""
+    """Return True if keys could sort differently in UTF-16 and UTF-8.
+
+    The two orders differ only between characters from U+E000 to U+FFFF and characters above U+FFFF.
+    """
     return any(lead in text for lead in _LEADS_BEFORE_SURROGATES) and any(
         lead in text for lead in _LEADS_OF_PAIRS
     )
 
 
 def _sort_by_utf16(value: object) -> None:
-    """Puts the members of every object in UTF-16 order, in place and without recursion."""
-    waiting = [value]
-    while waiting:
-        node = waiting.pop()
+    """Sort the keys of every object by UTF-16 code unit, in place and without recursion."""
+    stack = [value]
+    while stack:
+        node = stack.pop()
         if isinstance(node, dict):
             for key in sorted(node, key=lambda key: key.encode("utf-16-be")):
                 node[key] = node.pop(key)
-            waiting.extend(node.values())
+            stack.extend(node.values())
         elif isinstance(node, list):
-            waiting.extend(node)
+            stack.extend(node)
 
 
 def _may_be_long_or_deep(document: bytes) -> bool:
-    """Whether the text could hold an integer beyond 2^53 - 1, or more than the allowed levels."""
+    """Return True if the document could contain an integer beyond 2^53 - 1 or be nested too deeply."""
     return document.translate(_DIGITS_AS_ZERO).find(_SIXTEEN_DIGITS) >= 0 or (
         len(document) > 2 * LEVELS_MAX and document.count(b"[") + document.count(b"{") > LEVELS_MAX
     )
 
 
-def _refuse_long_and_deep(value: object, document: bytes, where: str) -> None:
-    """Goes through the decoded document level by level, so that its depth costs no stack."""
+def _check_integers_and_depth(value: object, document: bytes, where: str) -> None:
+    """Raise `InvalidRequest` for oversized integers or excessive nesting. Does not use recursion."""
     level: list[Any] = [[value]]
     for _ in range(LEVELS_MAX + 1):
-        below: list[Any] = []
+        next_level: list[Any] = []
         for node in level:
             for item in node.values() if type(node) is dict else node:
                 kind = type(item)
                 if kind is dict or kind is list:
-                    below.append(item)
+                    next_level.append(item)
                 elif kind is int and not -INTEGER_MAX <= item <= INTEGER_MAX:
-                    raise _refusal(document, where, _LONG)
-        if not below:
+                    raise _document_error(document, where, _UNSAFE_INTEGER)
+        if not next_level:
             return
-        level = below
-    raise InvalidRequest(f"{where}: {_DEEP}")
+        level = next_level
+    raise InvalidRequest(f"{where}: {_TOO_DEEP}")
 
 
 def _reason(error: Exception) -> str:
-    """What an error of the parser or the printer says, in our words where it has none for people."""
+    """Return a readable message for a decoding or encoding error."""
     if isinstance(error, RecursionError):
-        return _DEEP
-    return _LONG if "Integer value out of range" in str(error) else str(error)
+        return _TOO_DEEP
+    return _UNSAFE_INTEGER if "Integer value out of range" in str(error) else str(error)
 
 
-def _refusal(document: bytes, where: str, reason: str) -> InvalidRequest:
-    """The refusal of a document, naming the path of its first fault where one can be found: the standard
-    library's parser is lenient where msgspec's is not. Otherwise it gives `reason`.
+def _document_error(document: bytes, where: str, reason: str) -> InvalidRequest:
+    """Build the error for an invalid document, with the path of the first invalid value if possible.
+
+    The path is found with the standard library's parser, which is more lenient than msgspec's. If that finds
+    nothing, the error reports `reason`.
     """
     import json
 
     if document.startswith(codecs.BOM_UTF8):
-        return _at(where, ("starts with a byte order mark", []))
+        return _error_at(where, ("starts with a byte order mark", []))
     if len(document) > _PATH_BYTES_MAX:
-        return _at(where, (reason, []))
+        return _error_at(where, (reason, []))
     try:
         tree = json.loads(
             document.decode("utf-8", "surrogatepass"),
@@ -262,12 +304,12 @@ def _refusal(document: bytes, where: str, reason: str) -> InvalidRequest:
         )
         fault = _first_fault(tree)
     except (ValueError, RecursionError):
-        fault = None  # it cannot read it either
-    return _at(where, fault or (reason, []))
+        fault = None  # the lenient parser failed too
+    return _error_at(where, fault or (reason, []))
 
 
 def _integer_fault(literal: str) -> _Unwritable | None:
-    return _Unwritable(_LONG) if len(literal) > 17 or abs(int(literal)) > INTEGER_MAX else None
+    return _Unwritable(_UNSAFE_INTEGER) if len(literal) > 17 or abs(int(literal)) > INTEGER_MAX else None
 
 
 def _number_fault(literal: str) -> _Unwritable | None:
@@ -276,22 +318,22 @@ def _number_fault(literal: str) -> _Unwritable | None:
 
 
 def _constant_fault(literal: str) -> _Unwritable:
-    return _Unwritable(_ENDLESS)
+    return _Unwritable(_NOT_FINITE)
 
 
-_Fault = tuple[str, list[str]]  # the reason, and the steps of the path from the leaf upwards
+_Fault = tuple[str, list[str]]  # the reason, and the path segments from leaf to root
 
 
 def _first_fault(value: object) -> _Fault | None:
-    """The first thing in a value that JSON has no word for."""
+    """Find the first item in a value that JSON cannot represent."""
     if isinstance(value, dict):
         for key, item in value.items():
             if not isinstance(key, str):
-                return f"a key is {type(key).__name__}, not a string", []
+                return f"object keys must be strings, not {type(key).__name__}", []
             reason = _leaf_fault(key)
             fault = (reason, []) if reason is not None else _first_fault(item)
             if fault is not None:
-                fault[1].append(_step_to(key))
+                fault[1].append(_path_segment(key))
                 return fault
         return None
     if isinstance(value, (list, tuple)):
@@ -305,7 +347,7 @@ def _first_fault(value: object) -> _Fault | None:
     return None if reason is None else (reason, [])
 
 
-def _step_to(key: str) -> str:
+def _path_segment(key: str) -> str:
     import json
 
     return f".{key}" if key.isascii() and key.isidentifier() else f"[{json.dumps(key)}]"
@@ -315,16 +357,18 @@ def _leaf_fault(value: object) -> str | None:
     if value is None:
         return None
     if isinstance(value, str):
-        return _LONE if re.search(_SURROGATE, value) else None
+        return _LONE_SURROGATE if re.search(_SURROGATE, value) else None
     if isinstance(value, float):
-        return None if isfinite(value) else _ENDLESS
+        return None if isfinite(value) else _NOT_FINITE
     if isinstance(value, int):
-        return None if abs(value) < _UNPRINTABLE else "an integer of more than 4300 digits"
-    return value.reason if isinstance(value, _Unwritable) else f"JSON has no {type(value).__name__}"
+        return None if abs(value) < _UNPRINTABLE else "integer has more than 4300 digits"
+    return (
+        value.reason if isinstance(value, _Unwritable) else f"{type(value).__name__} is not JSON serializable"
+    )
 
 
-def _at(where: str, fault: _Fault) -> InvalidRequest:
-    """The refusal of one fault, its path shortened so that the reason always shows."""
+def _error_at(where: str, fault: _Fault) -> InvalidRequest:
+    """Build the error for an invalid value, truncating its path so that the reason always fits."""
     reason = fault[0][: DETAIL_CHARS_MAX // 2]
     path = (where + "".join(reversed(fault[1]))).lstrip(".") or "value"
     room = DETAIL_CHARS_MAX - len(reason) - 2

@@ -1,6 +1,4 @@
-"""Time, chance and crash points, as they are handed to everything else. Nothing else imports a clock or a
-random source.
-"""
+"""Injectable clock, randomness and crash points. Other modules get time and random values from here."""
 
 from __future__ import annotations
 
@@ -14,20 +12,20 @@ from weakref import WeakSet
 
 @dataclass(frozen=True, slots=True)
 class Runtime:
-    """What a store learns from outside: time, chance, and where a test ends the process."""
+    """The sources of time and randomness that a store uses, and the hook that lets tests crash it."""
 
-    now_us: Callable[[], int]  # wall clock, microseconds since 1970; may jump
-    elapsed_us: Callable[[], int]  # monotonic, from any start; never jumps
-    sleep: Callable[[float], None]  # seconds
+    now_us: Callable[[], int]  # wall clock in microseconds since 1970; can jump
+    elapsed_us: Callable[[], int]  # monotonic clock in microseconds
+    sleep: Callable[[float], None]  # takes seconds
     uniform: Callable[[float, float], float]
-    token: Callable[[], str]  # a fresh bearer secret of 32 random bytes
-    new_id: Callable[[str], str]  # prefix -> an id that sorts by creation
-    reach: Callable[[str], object]  # a named crash point; nothing in production
-    scripted: bool = False  # whether now_us counts also for a store that has a clock of its own
+    token: Callable[[], str]  # returns a new bearer secret with 32 random bytes
+    new_id: Callable[[str], str]  # takes a prefix and returns an id that sorts by creation time
+    reach: Callable[[str], object]  # marks a named crash point; a no-op in production
+    scripted: bool = False  # use `now_us` even if the database has its own clock
 
 
 def real_runtime() -> Runtime:
-    """Real clock, real chance, and the crash point that TESSERA_CRASH_AT names, if any."""
+    """Return the production runtime, which crashes at the point named in TESSERA_CRASH_AT if that is set."""
     at = os.environ.get("TESSERA_CRASH_AT")
     return Runtime(
         now_us=lambda: time.time_ns() // 1_000,
@@ -35,34 +33,37 @@ def real_runtime() -> Runtime:
         sleep=time.sleep,
         uniform=random.SystemRandom().uniform,
         token=_token,
-        new_id=_ids(),
-        reach=_dies_at(at) if at else len,  # which does nothing, at a tenth of a Python function's cost
+        new_id=_id_generator(),
+        reach=_crash_at(at) if at else len,  # `len` is a no-op that costs a tenth of a Python function call
     )
 
 
 def _token() -> str:
-    import secrets  # here, for most programs make no key
+    import secrets  # imported lazily: most programs never create a key
 
     return secrets.token_urlsafe(32)
 
 
-# A forked child has its parent's state and would draw the same ids, so that two children that claim in one
-# millisecond would be told of one lease: each begins anew.
-_chances: WeakSet[random.Random] = WeakSet()
+# A forked child inherits its parent's random state. Without reseeding, two children that claim in the same
+# millisecond would generate the same id and be given the same lease.
+_generators: WeakSet[random.Random] = WeakSet()
 
 
-def _draw_anew() -> None:
-    for chance in _chances:
-        chance.seed(os.urandom(32))
+def _reseed() -> None:
+    for generator in _generators:
+        generator.seed(os.urandom(32))
 
 
-os.register_at_fork(after_in_child=_draw_anew)
+os.register_at_fork(after_in_child=_reseed)
 
 
-def _ids() -> Callable[[str], str]:
-    """UUIDv7 in hex (RFC 9562 §5.7): 48 bits of milliseconds, a 12-bit count within one, 62 random bits."""
-    chance = random.Random(os.urandom(32))  # noqa: S311 - ids are names, not secrets
-    _chances.add(chance)
+def _id_generator() -> Callable[[str], str]:
+    """Return a function that generates prefixed UUIDv7 ids in hex (RFC 9562 §5.7).
+
+    Each id has 48 bits of milliseconds, a 12-bit counter within the millisecond, and 62 random bits.
+    """
+    generator = random.Random(os.urandom(32))  # noqa: S311 - ids are not secrets
+    _generators.add(generator)
     last_ms, count = 0, 0
 
     def new_id(prefix: str) -> str:
@@ -72,14 +73,17 @@ def _ids() -> Callable[[str], str]:
             last_ms, count = now_ms, 0
         elif (count := count + 1) > 0xFFF:
             last_ms, count = last_ms + 1, 0
-        head, tail = last_ms << 16 | 0x7000 | count, 1 << 63 | chance.getrandbits(62)
+        head, tail = last_ms << 16 | 0x7000 | count, 1 << 63 | generator.getrandbits(62)
         return prefix + (head << 64 | tail).to_bytes(16).hex()
 
     return new_id
 
 
-def _dies_at(setting: str) -> Callable[[str], None]:
-    """`name[:nth]`: die like a power cut would, without clean-up, at the nth time that point is reached."""
+def _crash_at(setting: str) -> Callable[[str], None]:
+    """Return a hook that exits without cleanup when a crash point is reached.
+
+    `setting` is `name` or `name:n`, to exit the nth time that the point is reached.
+    """
     name, _, nth = setting.partition(":")
     left = int(nth or 1)
 

@@ -1,4 +1,4 @@
-"""Compare-and-set, for whatever keeps versions. Pure. (Specification §6.)"""
+"""The compare-and-set check for versioned records and objects."""
 
 from __future__ import annotations
 
@@ -6,10 +6,11 @@ from tessera.core.errors import VersionConflict
 
 
 def following(current: int | None, expected: int | None, what: str) -> int:
-    """The version that a write makes, if the latest is the one that its writer expects; None expects that
-    there is none. Otherwise `version_conflict` with the version that there is.
+    """Return the next version number, or raise `VersionConflict` if `current` is not the expected version.
+
+    None means that the item does not exist yet. `what` names the item in the error message.
     """
     if current != expected:
-        there = "does not exist" if current is None else f"is at version {current}"
-        raise VersionConflict(f"the {what} {there}", current_version=current)
+        state = "does not exist" if current is None else f"is at version {current}"
+        raise VersionConflict(f"the {what} {state}", current_version=current)
     return 1 if current is None else current + 1

@@ -47,8 +47,8 @@ def validate(cron: str) -> None:
     fields = expression.split()
     if len(fields) != len(_FIELDS):
         raise InvalidRequest(
-            "cron: five fields: minute, hour, day of the month, month, day of the week. "
-            "0 3 * * 1 is Mondays at 03:00"
+            "cron: expected five fields (minute, hour, day of month, month, day of week). "
+            "For example, 0 3 * * 1 runs on Mondays at 03:00"
         )
     try:
         CronSim(expression, _ANY_DATE)

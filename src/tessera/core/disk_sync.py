@@ -1,4 +1,4 @@
-"""Written bytes that survive a power cut, on every system."""
+"""Flush files to disk so that they survive a power failure, on both Linux and macOS."""
 
 from __future__ import annotations
 
@@ -7,31 +7,35 @@ import fcntl
 import os
 from typing import Final
 
-_FULL: Final[int | None] = getattr(fcntl, "F_FULLFSYNC", None)  # macOS alone has it
-_WITHOUT: Final = (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY)  # from a file system that cannot do it
+_FULLFSYNC: Final[int | None] = getattr(fcntl, "F_FULLFSYNC", None)  # macOS only
+_UNSUPPORTED: Final = (
+    errno.ENOTSUP,
+    errno.EINVAL,
+    errno.ENOTTY,
+)  # the file system does not support F_FULLFSYNC
 
 
 def flush_drive(file: int) -> None:
-    """After an `fsync`: return once the bytes are on the disk itself. On macOS `fsync` leaves them in the
-    drive's cache; elsewhere nothing is left to do.
-    """
-    if _FULL is None:
+    """Flush the drive's write cache, which `fsync` does not do on macOS. A no-op on other systems."""
+    if _FULLFSYNC is None:
         return
     try:
-        fcntl.fcntl(file, _FULL)
+        fcntl.fcntl(file, _FULLFSYNC)
     except OSError as error:
-        if error.errno not in _WITHOUT:
+        if error.errno not in _UNSUPPORTED:
             raise
 
 
 def fsync(file: int) -> None:
-    """Return once a file is on disk."""
+    """Flush a file's data and metadata to disk."""
     os.fsync(file)
     flush_drive(file)
 
 
 def fdatasync(file: int) -> None:
-    """The same for a file's bytes and size; its times may be lost. macOS does not tell them apart."""
+    """Flush a file's data and size to disk, but not necessarily its timestamps. On macOS, flush
+    everything.
+    """
     if hasattr(os, "fdatasync"):
         os.fdatasync(file)
     else:

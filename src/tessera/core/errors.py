@@ -1,8 +1,7 @@
-"""Every refusal Tessera can give, one class per code. (Specification §8.)
+"""The exception classes for Tessera's error codes.
 
-The docstring's first line is the default detail. `definite` says whether the request certainly changed
-nothing, so a caller knows if trying again is safe. Each door renders these once; nothing in the house
-recognises an error by its text.
+The first line of each docstring is the default error message and appears in docs/errors.md. Code must
+distinguish errors by class or by `code`, never by message text.
 """
 
 from __future__ import annotations
@@ -11,11 +10,18 @@ from typing import Any, ClassVar
 
 
 class TesseraError(Exception):
-    """Something unforeseen happened.
+    """An unexpected error occurred.
 
-    The base of every refusal; the others are classes of their own in `tessera.errors`. `code` names it, such
-    as `not_found`; `detail` says what to do; `definite` is whether the request certainly changed nothing;
-    `status` is its status over HTTP, and `extra` holds what else it tells, such as `current_version`.
+    This is the base class of all Tessera errors, and its subclasses are in `tessera.errors`. It is raised
+    directly, with the code `internal`, for a bug or an unexpected failure. The request may have taken effect,
+    so retry it with the same idempotency key. If the error persists, check the service's log.
+
+    Attributes:
+        code: A stable identifier for the type of error, such as `not_found`.
+        status: The HTTP status code.
+        title: A short name for the type of error.
+        definite: True if the request is known to have changed nothing.
+        extra: Additional fields of the error, such as `current_version`.
     """
 
     code: ClassVar[str] = "internal"
@@ -29,20 +35,22 @@ class TesseraError(Exception):
 
     @property
     def detail(self) -> str:
-        """What was wrong with the request, or with the store, and what to do."""
+        """The error message, which explains what went wrong and how to fix it."""
         return str(self.args[0])
 
     @property
     def retry_after(self) -> int | None:
-        """After how many seconds asking again may help, if the refusal says so."""
+        """The number of seconds to wait before retrying, or None if the error does not specify one."""
         seconds = self.extra.get("retry_after_seconds")
         return seconds if isinstance(seconds, int) else None
 
     def problem(self) -> dict[str, object]:
-        """The RFC 9457 problem document of this refusal. Its type is `about:blank`, so its title is
-        the phrase of the status; `code` tells refusals apart.
+        """Return the error as an RFC 9457 problem document.
+
+        Its `type` is `about:blank`, so its `title` is the HTTP status phrase. Use `code` to distinguish
+        errors.
         """
-        from http import HTTPStatus  # here, for a command tells no problem document
+        from http import HTTPStatus  # imported lazily: CLI commands do not need it
 
         return {
             "type": "about:blank",
@@ -56,105 +64,154 @@ class TesseraError(Exception):
 
 
 class InvalidRequest(TesseraError):
-    """The request breaks a rule of its model or exceeds a limit."""
+    """The request has an invalid field or exceeds a limit.
+
+    `detail` names the field and what was expected. Correct the request before sending it again.
+    """
 
     code, status, title, definite = "invalid_request", 400, "Invalid request", True
 
 
 class UnsupportedMedia(InvalidRequest):
-    """The body is compressed or no JSON: send plain JSON in UTF-8."""
+    """The request body is compressed or is not JSON. Send uncompressed JSON in UTF-8."""
 
     status = 415
 
 
 class TargetTooLong(InvalidRequest):
-    """The path and the query together are too long."""
+    """The request's path and query string are too long. Shorten the query."""
 
     status = 414
 
 
 class HeadersTooLarge(InvalidRequest):
-    """The headers are too many, or too long together."""
+    """The request has too many headers, or they are too large. Send fewer or shorter headers."""
 
     status = 431
 
 
 class Unauthorized(TesseraError):
-    """The key is missing, unknown, expired or revoked."""
+    """The API key is missing, unknown, expired or revoked.
+
+    Retrying will not help. Set `TESSERA_KEY` to a valid key, or ask an administrator for a new one.
+    """
 
     code, status, title, definite = "unauthorized", 401, "Unauthorized", True
 
 
 class Forbidden(TesseraError):
-    """The key does not cover this queue, kind or store."""
+    """The API key does not grant access to this queue, task kind or record store.
+
+    Retrying will not help. Use a key that grants the access named in `detail`.
+    """
 
     code, status, title, definite = "forbidden", 403, "Forbidden", True
 
 
 class ScopeDenied(TesseraError):
-    """The key lacks the effect class, the admin scope or the lease."""
+    """The API key lacks the required effect class or scope, or does not hold the lease.
+
+    Retrying will not help. Use a key with the required permission. To act on a lease, use the key that
+    claimed the task.
+    """
 
     code, status, title, definite = "scope_denied", 403, "Scope denied", True
 
 
 class NotFound(TesseraError):
-    """There is no such thing."""
+    """The requested item does not exist.
+
+    `detail` names the missing task, queue, record or other item. Check its spelling, and check that you are
+    connected to the right store.
+    """
 
     code, status, title, definite = "not_found", 404, "Not found", True
 
 
 class MethodNotAllowed(TesseraError):
-    """This path does not answer that method: its header Allow names those that it does."""
+    """This path does not support the HTTP method. Use one of the methods in the Allow header."""
 
     code, status, title, definite = "method_not_allowed", 405, "Method not allowed", True
 
 
 class StaleLease(TesseraError):
-    """The lease is not live: it lapsed, ended, never was, or the task was claimed since. Claim anew."""
+    """The lease has expired, ended or been replaced, or never existed. Claim a new task.
+
+    Raised when a worker uses a fencing token that is no longer valid. Nothing was stored, and another worker
+    may now hold the task, so stop working on it. To avoid expiry, send heartbeats more often or use a longer
+    lease.
+    """
 
     code, status, title, definite = "stale_lease", 409, "Stale lease", True
 
 
 class VersionConflict(TesseraError):
-    """Another write came first."""
+    """The current version is not the expected one, because another write came first.
+
+    `extra["current_version"]` is the current version, or None if the item does not exist. Read the item
+    again, reapply your change and retry with that version.
+    """
 
     code, status, title, definite = "version_conflict", 409, "Version conflict", True
 
 
 class IdempotencyConflict(TesseraError):
-    """The idempotency key or the task id already belongs to something else."""
+    """The idempotency key or task id is already used by a different request.
+
+    To retry a request, send it unchanged. For a new request, use a new key or id.
+    """
 
     code, status, title, definite = "idempotency_conflict", 409, "Idempotency conflict", True
 
 
 class InvalidState(TesseraError):
-    """The task is not in a state that allows this."""
+    """The task's current state does not allow this operation.
+
+    For example, only a parked task can be resumed. Fetch the task to check its state.
+    """
 
     code, status, title, definite = "invalid_state", 409, "Invalid state", True
 
 
 class RangeNotSatisfiable(TesseraError):
-    """The range begins beyond the last byte, or asks for none; `size` says how many there are."""
+    """The byte range is empty or starts past the end of the content.
+
+    `extra["size"]` is the content's size in bytes. Request a range within it.
+    """
 
     code, status, title, definite = "range_not_satisfiable", 416, "Range not satisfiable", True
 
 
 class RateLimited(TesseraError):
-    """Too many claims are waiting."""
+    """A rate limit was exceeded, or too many claims are waiting.
+
+    The service raises this when it is overloaded with claims, when an API key exceeds its claim quota, or
+    after too many invalid keys. Wait `retry_after` seconds, then retry.
+    """
 
     code, status, title, definite = "rate_limited", 429, "Rate limited", True
 
 
 class Unavailable(TesseraError):
-    """The store cannot answer now."""
+    """The store is temporarily unavailable.
+
+    Raised when the service or database is unreachable, busy or unable to write. Retry with backoff. Unless
+    `definite` is True, the request may have taken effect, so retry it with the same idempotency key.
+    """
 
     code, status, title = "unavailable", 503, "Unavailable"
 
     def __init__(
         self, detail: str | None = None, *, definite: bool = False, inside: str | None = None, **extra: object
     ) -> None:
-        """`inside` is what only whoever runs the store may read, such as where its database is: it is part of
-        the exception's text, for the library, the command line and the log, and never of a problem document.
+        """Create the error.
+
+        Args:
+            detail: The error message.
+            definite: True if the request is known to have changed nothing.
+            inside: Information for the store's operator only, such as the database address. It is included in
+                `str(error)`, and so in CLI output and logs, but never in a problem document.
+            **extra: Additional fields for the problem document.
         """
         super().__init__(detail, **extra)
         self.definite = definite
@@ -165,7 +222,10 @@ class Unavailable(TesseraError):
 
 
 def from_problem(problem: dict[str, Any]) -> TesseraError:
-    """The refusal that a problem document tells of."""
+    """Convert an RFC 9457 problem document from the service into the matching exception.
+
+    The exception is returned, not raised. An unknown `code` produces a plain `TesseraError`.
+    """
     code = str(problem.get("code"))
     kind = _BY_STATUS.get((code, problem.get("status"))) or REGISTRY.get(code, TesseraError)
     error = kind(str(problem.get("detail", "")))
@@ -175,10 +235,12 @@ def from_problem(problem: dict[str, Any]) -> TesseraError:
     return error
 
 
-_FIRST: list[type[TesseraError]] = [TesseraError, *TesseraError.__subclasses__()]
-REGISTRY: dict[str, type[TesseraError]] = {kind.code: kind for kind in _FIRST}
-# With those that have the code of another and a status of their own, each behind it.
+_PRIMARY: list[type[TesseraError]] = [TesseraError, *TesseraError.__subclasses__()]
+REGISTRY: dict[str, type[TesseraError]] = {kind.code: kind for kind in _PRIMARY}
+# All error classes. A subclass that shares its parent's code but has its own status follows the parent.
 KINDS: tuple[type[TesseraError], ...] = tuple(
-    one for kind in _FIRST for one in (kind, *(kind.__subclasses__() if kind is not TesseraError else ()))
+    error_class
+    for kind in _PRIMARY
+    for error_class in (kind, *(kind.__subclasses__() if kind is not TesseraError else ()))
 )
 _BY_STATUS: dict[tuple[str, object], type[TesseraError]] = {(kind.code, kind.status): kind for kind in KINDS}

@@ -1,4 +1,4 @@
-"""JSON that somebody wrote, read without a guess."""
+"""Parse user-written JSON strictly, rejecting duplicate keys, NaN and infinity."""
 
 from __future__ import annotations
 
@@ -7,23 +7,24 @@ from typing import Any, Final, NoReturn
 
 
 def document(text: str) -> Any:
-    """The value of exactly one JSON document. Raises ValueError or RecursionError for anything else, and for
-    an object that gives a name twice: the writer meant one of the two values, and which one cannot be known.
+    """Parse exactly one JSON document. Raises `ValueError` or `RecursionError` if it is invalid.
+
+    Duplicate keys are an error, because there is no way to know which value the author intended.
     """
     return decoder.decode(text)
 
 
 def refuse_constant(word: str) -> NoReturn:
-    """Refuse NaN and the infinities, which Python's parser would let through."""
-    raise ValueError(f"{word} is no JSON value")
+    """Raise `ValueError` for NaN or infinity, which Python's parser would otherwise accept."""
+    raise ValueError(f"{word} is not a valid JSON value")
 
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     fields = dict(pairs)
     if len(fields) < len(pairs):
         names = [name for name, _ in pairs]
-        twice = next(name for name in fields if names.count(name) > 1)
-        raise ValueError(f"the name {twice[:40]!r} is given twice")
+        duplicate = next(name for name in fields if names.count(name) > 1)
+        raise ValueError(f"duplicate key {duplicate[:40]!r}")
     return fields
 
 

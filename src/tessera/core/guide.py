@@ -1,5 +1,6 @@
-"""The guide for workers: `guide.md`, the one page that an agent needs. The command line prints it, the
-service answers it, and an agent program gets it as a skill.
+"""Load `guide.md`, the one-page guide for agents that work on tasks.
+
+The CLI prints the guide, the service serves it, and agent programs install it as a skill.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 MEDIA_TYPE: Final = "text/markdown; charset=utf-8"
-_ABOUT: Final = (  # without a colon, so that it is YAML as it stands
+_DESCRIPTION: Final = (  # must not contain a colon, so that it is valid YAML without quotes
     "Work on the tasks of a Tessera queue with claim, heartbeat, submit, split, park and release. Use it "
     "when asked to work on a queue, or when a task comes with a fencing token."
 )
@@ -17,12 +18,13 @@ _ABOUT: Final = (  # without a colon, so that it is YAML as it stands
 
 @cache
 def text() -> str:
-    """The page, in Markdown."""
+    """Return the guide as Markdown."""
     return Path(__file__).with_name("guide.md").read_text(encoding="utf-8")
 
 
 def skill(name: str) -> str:
-    """The page as a skill of that name. Agent programs read its first lines at once, the rest when they need
-    it.
+    """Return the guide as an agent skill with the given name.
+
+    Agent programs read the front matter at startup and load the rest on demand.
     """
-    return f"---\nname: {name}\ndescription: {_ABOUT}\n---\n\n{text()}"
+    return f"---\nname: {name}\ndescription: {_DESCRIPTION}\n---\n\n{text()}"

@@ -1,4 +1,4 @@
-"""How often something was how large. Pure, and cheap enough to stand in every verb's way."""
+"""A histogram with fixed buckets, cheap enough to update on every operation."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 
 class Histogram:
-    """Counts by upper bounds, the last without one, and the sum of all."""
+    """Counts of values by bucket, and their sum. `bounds` are upper bounds, and the last bucket has none."""
 
     __slots__ = ("bounds", "counts", "total")
 
@@ -17,6 +17,6 @@ class Histogram:
         self.total = 0.0
 
     def add(self, value: float) -> None:
-        """One more."""
+        """Record a value."""
         self.counts[bisect_left(self.bounds, value)] += 1
         self.total += value

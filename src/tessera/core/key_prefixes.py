@@ -1,4 +1,4 @@
-"""Which keys begin with a prefix, as a range that an index can seek. Pure."""
+"""Convert a key prefix into a range that an index can seek."""
 
 from __future__ import annotations
 
@@ -8,15 +8,18 @@ _AFTER_EVERY_KEY: Final = "\x7f"  # keys are visible ASCII
 
 
 def page(prefix: str, after: str | None) -> dict[str, str]:
-    """The parameters of a statement that gives a page of the keys that begin with `prefix`, after `after`:
-    from the key `first` on, but for `after`, and before `beyond`. The index is given one lower bound: of two
-    it seeks the first, and a page would cost as much as all pages before it.
+    """Return the SQL parameters for a page of keys that start with `prefix` and sort after `after`.
+
+    The statement selects keys from `first` up to but excluding `beyond`, and skips `after` itself. The two
+    lower bounds are merged into one because the index would seek only to the first, which would make each
+    page as slow as all earlier pages together.
     """
     return {"first": max(prefix, after or ""), "after": after or "", "beyond": beyond(prefix)}
 
 
 def beyond(prefix: str) -> str:
-    """A text after every key that begins with `prefix` and before every later key, in byte order. The prefix
-    is taken literally: no character of it stands for others, and case matters.
+    """Return an exclusive upper bound, in byte order, for the keys that start with `prefix`.
+
+    The prefix is case-sensitive and has no wildcards.
     """
     return prefix + _AFTER_EVERY_KEY

@@ -1,4 +1,4 @@
-"""Loggers of the standard library, loaded when there is something to log: a command seldom has."""
+"""Lazy loggers. Most CLI commands log nothing, so `logging` is imported only on first use."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ if TYPE_CHECKING:
     from logging import Logger
 
 
-class _Later:
-    """Stands for the logger of a name."""
+class _LazyLogger:
+    """A proxy for the standard logger with the given name."""
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -21,5 +21,5 @@ class _Later:
 
 
 def logger(name: str) -> Logger:
-    """The logger of that name."""
-    return cast("Logger", _Later(name))
+    """Return a lazy equivalent of `logging.getLogger(name)`."""
+    return cast("Logger", _LazyLogger(name))

@@ -1,4 +1,4 @@
-"""A verb written for many callers gives each an answer, or a refusal as a value; to one it is raised."""
+"""Helpers for batched operations, which return a result or an error object for each caller."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ from typing import Any
 from tessera.core.errors import TesseraError
 
 
-def refusal_or(decide: Callable[..., Any], *args: Any) -> Any:
-    """What a decision comes to; a refusal as a value."""
+def refusal_or(function: Callable[..., Any], *args: Any) -> Any:
+    """Call a function and return its result, or the `TesseraError` that it raises."""
     try:
-        return decide(*args)
-    except TesseraError as refusal:
-        return refusal
+        return function(*args)
+    except TesseraError as error:
+        return error
 
 
 def only(outcomes: Sequence[Any]) -> Any:
-    """The only outcome; a refusal is raised."""
+    """Return the single outcome of a batch of one, or raise it if it is an error."""
     (outcome,) = outcomes
     if isinstance(outcome, TesseraError):
         raise outcome

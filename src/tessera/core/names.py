@@ -1,20 +1,19 @@
-"""The words of the product: patterns of identifiers, effect classes, scopes, event types.
+"""Identifier patterns and the names of effect classes, scopes and event types.
 
-What the database stores is the position in `EFFECT_CLASSES` and `EVENT_TYPES`: append, never reorder.
+The database stores positions in `EFFECT_CLASSES` and `EVENT_TYPES`, so append to them and never reorder.
 """
 
 from typing import Final
 
 VERSION: Final = "0.2.0"
-OTHER_BRIEFS: Final = (
-    "x-other-briefs"  # the header with the places of tasks that were there with another brief
-)
-HOW_TO_GET_APPRISE: Final = "pip install 'tessera-swarm[alerts]', in a clone pip install '.[alerts]'"
-HOW_TO_GET_HEDERA: Final = "pip install 'tessera-swarm[hedera]', in a clone pip install '.[hedera]'"
-HOW_TO_GET_OTEL: Final = "pip install 'tessera-swarm[otel]', in a clone pip install '.[otel]'"
-HOW_TO_GET_POSTGRES: Final = "pip install 'tessera-swarm[postgres]', in a clone pip install '.[postgres]'"
+# The response header that lists the positions of tasks that already existed with a different brief.
+OTHER_BRIEFS: Final = "x-other-briefs"
+HOW_TO_GET_APPRISE: Final = "pip install 'tessera-swarm[alerts]' (in a clone: pip install '.[alerts]')"
+HOW_TO_GET_HEDERA: Final = "pip install 'tessera-swarm[hedera]' (in a clone: pip install '.[hedera]')"
+HOW_TO_GET_OTEL: Final = "pip install 'tessera-swarm[otel]' (in a clone: pip install '.[otel]')"
+HOW_TO_GET_POSTGRES: Final = "pip install 'tessera-swarm[postgres]' (in a clone: pip install '.[postgres]')"
 
-# `$` alone lets a trailing newline through in Python; the look-ahead closes that, in JavaScript too.
+# In Python, `$` also matches before a trailing newline. The lookahead prevents that and works in JavaScript.
 NAME_PATTERN: Final = r"^[a-z0-9][a-z0-9_.-]{0,63}$(?!\n)"
 NAME_OR_ALL_PATTERN: Final = r"^(?:\*|[a-z0-9][a-z0-9_.-]{0,63})$(?!\n)"
 PATH_WORDS: Final = (
@@ -34,34 +33,37 @@ ROLE_PATTERN: Final = r"^role_[A-Za-z0-9][A-Za-z0-9_-]{0,63}$(?!\n)"
 CHANGE_PATTERN: Final = r"^c_[0-9a-f]{15}[0-9a-f]{8}$(?!\n)"
 TRACEPARENT_PATTERN: Final = r"^[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$(?!\n)"
 ORIGIN_PATTERN: Final = (
-    r"^https?://(?:[a-z0-9.\-]+|\[[0-9a-f:]+\])(?::[0-9]{1,5})?$(?!\n)"  # as a browser sends it
+    # the format of a browser's Origin header
+    r"^https?://(?:[a-z0-9.\-]+|\[[0-9a-f:]+\])(?::[0-9]{1,5})?$(?!\n)"
 )
 HOST_PATTERN: Final = r"^[a-z0-9.\-]+$(?!\n)"
-KEY_IN_TEXT: Final = r"(tessera|approval|whsec)_[A-Za-z0-9_+/=-]{16,}"  # whatever looks like a key of ours
+# matches anything that looks like a Tessera secret
+KEY_IN_TEXT: Final = r"(tessera|approval|whsec)_[A-Za-z0-9_+/=-]{16,}"
 
-# What a person is told who did not keep to a pattern.
+# The description of each pattern that error messages show instead of the regular expression.
 FORMS: Final = {
-    NAME_PATTERN: "a name: a small letter or digit, then up to 63 of those or . _ -",
-    NAME_OR_ALL_PATTERN: "a name (small letters, digits and . _ -, at most 64), or * for all",
-    TASK_ID_PATTERN: "a task id: a letter or digit, then up to 127 of those or . _ : -; no word of a path",
-    KEY_PATTERN: "a key: a letter or digit, then up to 255 of those or . _ : -",
-    RESOURCE_PATTERN: "a resource, such as account:acme: up to 200 characters, no * and no control character",
-    RESOURCES_PATTERN: "a resource, such as account:acme, or the beginning of some and *, such as account:*",
-    SHA256_PATTERN: "a SHA-256: 64 hex digits in small letters",
+    NAME_PATTERN: "a name (up to 64 lowercase letters, digits or . _ -, starting with a letter or digit)",
+    NAME_OR_ALL_PATTERN: "a name (up to 64 lowercase letters, digits or . _ -), or * for all",
+    TASK_ID_PATTERN: "a task id (up to 128 letters, digits or . _ : -, starting with a letter or digit, "
+    "and not a reserved word such as claim)",
+    KEY_PATTERN: "a key (up to 256 letters, digits or . _ : -, starting with a letter or digit)",
+    RESOURCE_PATTERN: "a resource such as account:acme (up to 200 characters, no * or control characters)",
+    RESOURCES_PATTERN: "a resource such as account:acme, or a prefix followed by * such as account:*",
+    SHA256_PATTERN: "a SHA-256 hash (64 lowercase hex digits)",
     MEDIA_TYPE_PATTERN: "a media type such as text/plain",
-    IDEMPOTENCY_KEY_PATTERN: "an idempotency key: 1 to 255 visible ASCII characters",
-    WORKSPACE_PATTERN: "a workspace id: ws_, then a letter or digit and up to 63 of those or _ -",
-    AGENT_PATTERN: "an agent id: agt_, then a letter or digit and up to 63 of those or _ -",
-    ROLE_PATTERN: "a role id: role_, then a letter or digit and up to 63 of those or _ -",
-    CHANGE_PATTERN: "the id of a change: c_ and 23 hex digits",
+    IDEMPOTENCY_KEY_PATTERN: "an idempotency key (1 to 255 visible ASCII characters)",
+    WORKSPACE_PATTERN: "a workspace id (ws_, a letter or digit, then up to 63 letters, digits, _ or -)",
+    AGENT_PATTERN: "an agent id (agt_, a letter or digit, then up to 63 letters, digits, _ or -)",
+    ROLE_PATTERN: "a role id (role_, a letter or digit, then up to 63 letters, digits, _ or -)",
+    CHANGE_PATTERN: "a change id (c_ followed by 23 hex digits)",
     TRACEPARENT_PATTERN: "a W3C traceparent",
-    ORIGIN_PATTERN: "an origin such as https://board.example or http://localhost:3000: scheme, host in small "
-    "letters, perhaps a port, and nothing behind; * is none, name each",
-    HOST_PATTERN: "a host's name or address without a port, in small letters, such as tessera.example",
-    ENTITY_PATTERN: "a topic's or account's id: three numbers with dots, such as 0.0.1002",
+    ORIGIN_PATTERN: "an origin such as https://board.example or http://localhost:3000 (scheme, lowercase "
+    "host and optional port, with no path or wildcard)",
+    HOST_PATTERN: "a lowercase host name or address without a port, such as tessera.example",
+    ENTITY_PATTERN: "a topic or account id such as 0.0.1002",
 }
 
-ALL: Final = "*"  # in a grant: every queue, every kind
+ALL: Final = "*"  # in a grant, matches every queue or task kind
 
 EFFECT_CLASSES: Final = ("read", "write-internal", "write-repo", "public")
 EFFECT_RANK: Final = {name: rank for rank, name in enumerate(EFFECT_CLASSES)}
@@ -69,13 +71,13 @@ ADMIN_EFFECTS: Final = frozenset({EFFECT_RANK["write-repo"], EFFECT_RANK["public
 
 SCOPES: Final = ("admin", "store", "agent:runtime")
 LITE: Final = "lite"  # the kind of every task in a workspace
-RUNTIME: Final = "agent:runtime"  # the scope of the keys by which a workspace's agents claim
+RUNTIME: Final = "agent:runtime"  # the scope that lets a workspace's agents claim tasks
 
-TOMBSTONES: Final = "negative.knowledge"  # the store that dead letters leave their record in
-REFLEXES: Final = "tessera.reflexes"  # the one store of ours that users write
-OUR_STORES: Final = "tessera."  # stores whose names begin so are ours
+TOMBSTONES: Final = "negative.knowledge"  # the record store in which dead tasks leave a tombstone
+REFLEXES: Final = "tessera.reflexes"  # the only reserved record store that users can write to
+OUR_STORES: Final = "tessera."  # record store names with this prefix are reserved
 
-OCTETS: Final = "application/octet-stream"  # the media type of bytes that name no other
+OCTETS: Final = "application/octet-stream"  # the default media type
 
 EVENT_TYPES: Final = (
     "queue_defined", "enqueued", "claimed", "heartbeat", "submitted", "retry_scheduled",
@@ -89,4 +91,4 @@ EVENT_TYPES: Final = (
     "limit_defined", "starts_paused", "retention_set", "removed", "imported",
 )  # fmt: skip
 EVENT_NUMBER: Final = {name: number for number, name in enumerate(EVENT_TYPES)}
-ENDING_EVENTS: Final = frozenset({"submitted", "dead_lettered", "cancelled"})  # those that may end a task
+ENDING_EVENTS: Final = frozenset({"submitted", "dead_lettered", "cancelled"})  # events that can end a task

@@ -1,6 +1,6 @@
-"""Pages of a list. Pure: whoever asks for one row more than a page has sees whether another page follows.
+"""Cursor pagination. Queries fetch one extra row to find out whether another page follows.
 
-Why: docs/decisions/service.md#lists-come-in-pages
+See docs/decisions/service.md#lists-come-in-pages.
 """
 
 from __future__ import annotations
@@ -10,8 +10,9 @@ from typing import Any
 
 
 def page_of(rows: Sequence[Any], limit: int, key: str) -> tuple[Sequence[Any], Any]:
-    """The rows of a page, of up to `limit + 1` that were asked for, and where the next one goes on: the last
-    row's attribute of that name; None at the end.
+    """Split up to `limit + 1` rows into a page and the cursor for the next page.
+
+    The cursor is the `key` attribute of the page's last row, or None on the last page.
     """
     page = rows[:limit]
     return page, getattr(page[-1], key) if len(rows) > limit else None

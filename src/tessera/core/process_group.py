@@ -1,25 +1,25 @@
-"""The end of a process group with the process that started it, however that one ends."""
+"""Kill a child process group when its parent exits, even if the parent crashes or is killed."""
 
 from __future__ import annotations
 
 import subprocess
 from typing import Final
 
-# The first line is the group; the end of the input is the end of the process that writes here.
+# Reads the process group id, then waits for end of input, which means that the parent has exited.
 _WATCH: Final = """trap '' HUP INT TERM; read -r group && { read -r more; kill -s KILL -- "-$group"; }"""
 
 
 class Leash:
-    """A helper process that waits for the end of a pipe of which this process alone has the writing end, and
-    then kills a group. Nobody can keep the pipe open or forget to close it: SIGKILL and a crash do it too.
+    """A watchdog process that kills a process group when the current process exits.
 
-    It is in a session of its own, so what ends this process or the group does not end it first. Until `hold`
-    has been called, which takes an instant after the group's start, the group is not held.
+    The watchdog waits on a pipe whose only write end belongs to this process, so the kernel closes the pipe
+    even after SIGKILL or a crash. It runs in its own session and is not affected by signals to this process
+    or the group. The group is unprotected for the moment between its start and the call to `hold`.
     """
 
     def __init__(self) -> None:
-        """Raises OSError when this machine cannot start a process more."""
-        self._watcher = subprocess.Popen(  # noqa: S603 - a script of our own
+        """Start the watchdog. Raises `OSError` if no process can be started."""
+        self._watcher = subprocess.Popen(  # noqa: S603 - the script is a constant
             ["/bin/sh", "-c", _WATCH],
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
@@ -29,12 +29,15 @@ class Leash:
         )
 
     def hold(self, group: int) -> None:
-        """Let this process group end with this process. Raises OSError when the helper is gone."""
+        """Tell the watchdog which process group to kill. Raises `OSError` if the watchdog has exited."""
         assert self._watcher.stdin is not None
         self._watcher.stdin.write(b"%d\n" % group)
 
     def let_go(self) -> None:
-        """End the helper and leave the group alone: to be done while the group's number is still taken."""
+        """Stop the watchdog without killing the group.
+
+        Call this before reaping the group's leader, after which the group id could be reused.
+        """
         self._watcher.kill()
         self._watcher.wait()
         assert self._watcher.stdin is not None

@@ -1,11 +1,11 @@
-"""How far long work is: whoever asked for it is told as it goes on."""
+"""The progress callback for long-running operations."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
-Tell = Callable[[str, int, int], None]  # what is being done, how much of it, out of how much
+Tell = Callable[[str, int, int], None]  # arguments: current step, amount done, total amount
 
 
 def quietly(what: str, done: int, of: int) -> None:
-    """Tell nobody how far it is."""
+    """Ignore a progress report. This is the default callback."""

@@ -1,5 +1,7 @@
-"""Which proxy a request goes through, by the user's environment. A request to this machine takes none: it
-carries a key, and a proxy elsewhere could neither reach the service nor should it see the key.
+"""Choose the proxy for a request from the user's environment.
+
+Requests to loopback addresses never use a proxy. A remote proxy could not reach the service, and it should
+not see the API key.
 """
 
 from __future__ import annotations
@@ -17,40 +19,44 @@ SCHEMES: Final = ("http", "https", "socks5", "socks5h")
 
 
 def proxy_for(url: str) -> str | None:
-    """The URL of the proxy for a service's URL, or None. Refuses a setting that names no proxy, without
-    repeating its value: there may be a password in it.
+    """Return the URL of the proxy to use for `url`, or None for a direct connection.
+
+    Raises `InvalidRequest` if the proxy setting is invalid. The message omits its value, which may contain a
+    password.
     """
     parts = urlsplit(url)
     host = (parts.hostname or "").rstrip(".")
     if is_loopback(host):
         return None
     if sys.platform == "linux" and not any(name.lower().endswith("_proxy") for name in os.environ):
-        return None  # nowhere else is one looked for, and what looks takes long to load
+        return None  # Linux has no other proxy settings, and `urllib.request` is slow to import
     from urllib.request import getproxies
 
-    found = getproxies()
-    name = next((name for name in (parts.scheme, "all") if found.get(name)), None)
-    if name is None or _left_out(host, parts.port, found.get("no", "")):
+    proxies = getproxies()
+    name = next((name for name in (parts.scheme, "all") if proxies.get(name)), None)
+    if name is None or _bypasses_proxy(host, parts.port, proxies.get("no", "")):
         return None
-    proxy = found[name].strip()
+    proxy = proxies[name].strip()
     proxy = proxy if "://" in proxy else f"http://{proxy}"
     try:
-        named = urlsplit(proxy)
-        usable = named.scheme in SCHEMES and bool(named.hostname) and named.port != 0
-    except ValueError:  # a port that is no number, a bracket that is not closed
+        proxy_parts = urlsplit(proxy)
+        usable = proxy_parts.scheme in SCHEMES and bool(proxy_parts.hostname) and proxy_parts.port != 0
+    except ValueError:  # a non-numeric port or an unclosed bracket
         usable = False
     if usable and proxy.startswith("socks") and find_spec("socksio") is None:
-        raise InvalidRequest(f"{_variable(name)} names a SOCKS proxy: pip install 'httpx[socks]'")
+        raise InvalidRequest(
+            f"{_variable(name)} is a SOCKS proxy, which requires: pip install 'httpx[socks]'"
+        )
     if usable:
         return proxy
     raise InvalidRequest(
-        f"{_variable(name)} names no proxy: it is http://HOST:PORT, https://HOST:PORT or socks5://HOST:PORT. "
-        f"NO_PROXY={host} leaves this service out"
+        f"{_variable(name)} is not a valid proxy URL: use http://HOST:PORT, https://HOST:PORT or "
+        f"socks5://HOST:PORT, or set NO_PROXY={host} to connect directly"
     )
 
 
 def is_loopback(host: str) -> bool:
-    """Whether a host is this machine by its name alone."""
+    """Return True if `host` is a loopback name or address. Does not use DNS."""
     if host == "localhost" or host.endswith(".localhost"):
         return True
     try:
@@ -60,22 +66,24 @@ def is_loopback(host: str) -> bool:
 
 
 def _variable(name: str) -> str:
-    """The variable as it is set: curl's lower case, or the upper case."""
+    """Return the name of a scheme's proxy variable: lowercase if that is set, otherwise uppercase."""
     lower = f"{name}_proxy"
     return lower if lower in os.environ else lower.upper()
 
 
-def _left_out(host: str, port: int | None, no_proxy: str) -> bool:
-    """Whether NO_PROXY names the host: itself, a domain above it, its address, a network with its address, or
-    `*`; separated by commas or spaces. An entry with a port counts for that port alone.
+def _bypasses_proxy(host: str, port: int | None, no_proxy: str) -> bool:
+    """Return True if NO_PROXY matches the host.
+
+    Entries are separated by commas or spaces. Each is a host, a parent domain, an address, a network or `*`.
+    An entry with a port matches only that port.
     """
     for entry in no_proxy.replace(",", " ").lower().split():
         name = entry.rpartition("://")[2]
         if _is_address_in(host, name):
             return True
-        name, _, its_port = name.partition(":") if name.count(":") == 1 else (name, "", "")
+        name, _, entry_port = name.partition(":") if name.count(":") == 1 else (name, "", "")
         name = name.removeprefix("*").strip(".[]")
-        if its_port and its_port != str(port):
+        if entry_port and entry_port != str(port):
             continue
         if entry == "*" or (name and (host == name or host.endswith(f".{name}"))):
             return True

@@ -1,4 +1,4 @@
-"""What every row is made of, and the rows that any statement may use."""
+"""The base class for database rows, and generic row types that any statement can use."""
 
 from __future__ import annotations
 
@@ -6,29 +6,29 @@ from msgspec import Struct
 
 
 class Row(Struct, frozen=True, gc=False):
-    """A row that a statement answers with."""
+    """A row returned by a SQL statement."""
 
 
 class Scalar(Row, frozen=True):
-    """One value: the row of a statement that asks a single question."""
+    """A row with a single integer column, which may be NULL."""
 
     value: int | None
 
 
 class Text(Row, frozen=True):
-    """One text."""
+    """A row with a single text column."""
 
     value: str
 
 
 class OptionalText(Row, frozen=True):
-    """One text that may be missing."""
+    """A row with a single text column, which may be NULL."""
 
     value: str | None
 
 
 class Numbers(Row, frozen=True):
-    """How far a store has counted, and its last instant and event."""
+    """A store's highest counter value, latest timestamp and latest event."""
 
     highest: int
     last_instant: int

@@ -1,4 +1,4 @@
-"""Text that somebody else wrote: read strictly, shown harmlessly, cut cleanly."""
+"""Parse, escape and truncate untrusted text."""
 
 from __future__ import annotations
 
@@ -6,10 +6,11 @@ from typing import Any
 
 
 def json_value(text: str) -> Any:
-    """The value of exactly one JSON document. Raises ValueError or RecursionError for anything else; NaN and
-    infinities, which Python's parser would let through, are something else.
+    """Parse exactly one JSON document. Raises `ValueError` or `RecursionError` if it is invalid.
+
+    Unlike `json.loads`, this rejects NaN and infinity.
     """
-    import json  # here, for a claim reads none
+    import json  # imported lazily: a claim does not need it
 
     from tessera.core.exact_json import refuse_constant
 
@@ -17,7 +18,7 @@ def json_value(text: str) -> Any:
 
 
 def visible(text: str) -> str:
-    """The text with control, direction and other unprintable characters written as escapes; newlines stay."""
+    """Escape control, bidirectional and other unprintable characters, except newlines."""
     return "".join(
         char if char.isprintable() or char == "\n" else char.encode("unicode_escape").decode()
         for char in text
@@ -25,6 +26,6 @@ def visible(text: str) -> str:
 
 
 def shortened(text: str, width: int) -> str:
-    """One visible line of at most `width` characters."""
+    """Collapse text to one printable line of at most `width` characters."""
     line = visible(" ".join(text.split()))
     return line if len(line) <= width else line[: width - 1] + "…"

@@ -1,4 +1,4 @@
-"""What the environment says of a service. (Contract §5.)"""
+"""Read the service's settings from `TESSERA_*` environment variables."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tessera.core.text_decoding import setting
 from tessera.core.typed_times import seconds
 
 _PREFIX = "TESSERA_"
-_REAP_SECONDS_D1 = 30.0  # the default there: each run costs billed requests and written rows
+_REAP_SECONDS_D1 = 30.0  # the default on D1, where every run costs billed requests and row writes
 
 Origin = Annotated[str, Meta(pattern=ORIGIN_PATTERN)]
 Host = Annotated[str, Meta(pattern=HOST_PATTERN)]
@@ -25,81 +25,85 @@ _LISTS = ("cors_origins", "mcp_hosts")
 
 
 class Settings(Struct, frozen=True):
-    """Every setting of the service. What is left out of the environment, or empty there, has its default."""
+    """The service's settings. An unset or empty environment variable selects the default."""
 
     store: str = "tessera.db"
     host: str = "127.0.0.1"
-    port: Annotated[int, Meta(ge=0, le=65_535)] = 8787  # 0: whichever is free
+    port: Annotated[int, Meta(ge=0, le=65_535)] = 8787  # 0 picks a free port
     edge_secret: Annotated[str, Meta(min_length=8, max_length=LABEL_CHARS_MAX)] | None = None
     cors_origins: tuple[Origin, ...] = ()
     reap_seconds: Annotated[float, Meta(ge=0.1, le=60)] = 5.0
-    claims_per_minute: Annotated[int, Meta(ge=1)] | None = None  # of one key; None: no quota
-    max_pending_claims: Annotated[int, Meta(ge=1, le=1_000_000)] = 10_000  # for work or for their turn
-    claim_deadline_seconds: Annotated[float, Meta(ge=0.1, le=60)] = 10.0  # for a claim's turn
-    metrics_port: Annotated[int, Meta(ge=0, le=65_535)] | None = None  # of 127.0.0.1: /metrics without a key
-    traces: Literal["off", "on"] = "off"  # whether OpenTelemetry is told of every verb
-    mcp_tools: Literal["core", "all"] = "core"  # a worker's seven, or with them those of who hands out work
-    mcp_hosts: tuple[Host, ...] = ()  # names, beside its own address, under which /mcp may be asked
+    claims_per_minute: Annotated[int, Meta(ge=1)] | None = None  # per API key; None means no quota
+    # Claims that may be waiting for a task or for admission.
+    max_pending_claims: Annotated[int, Meta(ge=1, le=1_000_000)] = 10_000
+    claim_deadline_seconds: Annotated[float, Meta(ge=0.1, le=60)] = 10.0  # longest wait for admission
+    # Serves /metrics on 127.0.0.1 without requiring an API key.
+    metrics_port: Annotated[int, Meta(ge=0, le=65_535)] | None = None
+    traces: Literal["off", "on"] = "off"  # "on" emits an OpenTelemetry span for every operation
+    mcp_tools: Literal["core", "all"] = "core"  # the seven worker tools, or also the producer tools
+    mcp_hosts: tuple[Host, ...] = ()  # host names accepted for /mcp, besides the service's own address
     log: Literal["text", "json"] = "text"
-    alerts: str | None = None  # a file with rules: who is told when something needs people
+    alerts: str | None = None  # the path of the alert rules file
 
 
 class LogSettings(Struct, frozen=True):
-    """Where the log of lite claims lies: in the store, or on a Hedera network, which needs account, key and
-    mirror.
+    """Settings for the ordered log that decides lite claims.
+
+    The log is kept in the store or on a Hedera network. Hedera requires an account, a key and a mirror node.
     """
 
     lite_log: Literal["local", "hedera"] = "local"
-    hedera_network: Annotated[str, Meta(min_length=1)] = "testnet"  # or nodes: account=host:port, …
-    hedera_account: Annotated[str, Meta(pattern=ENTITY_PATTERN)] | None = None  # that pays
-    hedera_key_file: str | None = None  # its private key
-    hedera_submit_key_file: str | None = None  # of the topics; None: the account's
-    hedera_fee_hbar_max: Annotated[float, Meta(gt=0, le=1_000)] = 1.0  # for one message
-    lite_mirror: str | None = None  # a mirror node's URL; None: the public one of the network
-    lite_contests: Annotated[int, Meta(ge=1, le=20)] = (
-        CONTESTS_PER_CLAIM  # tasks that a claim-next may try for
-    )
+    # A network name, or a list of nodes: account=host:port, …
+    hedera_network: Annotated[str, Meta(min_length=1)] = "testnet"
+    hedera_account: Annotated[str, Meta(pattern=ENTITY_PATTERN)] | None = None  # pays the fees
+    hedera_key_file: str | None = None  # the account's private key
+    hedera_submit_key_file: str | None = None  # the topics' submit key; None uses the account's key
+    hedera_fee_hbar_max: Annotated[float, Meta(gt=0, le=1_000)] = 1.0  # per message
+    lite_mirror: str | None = None  # a mirror node's URL; None uses the network's public mirror
+    # The number of tasks that one claim-next may compete for.
+    lite_contests: Annotated[int, Meta(ge=1, le=20)] = CONTESTS_PER_CLAIM
 
 
 AnySettings = TypeVar("AnySettings", Settings, LogSettings)
 
 
-def from_environ(environ: Mapping[str, str], **given: Any) -> Settings:
-    """The service's settings of an environment; those `given` (not None) count more. A wrong value is refused
-    with `invalid_request`, in one line that names its variable and does not repeat it.
+def from_environ(environ: Mapping[str, str], **overrides: Any) -> Settings:
+    """Read the service's settings from the environment. Keyword arguments that are not None take precedence.
+
+    Raises `InvalidRequest` for an invalid value. The message names the variable but omits the value.
     """
-    settings = _read(Settings, environ, given)
-    is_set = given.get("reap_seconds") is not None or setting(environ.get(f"{_PREFIX}REAP_SECONDS", ""))
+    settings = _read(Settings, environ, overrides)
+    is_set = overrides.get("reap_seconds") is not None or setting(environ.get(f"{_PREFIX}REAP_SECONDS", ""))
     if is_d1(settings.store) and not is_set:
         return msgspec.structs.replace(settings, reap_seconds=_REAP_SECONDS_D1)
     return settings
 
 
 def log_from_environ(environ: Mapping[str, str]) -> LogSettings:
-    """The same for the log of lite claims."""
+    """Read the settings for the lite claim log from the environment."""
     return _read(LogSettings, environ, {})
 
 
-def _read(model: type[AnySettings], environ: Mapping[str, str], given: dict[str, Any]) -> AnySettings:
+def _read(model: type[AnySettings], environ: Mapping[str, str], overrides: dict[str, Any]) -> AnySettings:
     fields: dict[str, Any] = {}
     for name in model.__struct_fields__:
         text = setting(environ.get(f"{_PREFIX}{name.upper()}", ""))
         if text:
-            fields[name] = _listed(text) if name in _LISTS else _as_seconds(text, name)
-        if given.get(name) is not None:
-            fields[name] = given[name]
+            fields[name] = _split_list(text) if name in _LISTS else _as_seconds(text, name)
+        if overrides.get(name) is not None:
+            fields[name] = overrides[name]
     for name, value in fields.items():
         try:
             msgspec.convert({name: value}, model, strict=False)
         except msgspec.ValidationError as error:
             reason, path = expected(error, model, of_text=True)
-            place = f"number {int(path[len(name) + 1 : -1]) + 1} of the list: " if name in _LISTS else ""
+            place = f"item {int(path[len(name) + 1 : -1]) + 1}: " if name in _LISTS else ""
             raise InvalidRequest(f"{_PREFIX}{name.upper()}: {place}{reason}") from error
     return msgspec.convert(fields, model, strict=False)
 
 
 def _as_seconds(text: str, name: str) -> str:
-    """A duration such as `30s` as its seconds; any other value as it is."""
+    """Convert a duration such as `30s` to seconds if the setting is a duration. Leave other values as is."""
     if not name.endswith("_seconds"):
         return text
     try:
@@ -108,5 +112,5 @@ def _as_seconds(text: str, name: str) -> str:
         raise InvalidRequest(f"{_PREFIX}{name.upper()}: {error}") from error
 
 
-def _listed(text: str) -> list[str]:
+def _split_list(text: str) -> list[str]:
     return [word.strip() for word in text.split(",") if word.strip()]

@@ -1,9 +1,12 @@
-"""Every transition of a task, as a table. A pair that is missing here is a bug in whoever asked for it.
+"""The state machines for tasks and for publishing mail, as tables of allowed transitions.
 
-`steps.tasks` is the only writer of states and looks each move up here; `docs/states.md` is drawn from the
-table. It is the diagram of specification §5.1 with two more rows: a ready task whose stored brief no longer
-matches its hash is dead-lettered instead of being handed out, and a resumed task keeps waiting if one of its
-children or dependencies was requeued while it was parked.
+`queue/tasks.py` is the only module that writes task states, and it checks every transition against `TASK`. A
+transition that is missing from the table is a bug in the caller. `docs/states.md` is generated from the
+tables.
+
+Two transitions are easy to overlook. A ready task whose stored brief no longer matches its hash is
+dead-lettered instead of leased. A resumed task keeps waiting if one of its children or dependencies was
+requeued while it was parked.
 """
 
 from typing import Final
@@ -24,7 +27,7 @@ CANCEL_REQUESTED: Final = "cancel_requested"
 JOB_RUNNING: Final = frozenset({"queued", "in_progress"})
 JOB_ENDED: Final = frozenset({"completed", "failed", "cancelled", "incomplete"})
 
-# (from, to) -> the events that may announce it
+# (from, to) -> the event types that can record the transition
 TASK: Final[dict[tuple[int | None, int], frozenset[str]]] = {
     (NEW, READY): frozenset({"enqueued", "requeued"}),
     (NEW, WAITING): frozenset({"enqueued", "requeued"}),
@@ -43,8 +46,9 @@ TASK: Final[dict[tuple[int | None, int], frozenset[str]]] = {
 
 PUBLISHED: Final = "published"
 
-# (from, to) -> the crash point behind the step. Recovery starts over: every step finds its own work done. A
-# message whose row stands is not delivered again, and one that the head names is only cleaned up.
+# (from, to) -> the crash point after that step. Every step is idempotent, so recovery starts from the
+# beginning. A message that has its row is not delivered again, and one that the head points to is only
+# cleaned up.
 PUBLICATION: Final[dict[tuple[str | None, str], str]] = {
     (NEW, "reserved"): "message.pending",
     ("reserved", "active"): "message.active",

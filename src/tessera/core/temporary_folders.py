@@ -1,7 +1,7 @@
-"""Folders that a process makes for itself among the machine's temporary ones, and what killed processes left.
+"""Temporary directories that can be cleaned up after their process was killed.
 
-A folder is locked for as long as its process lives: the kernel lets go of the lock however that process ends.
-So one that can be locked is nobody's any more. It gets its name only once it is locked.
+A process locks its directory, and the kernel releases the lock when the process exits. Any directory that can
+be locked is therefore abandoned. A directory gets its final name only after it has been locked.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ from tessera.core.file_lock import try_lock
 
 
 class Scratch:
-    """A new folder that only its user can enter; a context removes it."""
+    """A private temporary directory. When used as a context manager, it is removed on exit."""
 
     def __init__(self, prefix: str) -> None:
-        """Its name begins with the prefix. Raises OSError when there is no room for it."""
-        made = tempfile.mkdtemp(prefix=f".{prefix}")
-        self._lock: int | None = os.open(made, os.O_RDONLY)
-        with suppress(OSError):  # where nothing can be locked, `sweep` removes nothing
+        """Create a directory whose name starts with `prefix`. Raises `OSError` if that fails."""
+        hidden = tempfile.mkdtemp(prefix=f".{prefix}")
+        self._lock: int | None = os.open(hidden, os.O_RDONLY)
+        with suppress(OSError):  # on a file system without locks, `sweep` removes nothing
             try_lock(self._lock)
-        self.path = Path(made).with_name(Path(made).name.removeprefix("."))
-        Path(made).rename(self.path)
+        self.path = Path(hidden).with_name(Path(hidden).name.removeprefix("."))
+        Path(hidden).rename(self.path)
 
     def __enter__(self) -> Path:
         return self.path
@@ -37,7 +37,7 @@ class Scratch:
         self.remove()
 
     def remove(self) -> None:
-        """Remove the folder and what is in it; a second call does nothing."""
+        """Remove the directory and its contents. Safe to call more than once."""
         shutil.rmtree(self.path, ignore_errors=True)
         if self._lock is not None:
             os.close(self._lock)
@@ -45,9 +45,9 @@ class Scratch:
 
 
 def sweep(prefix: str) -> None:
-    """Remove the folders of that prefix whose processes have ended without removing them."""
+    """Remove abandoned temporary directories whose names start with `prefix`."""
     for path in Path(tempfile.gettempdir()).glob(f"{prefix}*"):
-        with suppress(OSError):  # it is another user's, or gone, or no folder
+        with suppress(OSError):  # owned by another user, already removed, or not a directory
             lock = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
             try:
                 if try_lock(lock):

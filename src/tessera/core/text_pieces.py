@@ -1,4 +1,4 @@
-"""Texts that are read piece by piece. Pure."""
+"""Decode byte slices of UTF-8 text without splitting a character."""
 
 from __future__ import annotations
 
@@ -8,13 +8,14 @@ from tessera.core.errors import InvalidRequest
 
 
 def text_in(data: bytes, length: int, first: int) -> str:
-    """The characters that lie within the first `length` bytes of `data`, or the first character if that is
-    longer; `data` begins at the byte `first` of the whole text.
+    """Decode the complete characters in the first `length` bytes of `data`, and at least one character.
+
+    `first` is the offset of `data` within the whole text.
     """
     try:
         text = codecs.getincrementaldecoder("utf-8")().decode(data[:length])
         return text or codecs.getincrementaldecoder("utf-8")().decode(data)[:1]
     except UnicodeDecodeError as error:
-        if first and error.start == 0 and data[0] & 0xC0 == 0x80:  # the rest of a character
-            raise InvalidRequest("first: in the middle of a character: start where one begins") from error
-        raise InvalidRequest("this is no text in UTF-8: get_object gives its bytes") from error
+        if first and error.start == 0 and data[0] & 0xC0 == 0x80:  # a UTF-8 continuation byte
+            raise InvalidRequest("first: the offset is in the middle of a UTF-8 character") from error
+        raise InvalidRequest("the content is not UTF-8 text: use get_object to read its bytes") from error

@@ -1,4 +1,4 @@
-"""Sizes count UTF-8 bytes, whatever a model's count of characters says. Pure. (Contract §2.)"""
+"""Size checks in UTF-8 bytes. The models' own length limits count characters."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from tessera.core.errors import InvalidRequest
 
 
 def refuse_longer(text: str | None, where: str, bytes_max: int) -> None:
-    """Refuse a text of more bytes than its field allows."""
+    """Raise `InvalidRequest` if the text is longer than `bytes_max` bytes. `where` names the field."""
     if text is not None and len(text.encode()) > bytes_max:
         raise InvalidRequest(f"{where}: larger than {bytes_max:,} bytes")
 
 
 def fitting(sizes: Iterable[int], bytes_max: int) -> int:
-    """How many documents of these sizes, in order, fit on a page: at least one, if there is one."""
+    """Return how many leading documents fit in `bytes_max`. The first one always counts as fitting."""
     number = 0
     for size in sizes:
         bytes_max -= size

@@ -1,4 +1,4 @@
-"""Instants as the wire shows them, to and from microseconds since 1970. (RFC 3339; contract §2.)"""
+"""Convert between microseconds since 1970 and the API's RFC 3339 timestamps."""
 
 from __future__ import annotations
 
@@ -13,22 +13,22 @@ _MICROSECOND = timedelta(microseconds=1)
 
 
 def rfc3339_once(instant_us: int) -> str:
-    """An instant as the wire shows it: UTC, six digits of microseconds, `Z`. (RFC 3339; contract §2.)"""
+    """Format a time as an RFC 3339 timestamp in UTC, with six fractional digits. Not cached."""
     seconds, micros = divmod(instant_us, SECOND_US)
     return f"{_second(seconds)}.{str(micros).zfill(6)}Z"
 
 
-# The same, remembered: the verbs of one transaction share their instants.
+# The cached variant. Operations in one transaction format the same times repeatedly.
 rfc3339 = lru_cache(maxsize=4_096)(rfc3339_once)
 
 
 def rfc3339_or_none(instant_us: int | None) -> str | None:
-    """The same for an instant that may be missing."""
+    """Format a time as an RFC 3339 timestamp, or return None if it is None."""
     return None if instant_us is None else rfc3339(instant_us)
 
 
 def instant_us(stamp: str) -> int:
-    """The instant that such a string shows, in microseconds since 1970. Raises ValueError for no such day."""
+    """Parse an RFC 3339 timestamp into microseconds since 1970. Raises `ValueError` if it is invalid."""
     return (datetime.fromisoformat(stamp) - _EPOCH) // _MICROSECOND
 
 

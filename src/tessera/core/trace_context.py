@@ -1,7 +1,7 @@
-"""Trace contexts (W3C): which one work belongs to, as it is passed on from program to program.
+"""Propagate W3C trace context between programs.
 
-OpenTelemetry is never loaded here. Whoever has loaded it has a current span, and that is the context; else it
-is the one that was given with the work.
+This module never imports OpenTelemetry. If the application has imported it, the current span provides the
+context. Otherwise the context is the one that arrived with the task or request.
 """
 
 from __future__ import annotations
@@ -13,25 +13,25 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, Final
 
-_FORM: Final = re.compile(
+_TRACEPARENT: Final = re.compile(
     "(?P<version>[0-9a-f]{2})-(?P<trace>[0-9a-f]{32})-(?P<parent>[0-9a-f]{16})-(?P<flags>[0-9a-f]{2})"
     r"(?P<more>-.*)?\Z"
 )
-_given: ContextVar[str | None] = ContextVar("tessera_traceparent", default=None)
+_inherited: ContextVar[str | None] = ContextVar("tessera_traceparent", default=None)
 
 
 def current() -> str | None:
-    """The context that this program works in now, as a `traceparent`; None without one."""
+    """Return the current trace context as a `traceparent` value, or None if there is none."""
     opentelemetry = sys.modules.get("opentelemetry.trace")
     if opentelemetry is not None:
         found = of_span(opentelemetry.get_current_span())
         if found is not None:
             return found
-    return _given.get()
+    return _inherited.get()
 
 
 def of_span(span: Any) -> str | None:
-    """The context of an OpenTelemetry span; None if it is no real one."""
+    """Return the `traceparent` of an OpenTelemetry span, or None if the span is invalid."""
     context = span.get_span_context()
     if not context.is_valid:
         return None
@@ -39,10 +39,12 @@ def of_span(span: Any) -> str | None:
 
 
 def well_formed(traceparent: str | None) -> str | None:
-    """A context that came from outside. One that is malformed or all zeros counts as none, for a trace is no
-    reason to refuse work. One of a later version is told by the four fields that this version knows.
+    """Normalize an incoming `traceparent`, or return None if it is malformed or all zeros.
+
+    A bad trace header must not fail the request. Later versions of the format are reduced to the four fields
+    of version 00.
     """
-    found = _FORM.match(traceparent or "")
+    found = _TRACEPARENT.match(traceparent or "")
     if found is None or found["version"] == "ff" or (found["version"] == "00" and found["more"]):
         return None
     if not found["trace"].strip("0") or not found["parent"].strip("0"):
@@ -52,9 +54,9 @@ def well_formed(traceparent: str | None) -> str | None:
 
 @contextmanager
 def carrying(traceparent: str | None) -> Iterator[None]:
-    """Work in a context that was given with the work."""
-    token = _given.set(traceparent)
+    """Make `traceparent` the current trace context for the duration of the block."""
+    token = _inherited.set(traceparent)
     try:
         yield
     finally:
-        _given.reset(token)
+        _inherited.reset(token)

@@ -1,7 +1,7 @@
-"""Durations and instants as people type them: `90`, `5m`, `1h30m`; `2026-12-24`, `2026-12-24 15:30`, `2h`.
+"""Parse durations (`90`, `5m`, `1h30m`) and times (`2026-12-24 15:30`, `2h`) that users type.
 
-Python's own ISO 8601 reader does the dates. Libraries that read more, such as dateparser, guess what
-`01/02/2024` means and take a third of a second to load; here what is doubtful is refused.
+Dates are parsed as ISO 8601, and ambiguous input is rejected. Libraries such as dateparser accept more, but
+they guess what `01/02/2024` means and take a third of a second to import.
 """
 
 from __future__ import annotations
@@ -21,30 +21,27 @@ _WORDS: Final = dict(_LONG)
 _PART: Final = re.compile(r"\s*(\d+(?:\.\d+)?)\s*([a-z]+)(?:(?:,?\s+and|,)(?=\s+\d))?", re.ASCII)
 _AGO: Final = re.compile(r"\sago\Z", re.IGNORECASE)
 _NUMBER: Final = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?", re.ASCII | re.IGNORECASE)
-_COMPACT_DATE: Final = re.compile("(?:19|20)[0-9]{6}")  # as a Unix time it would be a day of 1970
-_COMPACT_TIME: Final = re.compile(  # 202612241030: a date, an hour, and perhaps minutes and seconds
+_COMPACT_DATE: Final = re.compile("(?:19|20)[0-9]{6}")  # as a Unix time, this would fall in 1970
+_COMPACT_TIME: Final = re.compile(  # such as 202612241030: a date, an hour, and optional minutes and seconds
     "(?:19|20)[0-9]{2}(?:0[1-9]|1[0-2])(?:0[1-9]|[12][0-9]|3[01])(?:[01][0-9]|2[0-3])(?:[0-5][0-9]){0,2}"
 )
 _YEAR_MS: Final = 365 * 86_400_000
 _YEAR_10000_MS: Final = 253_402_300_800_000
-_MILLISECONDS_FROM: Final = (
-    100_000_000_000  # a smaller number counts seconds: as milliseconds it is before 1973
-)
+# Smaller numbers are read as seconds, because as milliseconds they would fall before 1973.
+_MILLISECONDS_FROM: Final = 100_000_000_000
 DURATIONS: Final = "seconds, or units such as 90s, 5m, 1h30m, 2d"
 INSTANTS: Final = "a date (2026-12-24), a date and time (2026-12-24 15:30), how long ago (2h), or a Unix time"
 
 
 def seconds(text: str) -> float:
-    """A duration in seconds. Raises ValueError for anything else; the sign and the size are the caller's to
-    judge.
-    """
+    """Parse a duration into seconds. Raises `ValueError` if invalid. The caller must check the range."""
     text = text.strip().lower()
     if _NUMBER.fullmatch(text):
         return float(text)
     total, end, smallest = 0.0, 0, float("inf")
     while part := _PART.match(text, end):
         unit = _UNITS.get(_WORDS.get(part[2], part[2]))
-        if unit is None or unit >= smallest:  # 5m1h, 5m5m: a slip, whatever was meant
+        if unit is None or unit >= smallest:  # units must descend: 5m1h and 5m5m are probably typos
             break
         total, end, smallest = total + float(part[1]) * unit, part.end(), unit
     if not end or end < len(text):
