@@ -201,7 +201,7 @@ def test_a_refusal_never_echoes_the_document_at_length(document: bytes) -> None:
     detail = refused(document)
     assert len(detail) <= DETAIL_CHARS_MAX
     assert "sss" not in detail
-    assert detail.endswith(("double can hold", "Unicode text"))
+    assert detail.endswith(("too large for a double", "not valid Unicode"))
 
 
 def nested(levels: int, opening: bytes = b"[", core: bytes = b"", closing: bytes = b"]") -> bytes:

@@ -28,14 +28,14 @@ def refusal(document: object, model: type[models.Model]) -> str:
 def test_what_is_allowed_is_listed(sent: str) -> None:
     """Where only some words will do they are listed, also deep inside; what was sent is not."""
     task = {"queue": "q", "kind": "k", "brief": {}, "effect_class": sent}
-    allowed = "not one of read, write-internal, write-repo, public"
+    allowed = "must be one of read, write-internal, write-repo, public"
     assert refusal(task, models.TaskSpec) == f"effect_class: {allowed}"
     assert refusal({"tasks": [task]}, models.TaskBatch) == f"tasks[0].effect_class: {allowed}"
 
 
 def test_a_text_that_is_no_number() -> None:
     """What came as text and should be a number is told to be none; of JSON it is told which type it had."""
-    with pytest.raises(InvalidRequest, match=r"^limit: not a whole number$"):
+    with pytest.raises(InvalidRequest, match=r"^limit: expected an integer$"):
         convert({"limit": "many"}, models.ListTasks)
     assert refusal({"limit": "many"}, models.ListTasks) == "limit: expected an integer, got a string"
 
@@ -67,7 +67,7 @@ def test_of_an_unknown_field_that_is_like_none_all_are_told() -> None:
     assert (
         refusal({"tasks": [{"queue": "q"}]}, models.TaskBatch) == f"tasks[0]: field 'kind' is missing {TAKEN}"
     )
-    assert refusal({"colour": 1}, Nothing) == "Unknown field 'colour' (none is taken)"
+    assert refusal({"colour": 1}, Nothing) == "Unknown field 'colour' (no fields are accepted)"
     with pytest.raises(InvalidRequest) as raised:
         convert({"colour": "red"}, models.ListTasks)
     assert raised.value.detail == "Unknown field 'colour' (optional: after, kind, limit, queue, state)"
@@ -85,10 +85,8 @@ def test_an_odd_name_is_not_repeated(name: str) -> None:
     """A field's name that is long, as every key is, empty, not printable, or made to look like a place is
     not repeated.
     """
-    assert refusal({name: 1, **TASK}, models.TaskSpec) == f"Unknown field, its name not shown {TAKEN}"
-    assert refusal({"tasks": [{name: 1}]}, models.TaskBatch).endswith(
-        f"unknown field, its name not shown {TAKEN}"
-    )
+    assert refusal({name: 1, **TASK}, models.TaskSpec) == f"Unknown field (name omitted) {TAKEN}"
+    assert refusal({"tasks": [{name: 1}]}, models.TaskBatch).endswith(f"unknown field (name omitted) {TAKEN}")
 
 
 @pytest.mark.parametrize(
@@ -97,7 +95,7 @@ def test_an_odd_name_is_not_repeated(name: str) -> None:
 def test_no_place_is_made_up_of_a_name(end: str) -> None:
     """A name that ends like a place, as the decoder writes them, smuggles nothing into the refusal."""
     said = refusal({f"a` - at `$.{end}": 1}, models.TaskBatch)
-    assert said == "Unknown field, its name not shown (required: tasks)"
+    assert said == "Unknown field (name omitted) (required: tasks)"
 
 
 def test_no_request_has_so_many_fields_that_a_refusal_is_cut() -> None:
@@ -129,7 +127,7 @@ def test_half_of_a_pair_is_told_with_its_place(text: str, at: int | None) -> Non
     with pytest.raises(InvalidRequest) as raised:
         decode(text.encode(), models.TaskSpec)
     if at is not None:
-        assert raised.value.detail == f"a lone surrogate is no Unicode text (byte {at})"
+        assert raised.value.detail == f"a lone surrogate is not valid Unicode (byte {at})"
         assert text[at : at + 2] == r"\u"
     else:
         assert "surrogate is" not in raised.value.detail
@@ -168,7 +166,7 @@ def test_the_first_half_of_a_pair_is_where_python_s_parser_leaves_one(text: str)
         assert said is None
         return
     assert said is not None
-    at = int(said.removeprefix("a lone surrogate is no Unicode text (byte ").removesuffix(")"))
+    at = int(said.removeprefix("a lone surrogate is not valid Unicode (byte ").removesuffix(")"))
     assert not holds_half(document[:at] + b'"')
     assert holds_half(document[: at + 6] + b'"')
 
@@ -181,16 +179,16 @@ def holds_half(document: bytes) -> bool:
 @pytest.mark.parametrize(
     ("document", "model", "words"),
     [
-        ({"limit": 1001}, models.ListTasks, "limit: at most 1,000"),
-        ({"limit": 0}, models.ListTasks, "limit: at least 1"),
-        ({"after": -1}, models.ListEvents, "after: at least 0"),
-        ({"task_id": "t", "wait": 30.5}, models.AskTask, "wait: at most 30"),
-        ({"tasks": []}, models.TaskBatch, "tasks: at least 1 item"),
-        ({"task_id": "t", "reason": "x" * 8193}, models.Cancel, "reason: at most 8,192 characters"),
+        ({"limit": 1001}, models.ListTasks, "limit: must be at most 1,000"),
+        ({"limit": 0}, models.ListTasks, "limit: must be at least 1"),
+        ({"after": -1}, models.ListEvents, "after: must be at least 0"),
+        ({"task_id": "t", "wait": 30.5}, models.AskTask, "wait: must be at most 30"),
+        ({"tasks": []}, models.TaskBatch, "tasks: must have at least 1 item"),
+        ({"task_id": "t", "reason": "x" * 8193}, models.Cancel, "reason: must have at most 8,192 characters"),
         (
             {"task_id": "t", "fencing_token": 2**53},
             models.Heartbeat,
-            "fencing_token: at most 9,007,199,254,740,991",
+            "fencing_token: must be at most 9,007,199,254,740,991",
         ),
         ({"limit": [1]}, models.ListTasks, "limit: expected an integer, got a list"),
         ({"queue": 7}, models.ListTasks, "queue: expected a string or null, got an integer"),

@@ -98,7 +98,7 @@ def test_strict_json_names_the_path_below_its_place() -> None:
 def test_strict_json_refuses_more_digits_than_python_prints() -> None:
     """An integer of 4300 digits is the longest; one more digit is an invalid request."""
     assert strict_json([10**4300 - 1]) == b"[" + b"9" * 4300 + b"]"
-    with pytest.raises(InvalidRequest, match=r"^\[0\]: an integer of more than 4300 digits"):
+    with pytest.raises(InvalidRequest, match=r"^\[0\]: integer has more than 4300 digits"):
         strict_json([10**4300])
 
 

@@ -81,14 +81,14 @@ def test_a_store_and_a_bucket_of_one_name(harness: StoreHarness) -> None:
 
 
 def test_what_is_no_text(harness: StoreHarness) -> None:
-    """Bytes are refused with a word on how to get them; so is the middle of a character; the end is empty."""
+    """Bytes that are not UTF-8, and an offset inside a character, are rejected."""
     harness.store.put_object("nouns", "bytes", b"\xff\xfe" * 10)
     harness.store.put_object("nouns", "fox", "🦊".encode())
     said = refused(harness, "invalid_request", harness.store.read_noun, "nouns/bytes")
-    assert "no text in UTF-8" in said.detail
+    assert "not UTF-8 text" in said.detail
     assert "get_object" in said.detail
     said = refused(harness, "invalid_request", harness.store.read_noun, "nouns/fox", 1)
-    assert "middle of a character" in said.detail
+    assert "middle of a UTF-8 character" in said.detail
     assert harness.store.read_noun("nouns/fox", 4) == NounText("nouns/fox", 1, 4, 4, 0, "", None)
     assert harness.store.read_noun("nouns/fox", 99).text == ""
 

@@ -61,7 +61,7 @@ def path_of(url: str) -> str:
     SQLite keeps its auxiliary files next to the real file, and the process may change its working directory
     later. Raises `InvalidRequest` if the URL does not name a file.
     """
-    path = _named(url)
+    path = _file_path(url)
     if path == ":memory:" or "\0" in path:
         raise InvalidRequest(
             "the store must be a file on disk (in tests, use tessera.testing.temporary_store)"
@@ -69,7 +69,7 @@ def path_of(url: str) -> str:
     return os.path.realpath(path)
 
 
-def _named(url: str) -> str:
+def _file_path(url: str) -> str:
     scheme, separator, rest = url.partition("://")
     if not separator:
         if _HOST_AND_PORT.match(url) and not os.path.exists(url):
