@@ -12,10 +12,9 @@ from tessera.core.errors import IdempotencyConflict, NotFound
 from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.core.names import EFFECT_RANK, LITE
 from tessera.core.states import ENDED
-from tessera.handover import titles
 from tessera.lite import workspace_views
 from tessera.lite.models import LiteTaskSpec
-from tessera.queue import briefs, removed_tasks, requirements, tasks
+from tessera.queue import briefs, removed_tasks, requirements, tasks, titles
 from tessera.queue.models import Details, Enqueued, EnqueuedBefore
 from tessera.queue.rows import NamedTask, QueueRow
 from tessera.queue.transitions import NewTask
