@@ -8,12 +8,10 @@ socket, no clock and no thread, and between two of its steps nobody waits for it
 from __future__ import annotations
 
 from collections.abc import Callable, Generator
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from msgspec import Struct
 
-if TYPE_CHECKING:
-    from tessera.access.grants import Caller
 from tessera.storage.port import Engine, Verb
 
 
@@ -58,7 +56,7 @@ Operation = Generator[Step, Any, Answer]
 def carry_out(
     act: Operation[Answer],
     engine: Engine,
-    caller: Caller,
+    caller: object,
     take: Callable[[], Any] = bytes,
     rest: Callable[[float], None] | None = None,
 ) -> Answer:

@@ -5,14 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from tessera.core.limits import OUTSIDE_AT_ONCE
 from tessera.storage.operations import Answer, Operation, PauseStep, ReadStep, Step, TakeBytes, VerbStep
 from tessera.storage.port import EngineOnLoop
-
-if TYPE_CHECKING:
-    from tessera.access.grants import Caller
 
 # Of their own, so that whoever waits for a network holds up no look; threads start when needed.
 _OUTSIDE = ThreadPoolExecutor(OUTSIDE_AT_ONCE, thread_name_prefix="tessera-outside")
@@ -21,7 +18,7 @@ _OUTSIDE = ThreadPoolExecutor(OUTSIDE_AT_ONCE, thread_name_prefix="tessera-outsi
 async def carry_out_on_loop(
     act: Operation[Answer],
     engine: EngineOnLoop,
-    caller: Caller,
+    caller: object,
     take: Callable[[], Awaitable[Any]] | None = None,
 ) -> Answer:
     """Take an act's steps on an event loop; `take` gives the body's next bytes. If the task is cancelled,

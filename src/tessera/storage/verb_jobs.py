@@ -54,6 +54,11 @@ class Job:
         self.until: int | None = None  # when it stops waiting for a database that does not answer
 
 
+def name_of(verb: Verb) -> str:
+    """Return the name of an operation."""
+    return str(getattr(verb, "__name__", verb))
+
+
 def answer(jobs: list[Job]) -> None:
     """Tell those who wait what came out, the patient last. One that cannot be told is no harm to the rest."""
     for job in sorted(jobs, key=_is_patient):
@@ -61,7 +66,7 @@ def answer(jobs: list[Job]) -> None:
         try:
             job.answer(job.outcome)
         except Exception:
-            log.exception("the outcome of %s could not be told", getattr(job.verb, "__name__", job.verb))
+            log.exception("the outcome of %s could not be told", name_of(job.verb))
 
 
 def resolve(future: Future[Any] | asyncio.Future[Any], outcome: Any) -> None:

@@ -10,13 +10,14 @@ from typing import Any
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Unavailable
 from tessera.core.limits import REMEMBERED_ROWS_MAX
-from tessera.queue.rows import QueueRow
+from tessera.storage import hints
 from tessera.storage.d1.backoff import Backoff
 from tessera.storage.d1.statements import Asked, Prepared, prepared
 from tessera.storage.d1.worker import Address, Answer, Away, NoAnswer, Worker
 from tessera.storage.engine_metrics import EngineMetrics
+from tessera.storage.hints import Read
 from tessera.storage.port import News
-from tessera.storage.postgres.clock import Clock
+from tessera.storage.remote_clock import Clock
 
 
 @dataclass
@@ -38,6 +39,7 @@ class Database:
         self.runtime = runtime
         self.clock = Clock(runtime)
         self.prepared = prepared()
+        self.hints = hints.load("D1")
         self.node = ""  # the marks of this process begin with it; drawn by the database
         self.closing = threading.Event()
         self.meter = EngineMetrics()
@@ -86,16 +88,20 @@ class Database:
 
     def remember(self, statement: Prepared, values: tuple[object, ...], rows: list[Any]) -> None:
         """Note what was answered."""
-        if statement.row is QueueRow:
+        if statement.row is self.prepared["queue_numbered"].row:
             self._names |= {row.queue: row.name for row in rows}
         if statement.is_steady and rows:
             if len(self._remembered) >= REMEMBERED_ROWS_MAX:
                 self._remembered.clear()
             self._remembered[statement.name, values] = rows[0]
 
+    def read(self, name: str, /, **params: object) -> Read:
+        """Build a `Read` from named parameters."""
+        return Read(name, self.prepared[name].bind(params))
+
     def recall(self, name: str, /, **params: object) -> Any:
         """What a question was last answered with, or None."""
-        return self._remembered.get((name, self.prepared[name].bind(params)))
+        return self._remembered.get(self.read(name, **params))
 
     def name_of(self, queue: int) -> str:
         """The name of a queue, which never changes."""

@@ -17,7 +17,6 @@ from tessera.storage.d1.statements import (
     Asked,
     Part,
     Prepared,
-    Read,
     as_rows,
     chunks,
     combined,
@@ -26,6 +25,7 @@ from tessera.storage.d1.statements import (
     spelled,
 )
 from tessera.storage.d1.worker import Refused, TooLarge
+from tessera.storage.hints import Read
 
 MARK: Final = "mark"  # the condition that fails while another process holds the store
 _SIZE: Final = "size"

@@ -16,7 +16,7 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import astuple
 
-from tessera.storage.d1.statements import Read
+from tessera.storage.hints import Read
 
 _FIRST_READS: Final = 16
 _GROWTH: Final = 8

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from tessera.core.errors import Unavailable
-from tessera.storage.d1 import guards, prefetch
+from tessera.storage.d1 import guards
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.reads import Reads
 from tessera.storage.d1.transaction import D1Snapshot
@@ -22,7 +22,7 @@ def look_at(database: Database, look: Verb, *args: Any) -> Any:
     earlier: Reads | None = None
     for _ in range(_TRIES_MAX):
         reads = Reads(database, args)
-        guessed = prefetch.of_verb(database, look, [args])
+        guessed = database.hints.reads_of(database, look, [args])
         if earlier is None:
             reads.prefetch(guessed)
         else:

@@ -5,24 +5,19 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from itertools import islice
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
 from tessera.core.rows import Scalar
-from tessera.queue.rows import BriefRow, ReadyRow
 from tessera.storage.d1 import guards
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.read_ahead import ReadAhead
 from tessera.storage.d1.rows import Opening
-from tessera.storage.d1.statements import Asked, Part, Prepared, Read, first_page, spelled
+from tessera.storage.d1.statements import Asked, Part, Prepared, first_page, spelled
 from tessera.storage.d1.worker import Refused, TooLarge
+from tessera.storage.hints import ColumnOf, Read
 
-# What is asked with the same values right after something else.
-_ASKED_NEXT: Final = {
-    "overdue_queues": ("upload_left_behind",),
-    "expired_in_queue": ("lapsed_in_queue", "due_in_queue"),
-}
 # What never changes once it can be read. It may be read at any time, and is too much to be asked for at once.
 _LASTING: Final = frozenset({"chunk"})
 # Frequent statements that return one row, of at most 2 MB. A few of them need no size check.
@@ -31,16 +26,6 @@ _UNCHECKED_READS_MAX: Final = 4
 _TIMES_MIN_US: Final = 10**15  # September 2001; smaller parameters are counts or row numbers
 _PREFETCHED_READS_MAX: Final = 2_000
 _NONE_HELD: Final = "select 0 as value"  # a statement that asks nothing
-
-
-class Of(NamedTuple):
-    """A value of a question that another one of the same round trip answers: a column of its first row, as it
-    is or as the only one of a JSON array.
-    """
-
-    read: Read
-    column: str
-    as_list: bool = False
 
 
 class Reads:
@@ -159,7 +144,15 @@ class Reads:
                 except Refused:
                     self._ahead.reduce(read.name)
         try:
-            self._ask([read, *(Read(name, read.values) for name in _ASKED_NEXT.get(read.name, ()))])
+            self._ask(
+                [
+                    read,
+                    *(
+                        Read(name, read.values)
+                        for name in self._database.hints.followed_by.get(read.name, ())
+                    ),
+                ]
+            )
         except TooLarge:
             if not self.may_page:
                 raise
@@ -229,16 +222,14 @@ class Reads:
         self._database.remember(statement, read.values, rows)
         if self._keeps:
             self._ahead.note_rows(read.name, rows)
-        if statement.row is ReadyRow and rows and all(row.brief is not None for row in rows):
-            briefs = [BriefRow(row.serial, row.sha256, row.brief, row.traceparent) for row in rows]
-            self._answers.setdefault(Read("briefs_of", (json_text([row.serial for row in rows]),)), briefs)
-            for brief in briefs:
-                self._answers.setdefault(Read("brief_of", (brief.serial,)), [brief])
+        if rows and (implied := self._database.hints.implied_reads.get(type(rows[0]))) is not None:
+            for other, other_rows in implied(rows):
+                self._answers.setdefault(other, other_rows)
 
     def _values(self, read: Read) -> list[object]:
-        return [self._part(value) if isinstance(value, Of) else value for value in read.values]
+        return [self._part(value) if isinstance(value, ColumnOf) else value for value in read.values]
 
-    def _part(self, of: Of) -> Part:
+    def _part(self, of: ColumnOf) -> Part:
         value = f"json_array({of.column})" if of.as_list else of.column
         text = self._database.prepared[of.read.name].text
         return Part(f"(select {value} from ({text}) limit 1)", self._values(of.read))
@@ -247,7 +238,7 @@ class Reads:
         """A question with the values that others have given it; None if one of them has no row."""
         values: list[object] = []
         for value in read.values:
-            if not isinstance(value, Of):
+            if not isinstance(value, ColumnOf):
                 values.append(value)
                 continue
             rows = found.get(value.read) or self._answers.get(value.read)

@@ -17,8 +17,7 @@ import msgspec
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import D1_JSON_BYTES_MAX
 from tessera.core.rows import OptionalText, Row, Text
-from tessera.queue.rows import Descendant, NamedTask, ResultRow, TaskRow
-from tessera.storage import catalogue
+from tessera.storage import catalogue, hints
 from tessera.storage.catalogue import Statement
 
 WHOLE_NUMBERS_MAX: Final = 2**53 - 1  # beyond it a double skips some
@@ -50,32 +49,6 @@ _FINGERPRINT: Final = {
 }
 Item = TypeVar("Item")
 
-# What tells whether a row is still the one that was read, where that is not all of it. Documents never change
-# under their name, and a task's `revision` rises with every change but that of its lease's deadline.
-_TELLING: Final[Mapping[type[Row], tuple[str, ...]]] = {
-    TaskRow: ("serial", "revision", "expires_at"),
-    ResultRow: ("result",),
-    NamedTask: ("serial", "state"),
-    Descendant: ("serial", "state", "fencing_token", "dependents"),
-}
-# Statements whose answer may change before the verb writes. What they answer with is compared when it is
-# written (`save_task`), or was true at the verb's instant and harms nobody later.
-_MAY_CHANGE: Final = frozenset(
-    {
-        "next_ready",
-        "next_ready_in_lanes",
-        "earliest_due",
-        "slot_clock",
-        "passed_over",
-        "passed_over_in_lanes",
-        "next_groups",
-        "next_grouped",
-        "first_in_groups",
-        "groups_passed_over",
-        "held_in_lanes",
-    }
-)
-
 
 class Asked(NamedTuple):
     """A statement as it is sent: its text, and a value for each of its places."""
@@ -91,13 +64,6 @@ class Asked(NamedTuple):
     def moved(self, by: int) -> str:
         """The text with the numbers of its places so much higher."""
         return _PLACE.sub(lambda found: f"?{int(found[1]) + by}", self.text) if by else self.text
-
-
-class Read(NamedTuple):
-    """A question: a statement, and a value for each of its parameters in order."""
-
-    name: str
-    values: tuple[object, ...]
 
 
 class Part(NamedTuple):
@@ -169,7 +135,7 @@ class Prepared:
         self.row = statement.row
         self.as_rows = statement.as_rows
         self.is_steady = bool(statement.remembered_until)
-        self.may_change = statement.name in _MAY_CHANGE
+        self.may_change = statement.name in hints.load("D1").may_change
         self.text = _AS_BLOB.sub(r"\1 as ", statement.text)
         if self.as_rows:
             given = _PLACE.sub(lambda found: f"(j.value ->> {int(found[1]) - 1})", self.text)
@@ -189,7 +155,8 @@ class Prepared:
             ]
             if any(map(is_wide, fields)):
                 self.text = f"select {', '.join(map(shown, fields))} from ({self.text})"
-            told = next((told for row, told in _TELLING.items() if issubclass(statement.row, row)), None)
+            versions = hints.load("D1").version_columns
+            told = next((told for row, told in versions.items() if issubclass(statement.row, row)), None)
             if not self.text.startswith(("select", "with")):
                 return  # nobody decides by what it answers
             self.telling = told or tuple(field for field in fields if kinds[field] in (int, str))

@@ -9,7 +9,7 @@ from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 from tessera.storage.d1.reads import Reads
-from tessera.storage.d1.statements import Read
+from tessera.storage.hints import Read
 from tessera.storage.pending import Pending, PendingTransaction
 from tessera.storage.read_only import ReadOnly
 

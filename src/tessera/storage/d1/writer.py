@@ -13,23 +13,21 @@ import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final
 
-from msgspec.structs import replace
-
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import DUE_PER_SETTLE_MAX, LOST_RACES_MAX, SETTLES_PER_TURN_MAX
 from tessera.core.states import STATES
-from tessera.queue.models import ClaimBatch
-from tessera.storage.d1 import guards, prefetch
+from tessera.storage.d1 import guards
 from tessera.storage.d1.backoff import CONFLICT_PAUSE_SECONDS_MAX
 from tessera.storage.d1.conflicts import Conflicts
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.reads import Reads
-from tessera.storage.d1.statements import Asked, Part, Read, as_rows, for_one_row, pieces, spelled
+from tessera.storage.d1.statements import Asked, Part, as_rows, for_one_row, pieces, spelled
 from tessera.storage.d1.transaction import D1Transaction, Decided, Write
 from tessera.storage.d1.worker import Away, NoAnswer, Refused, TooLarge
+from tessera.storage.hints import Read
 from tessera.storage.pending import Pending
 from tessera.storage.port import LostRace, Overdue
-from tessera.storage.verb_jobs import AGAIN, Backlog, Job, grouped, run_grouped
+from tessera.storage.verb_jobs import AGAIN, Backlog, Job, grouped, name_of, run_grouped
 
 log = logging.getLogger("tessera.storage")
 
@@ -95,7 +93,7 @@ class Writer:
         except TesseraError as refusal:
             job.outcome = refusal
         except Exception as error:
-            log.exception("verb %s failed", getattr(job.verb, "__name__", job.verb))
+            log.exception("verb %s failed", name_of(job.verb))
             job.outcome = TesseraError(f"the verb failed: {type(error).__name__}")
         finally:
             self._overdue_max = None
@@ -125,8 +123,8 @@ class Writer:
         """Halve the work of the next attempt. Raises `invalid_request` if it cannot be divided."""
         if self._settled and self._overdue_max != 1:
             self._overdue_max = (self._overdue_max or DUE_PER_SETTLE_MAX) // 2
-        elif (claim := _divisible_claim(job)) is not None:
-            job.args = (*job.args[:-1], replace(claim, limit=claim.limit // 2))
+        elif (smaller := self._smaller_request(job)) is not None:
+            job.args = (*job.args[:-1], smaller)
         else:
             raise guards.request_too_large(error) from error
 
@@ -135,10 +133,10 @@ class Writer:
         self._decided, self._settled = [], False
         self._gathered.clear()
         self._reads = Reads(self._database, [job.args for job in jobs])
-        self._reads.may_page = not any(map(_divisible_claim, jobs))
+        self._reads.may_page = not any(map(self._smaller_request, jobs))
         settled = [job.settled for job in jobs]
         try:
-            self._reads.prefetch([*prefetch.of_jobs(self._database, jobs), *again])
+            self._reads.prefetch([*self._database.hints.reads_of_jobs(self._database, jobs), *again])
             self._decide(jobs)
             self._commit()
         except BaseException:
@@ -302,8 +300,7 @@ class Writer:
             raise Unavailable(says, definite=False, inside=gone.inside) from gone
         return answer.rows[1] == [[0]]
 
-
-def _divisible_claim(job: Job) -> ClaimBatch | None:
-    """Return the job's request if it claims several tasks, and so may return fewer."""
-    ask = job.args[-1] if job.args else None
-    return ask if isinstance(ask, ClaimBatch) and ask.limit > 1 else None
+    def _smaller_request(self, job: Job) -> Any:
+        """Return a version of the job's request that asks for less data, or None if there is none."""
+        shrink = self._database.hints.shrink.get(type(job.args[-1])) if job.args else None
+        return None if shrink is None else shrink(job.args[-1])

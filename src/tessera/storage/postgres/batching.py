@@ -8,37 +8,13 @@ from collections.abc import Sequence
 from operator import attrgetter
 from typing import Any
 
-from tessera.core.canonical_json import json_text
 from tessera.core.limits import REMEMBERED_ROWS_MAX, ROWS_SENT_AHEAD
-from tessera.limits.rows import GroupedRow
-from tessera.queue.rows import BriefRow, Descendant, NamedTask, ReadyRow, TaskRow
+from tessera.storage.hints import Read
 from tessera.storage.postgres.array_parameters import arrays_of
 from tessera.storage.postgres.connection import Prepared
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.missing_locks import LockKey, MissingLocks
 from tessera.storage.postgres.statements import Asked, Link
-
-TASKS = (
-    TaskRow,
-    ReadyRow,
-    GroupedRow,
-    NamedTask,
-    Descendant,
-)  # rows that a verb may decide by only once they are locked
-# Statements that lock what they answer with, and pass over what others have locked.
-SKIPPING = frozenset(
-    {
-        "next_ready",
-        "next_ready_in_lanes",
-        "next_grouped",
-        "first_in_groups",
-        "lapsed_in_queue",
-        "due_in_queue",
-        "expired_in_queue",
-    }
-)
-# Statements that say whether these have passed over anything.
-PASSED_OVER = frozenset({"passed_over", "passed_over_in_lanes", "groups_passed_over"})
 
 
 class Batching:
@@ -55,7 +31,7 @@ class Batching:
         self.locked: set[int] = set()  # tasks, by serial
         self.locks: set[LockKey] = set()  # what else: by statement and parameters
         self.missing = MissingLocks(stop_early=True)  # of the current run
-        self.seen: dict[tuple[str, tuple[object, ...]], list[Any]] = {}  # since the last write
+        self.seen: dict[Read, list[Any]] = {}  # since the last write
         self.memory: dict[str, dict[tuple[object, ...], Any]] = {}
 
     def prepared(self, name: str) -> Prepared:
@@ -117,33 +93,25 @@ class Batching:
 
     def _rows(self, statement: Prepared, params: dict[str, object]) -> list[Any]:
         """What a statement answers with; the same as before, until something is written or locked."""
-        key = statement.name, statement.bind(params)
+        hints = self.database.hints
+        key = Read(statement.name, statement.bind(params))
         rows = self.seen.get(key)
         if rows is None:
             self._require_lock(statement, params)
-            asked = self.ask(statement, key[1])
+            asked = self.ask(statement, key.values)
             self.flush()
             rows = asked.rows
-            self.see(statement, key, rows)
-            self.passed_over = self.passed_over or (statement.name in PASSED_OVER and rows[0].value > 0)
-        if rows and statement.row in TASKS:
+            self.see(key, rows)
+            self.passed_over = self.passed_over or (statement.name in hints.skip_checks and rows[0].value > 0)
+        if rows and isinstance(rows[0], hints.locked_rows):
             self._check(statement.name, rows)
         return rows
 
-    def see(self, statement: Prepared, key: tuple[str, tuple[object, ...]], rows: list[Any]) -> None:
-        """Keep what a statement has answered, until something is written or locked: also as the answer to the
-        question for the briefs that came with it.
-        """
-        self.seen[key] = rows
-        if not rows or statement.row not in (ReadyRow, GroupedRow):
-            return
-        serials = [row.serial for row in rows]
-        briefs = [BriefRow(row.serial, row.sha256, row.brief, row.traceparent) for row in rows if row.sha256]
-        if len(rows) == 1:
-            asked, params = self.prepared("brief_of"), dict[str, object](serial=serials[0])
-        else:
-            asked, params = self.prepared("briefs_of"), dict[str, object](serials=json_text(serials))
-        self.seen[asked.name, asked.bind(params)] = briefs
+    def see(self, read: Read, rows: list[Any]) -> None:
+        """Cache the rows of a read, and of the reads that they imply, until the next write or lock."""
+        self.seen[read] = rows
+        if rows and (implied := self.database.hints.implied_reads.get(type(rows[0]))) is not None:
+            self.seen.update(implied(rows))
 
     def _remembered(self, statement: Prepared, params: dict[str, object]) -> Any:
         rows = self.memory.setdefault(statement.name, {})
@@ -175,13 +143,17 @@ class Batching:
 
     def _check(self, name: str, rows: Sequence[Any]) -> None:
         """A verb may go on only with tasks that are locked, and not before the last change of any of them."""
-        if name in SKIPPING:
+        if name in self.database.hints.skip_locked:
             self.locked.update(row.serial for row in rows)
         unlocked = [row.serial for row in rows if row.serial not in self.locked]
-        changed = max((row.updated_at for row in rows if isinstance(row, TaskRow)), default=0)
+        changed = max(getattr(row, "updated_at", 0) for row in rows)
         if unlocked or changed > self.now:
             self.missing.add_tasks(unlocked, changed if changed > self.now else 0)
 
-    def recall(self, name: str, params: dict[str, object]) -> Any:
+    def read(self, name: str, /, **params: object) -> Read:
+        """Build a `Read` from named parameters."""
+        return Read(name, self.prepared(name).bind(params))
+
+    def recall(self, name: str, /, **params: object) -> Any:
         """What is remembered of a statement, or None."""
         return self.memory.get(name, {}).get(self.prepared(name).bind(params))

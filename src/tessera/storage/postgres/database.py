@@ -11,14 +11,14 @@ import psycopg
 
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Unavailable
-from tessera.storage import catalogue
+from tessera.storage import catalogue, hints
 from tessera.storage.catalogue import Statement
 from tessera.storage.engine_metrics import EngineMetrics
 from tessera.storage.port import News
-from tessera.storage.postgres.clock import Clock
 from tessera.storage.postgres.connection import ENGINE, LENT, Connection, Dsn, Prepared, connect
 from tessera.storage.postgres.durability import Disk
 from tessera.storage.postgres.rows import Session
+from tessera.storage.remote_clock import Clock
 
 
 @cache
@@ -52,6 +52,7 @@ class Database:
         self.dsn = dsn
         self.runtime = runtime
         self.clock = Clock(runtime)
+        self.hints = hints.load("POSTGRES")
         statements = _statements()
         self.prepared = {name: Prepared(one) for name, one in {**statements, **ENGINE}.items()}
         self.forgets: dict[str, list[str]] = {}  # statement -> what is remembered until it has run

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from tessera.storage.pending import PendingTransaction
-
-if TYPE_CHECKING:
-    from tessera.storage.postgres.writer import Writer
+from tessera.storage.pending import Pending, PendingTransaction
+from tessera.storage.postgres.batching import Batching
 
 
 class PostgresTransaction(PendingTransaction):
@@ -20,8 +18,8 @@ class PostgresTransaction(PendingTransaction):
 
     now: int
 
-    def __init__(self, writer: Writer) -> None:
-        super().__init__(writer.gathered)
+    def __init__(self, writer: Batching, gathered: Pending) -> None:
+        super().__init__(gathered)
         self._writer = writer
         self.renew(0)
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 import logging
 import threading
 from collections import deque
-from collections.abc import Callable
 
 import psycopg
 
@@ -26,17 +25,15 @@ from tessera.core.limits import (
     POOL_THREADS_MAX,
     SECOND_US,
 )
-from tessera.queue.models import Empty
 from tessera.storage.port import LostRace
 from tessera.storage.postgres.connection import Lost, UnknownOutcome, refusal_of
 from tessera.storage.postgres.database import Database
-from tessera.storage.postgres.row_locks import CLAIMING, HOLDING, name_of
 from tessera.storage.postgres.writer import Writer
-from tessera.storage.verb_jobs import AGAIN, Job
+from tessera.storage.remote_engine import Deliver
+from tessera.storage.verb_jobs import AGAIN, Job, name_of
 
 log = logging.getLogger("tessera.storage")
 
-Answered = Callable[[list[Job]], None]
 _PAUSE_SECONDS = 0.1  # before a lost connection is made anew
 _FULL_SECONDS = 1  # before a thread is started again that got no connection
 
@@ -44,30 +41,27 @@ _FULL_SECONDS = 1  # before a thread is started again that got no connection
 class WorkerPools:
     """Every pool of one engine."""
 
-    def __init__(self, database: Database, answered: Answered) -> None:
-        self._holding = WorkerPool(database, "holding", answered)
-        self._claiming = WorkerPool(database, "claiming", answered)
-        self._other = WorkerPool(database, "other", answered)
+    def __init__(self, database: Database, deliver: Deliver) -> None:
+        self._routes = database.hints.pools
+        self._pools = {name: WorkerPool(database, name, deliver) for name in ("holding", "claiming", "other")}
 
     def add(self, job: Job) -> None:
         """Hand a verb to its pool."""
-        name = name_of(job)
-        pool = self._holding if name in HOLDING else self._claiming if name in CLAIMING else self._other
-        pool.add(job)
+        self._pools[self._routes.get(name_of(job.verb), "other")].add(job)
 
     def close(self) -> None:
         """Run and answer what was asked before, then let go of all connections."""
-        for pool in (self._holding, self._claiming, self._other):
+        for pool in self._pools.values():
             pool.close()
 
 
 class WorkerPool:
     """A line of verbs, and the threads that run them."""
 
-    def __init__(self, database: Database, name: str, answered: Answered) -> None:
+    def __init__(self, database: Database, name: str, deliver: Deliver) -> None:
         self._database = database
         self._name = name
-        self._answered = answered
+        self._deliver = deliver
         self._line: deque[Job] = deque()
         lock = threading.Lock()
         self._changed = threading.Condition(lock)  # for threads that have nothing to do
@@ -140,7 +134,7 @@ class WorkerPool:
         self._carry_out(runner, jobs)
         held_up = runner.held_up(jobs)
         if not held_up or not self._looks_again.acquire(blocking=False):
-            self._answered(jobs)
+            self._deliver(jobs)
             return
         try:
             self._answer_but(held_up, jobs)
@@ -165,7 +159,7 @@ class WorkerPool:
 
     def _answer_but(self, later: list[Job], jobs: list[Job]) -> None:
         if now := [job for job in jobs if job not in later]:
-            self._answered(now)
+            self._deliver(now)
 
     def _next(self, runner: Runner) -> list[Job] | None:
         """What stands in line, up to a bound, when it is time to run it; None once all is over. Nothing, if
@@ -228,7 +222,8 @@ class Runner:
 
     def held_up(self, jobs: list[Job]) -> list[Job]:
         """The claims among verbs that were just run that have found nothing, if what is ready is held."""
-        return [job for job in jobs if isinstance(job.outcome, Empty)] if self._writer.passed_over else []
+        empty = self._database.hints.empty_results
+        return [job for job in jobs if isinstance(job.outcome, empty)] if self._writer.passed_over else []
 
     def run(self, jobs: list[Job]) -> None:
         """Their outcomes are durable when this returns."""
@@ -287,7 +282,7 @@ class Runner:
                 first_loss = isinstance(gone, Lost) and losses == 1  # no reason to give up, however late
                 late = runtime.elapsed_us() >= job.until and not first_loss
                 if late or self._database.closing.wait(_PAUSE_SECONDS):
-                    log.warning("verb %s: %s", name_of(job), job.outcome)
+                    log.warning("verb %s: %s", name_of(job.verb), job.outcome)
                     return
             except TesseraError as refusal:
                 job.outcome = refusal
@@ -295,5 +290,5 @@ class Runner:
             except Exception as error:
                 job.outcome = refusal_of(error)
                 level = logging.ERROR if type(job.outcome) is TesseraError else logging.WARNING
-                log.log(level, "verb %s failed", name_of(job), exc_info=error)
+                log.log(level, "verb %s failed", name_of(job.verb), exc_info=error)
                 return

@@ -23,6 +23,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
 from tessera.core.limits import IDLE_VERB_SECONDS_MAX, RELOCKS_MAX, SECOND_US, SETTLES_PER_TURN_MAX
 from tessera.core.states import STATES
+from tessera.storage.hints import Locks, Read
 from tessera.storage.pending import Pending
 from tessera.storage.port import LostRace, Overdue
 from tessera.storage.postgres.array_parameters import arrays_of
@@ -32,12 +33,10 @@ from tessera.storage.postgres.connection import Lost, conflict_of, is_lost
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.missing_locks import MissingLocks
 from tessera.storage.postgres.notifications import encoded
-from tessera.storage.postgres.prefetch import Read, reads_ahead
-from tessera.storage.postgres.row_locks import Named
 from tessera.storage.postgres.rows import Opening
 from tessera.storage.postgres.statements import Asked, Link
 from tessera.storage.postgres.transaction import PostgresTransaction
-from tessera.storage.verb_jobs import AGAIN, Backlog, Job, run_grouped
+from tessera.storage.verb_jobs import AGAIN, Backlog, Job, name_of, run_grouped
 
 log = logging.getLogger("tessera.storage")
 
@@ -53,7 +52,7 @@ class Writer(Batching):
         self._number = 0  # of the last transaction that left a mark
         self._generation = -1
         self._opening = Opening(0, 0, 0, 0)  # of the open transaction
-        self._transaction = PostgresTransaction(self)
+        self._transaction = PostgresTransaction(self, self.gathered)
 
     def run(self, jobs: list[Job]) -> None:
         """Run verbs in one transaction; their outcomes are there, and durable, when this returns. Raises
@@ -120,17 +119,20 @@ class Writer(Batching):
         """Open a transaction, lock the tasks that its verbs name, read the clock: one round trip."""
         self.connect()
         self.ask(self.prepared("begin"))
-        named = Named(jobs)
+        hints, locks = self.database.hints, Locks()
+        for job in jobs:
+            for add_locks in hints.locks if job.args else ():
+                add_locks(locks, name_of(job.verb), job.args[-1])
         locking = []
-        if named.requeues:
+        if locks.requeues:
             self._ask("lock_requeues")
-        if named.claim_keys:
-            self._ask("lock_claim_keys", keys=json_text(sorted(named.claim_keys)))
-        if named.families:
-            locking.append(self._ask("lock_families", task_ids=json_text(sorted(named.families))))
-        if named.tasks:
-            locking.append(self._lock_tasks(sorted(named.tasks), named.ending, []))
-        self._read_clock(locking, reads=list(reads_ahead(jobs, self.recall)))
+        if locks.claim_keys:
+            self._ask("lock_claim_keys", keys=json_text(sorted(locks.claim_keys)))
+        if locks.families:
+            locking.append(self._ask("lock_families", task_ids=json_text(sorted(locks.families))))
+        if locks.tasks:
+            locking.append(self._lock_tasks(sorted(locks.tasks), locks.ending, []))
+        self._read_clock(locking, reads=list(hints.reads_of_jobs(self, jobs)))
 
     def _patience(self, jobs: list[Job]) -> float:
         """For how many seconds the first of some verbs still waits for a database that does not answer."""
@@ -160,10 +162,10 @@ class Writer(Batching):
     def _read_clock(self, locking: Sequence[Asked], not_before: int = 0, reads: Sequence[Read] = ()) -> None:
         """Read the clock once the locks are held, and with it what verbs are about to read."""
         asked = self._ask("opening", scripted=self.database.clock.scripted())
-        read = [self._ask(name, **params) for name, params in reads]
+        prefetched = [(read, self.ask(self.prepared(read.name), read.values)) for read in reads]
         self.flush()
-        for (_, params), one in zip(reads, read, strict=True):
-            self.see(one.statement, (one.statement.name, one.statement.bind(params)), one.rows)
+        for read, result in prefetched:
+            self.see(read, result.rows)
         for one in locking:
             self.locked.update(row.value for row in one.rows)
         self._opening = opening = asked.only()

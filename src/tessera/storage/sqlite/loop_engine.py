@@ -35,10 +35,10 @@ from tessera.core.errors import Unavailable
 from tessera.core.limits import BATCH_VERBS_MAX, BUSY_SECONDS_MAX, CLAIMS_PER_TURN_MAX, READERS_MAX, SECOND_US
 from tessera.storage.forks import USED_BY_PARENT, bar, watch
 from tessera.storage.port import News, Verb
-from tessera.storage.run_alone import run_alone
 from tessera.storage.sqlite.checkpoints import Checkpointer
 from tessera.storage.sqlite.connection import Busy
 from tessera.storage.sqlite.readers import Readers
+from tessera.storage.sqlite.run_alone import run_alone
 from tessera.storage.sqlite.writer import Writer
 from tessera.storage.verb_jobs import AGAIN, Job, answer, resolve
 

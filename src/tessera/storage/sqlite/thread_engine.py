@@ -13,9 +13,9 @@ from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import FILES_LOOK_SECONDS, LOOK_SECONDS_MAX, READERS_MAX, SECOND_US
 from tessera.storage.forks import USED_BY_PARENT, abandon, bar, watch
 from tessera.storage.port import Answer, Verb
-from tessera.storage.run_alone import run_alone
 from tessera.storage.sqlite.group_commit import GroupCommit, Place
 from tessera.storage.sqlite.readers import Reader, Readers
+from tessera.storage.sqlite.run_alone import run_alone
 from tessera.storage.sqlite.writer import Writer
 from tessera.storage.store_files import StoreFiles, told
 from tessera.storage.verb_jobs import AGAIN, Job

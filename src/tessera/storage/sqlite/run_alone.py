@@ -9,7 +9,7 @@ from tessera.storage.port import LostRace
 from tessera.storage.sqlite.connection import refusal_of
 from tessera.storage.sqlite.migrate import upgraded
 from tessera.storage.sqlite.writer import Writer
-from tessera.storage.verb_jobs import AGAIN, Job
+from tessera.storage.verb_jobs import AGAIN, Job, name_of
 
 log = logger("tessera.storage")
 
@@ -40,7 +40,7 @@ def run_alone(writer: Writer, job: Job) -> None:
         except Exception as error:
             writer.rollback()
             job.outcome = upgraded(writer.connection) or refusal_of(error)
-            name = getattr(job.verb, "__name__", job.verb)
+            name = name_of(job.verb)
             if type(job.outcome) is TesseraError:
                 log.exception("verb %s failed", name)
             else:  # of a kind that may hit every verb for a while: a disk that is full is not to be filled

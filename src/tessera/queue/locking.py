@@ -1,0 +1,56 @@
+"""Concurrency control for task operations: row locks on PostgreSQL, optimistic checks on D1."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tessera.queue.models import Empty
+from tessera.queue.rows import Descendant, NamedTask, ResultRow, TaskRow
+from tessera.storage.hints import Hints, Locks
+
+_CLAIMS = ("claim", "claim_batch")
+_SUBMITS = ("submit", "submit_batch")
+# Claims and lease holders get separate threads, so that a burst of claims cannot make a lease expire.
+_POOLS = dict.fromkeys(_CLAIMS, "claiming") | dict.fromkeys(("heartbeat", *_SUBMITS), "holding")
+_CANDIDATES = frozenset({"next_ready", "next_ready_in_lanes", "next_grouped", "first_in_groups"})
+_SKIP_CHECKS = frozenset({"passed_over", "passed_over_in_lanes", "groups_passed_over"})
+
+
+def _add_locks(locks: Locks, operation: str, request: Any) -> None:
+    """Add the locks for the tasks that a request names."""
+    if operation in _CLAIMS and isinstance(key := getattr(request, "idempotency_key", None), str):
+        locks.claim_keys.add(key)
+    if operation in ("requeue", "requeue_tasks"):  # these also lock relatives that the request does not name
+        locks.requeues = True
+    parts = [request, *getattr(request, "submits", ()), *getattr(request, "tasks", ())]
+    ids = {part.task_id for part in parts if isinstance(getattr(part, "task_id", None), str)}
+    ids.update(getattr(request, "task_ids", ()))
+    if operation in ("cancel", "cancel_tasks"):
+        locks.families |= ids
+    elif operation in _SUBMITS:
+        locks.ending |= ids
+    locks.tasks |= ids
+    for part in parts:
+        locks.tasks.update(getattr(part, "depends_on", ()))
+
+
+POSTGRES = Hints(
+    pools=_POOLS | dict.fromkeys(("release", "park", "split"), "holding"),
+    locks=(_add_locks,),
+    locked_rows=(TaskRow, NamedTask, Descendant),
+    skip_locked=_CANDIDATES | {"lapsed_in_queue", "due_in_queue", "expired_in_queue"},
+    skip_checks=_SKIP_CHECKS,
+    empty_results=(Empty,),
+)
+D1 = Hints(
+    pools=_POOLS,
+    # Results never change, and a task's `revision` increases with every change except a lease extension.
+    version_columns={
+        TaskRow: ("serial", "revision", "expires_at"),
+        ResultRow: ("result",),
+        NamedTask: ("serial", "state"),
+        Descendant: ("serial", "state", "fencing_token", "dependents"),
+    },
+    # `save_task` checks candidates when it writes them. The other results only had to be true when read.
+    may_change=_CANDIDATES | _SKIP_CHECKS | {"earliest_due", "slot_clock", "next_groups", "held_in_lanes"},
+)

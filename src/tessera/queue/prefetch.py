@@ -1,0 +1,201 @@
+"""Predicts the reads of queue operations from their requests, so that they share one round trip.
+
+Why: docs/decisions/d1.md#what-a-verb-will-read-is-guessed
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from tessera.access import grants
+from tessera.core.canonical_json import json_text
+from tessera.core.errors import TesseraError
+from tessera.core.names import EFFECT_RANK
+from tessera.limits.rows import GroupedRow
+from tessera.queue import removed_tasks, similar_claims
+from tessera.queue.models import Claim, ClaimBatch, Submit, SubmitBatch, TaskBatch, TaskSpec
+from tessera.queue.rows import BriefRow, QueueRow, ReadyRow
+from tessera.storage.hints import Calls, ColumnOf, Hints, Planner, Read
+
+# By operation, the statements that it runs for its task and the task columns that are their parameters.
+# A column in brackets is passed as a JSON array.
+_BASICS: Final = (("brief_of", "serial"), ("id_of", "parent"))
+_JOBS: Final = ("jobs_running", "[serial]")
+_TASK_READS: Final[Mapping[str, Sequence[tuple[str, str]]]] = {
+    "heartbeat": _BASICS,
+    "task": (*_BASICS, ("dependency_ids", "serial"), ("child_ids", "serial")),
+    "results": (("results_of", "serial"),),
+    "park": (*_BASICS, _JOBS),
+    "release": (*_BASICS, _JOBS),
+    "split": (
+        ("traceparent_of", "task_id"),
+        ("unfinished_under_root", "serial"),
+        ("lane_of", "queue kind effect"),
+    ),
+    "resume": (*_BASICS, ("schema_of_park", "serial parks"), ("question_of_park", "serial parks")),
+    "cancel": (*_BASICS, ("unfinished_under", "serial"), ("awaiting", "[serial]"), _JOBS),
+}
+
+
+def _postgres_reads(planner: Planner, operation: str, calls: Calls) -> Iterator[Read]:
+    _, request = calls[0]
+    if isinstance(request, Submit | SubmitBatch):
+        yield from _submit_reads(planner, calls)
+    elif isinstance(request, Claim):
+        yield from _postgres_claim_reads(planner, calls)
+    elif isinstance(getattr(request, "task_id", None), str):
+        yield Read("task_named", (request.task_id,))
+
+
+def _d1_reads(planner: Planner, operation: str, calls: Calls) -> Iterator[Read]:
+    _, first = calls[0]
+    if isinstance(first, Submit | SubmitBatch):
+        tasks, *key_reads = _submit_reads(planner, calls)
+        yield from (*key_reads, tasks, Read("queue_numbered", (ColumnOf(tasks, "queue"),)))
+        if key_reads:
+            yield Read("removal_has_begun", ())
+        if tasks.name == "task_named":
+            waiters = Read("awaiting", (ColumnOf(tasks, "serial", as_list=True),))
+            yield from (waiters, Read("task_numbered", (ColumnOf(waiters, "serial"),)))
+    elif isinstance(first, Claim):
+        yield from _d1_claim_reads(planner, calls)
+    else:
+        for _, request in calls:
+            if isinstance(request, TaskSpec | TaskBatch):
+                yield from _enqueue_reads(request.tasks if isinstance(request, TaskBatch) else [request])
+            else:
+                yield from _named_reads(operation, request)
+
+
+def _named_reads(operation: str, request: object) -> Iterator[Read]:
+    """Yield the reads for the queue and the task that a request names."""
+    if isinstance(queue := getattr(request, "queue", None), str):
+        yield Read("queue_named", (queue,))
+    if isinstance(task_id := getattr(request, "task_id", None), str):
+        task = Read("task_named", (task_id,))
+        for name, columns in (("queue_numbered", "queue"), *_TASK_READS.get(operation, ())):
+            values = (ColumnOf(task, column.strip("[]"), column[0] == "[") for column in columns.split())
+            yield from (task, Read(name, tuple(values)))
+
+
+def _enqueue_reads(specs: Sequence[TaskSpec]) -> Iterator[Read]:
+    """Yield the reads for the queues and lanes of new tasks, and for the task ids that they mention."""
+    for name, kind, effect in {(spec.queue, spec.kind, spec.effect_class) for spec in specs}:
+        queue = Read("queue_named", (name,))
+        yield from (queue, Read("lane_of", (ColumnOf(queue, "queue"), kind, EFFECT_RANK[effect])))
+    if ids := {id_ for spec in specs for id_ in (spec.task_id, *spec.depends_on) if id_ is not None}:
+        yield from (Read("tasks_named", (json_text(sorted(ids)),)), Read("removal_has_begun", ()))
+
+
+def _submit_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
+    """Yield the read for the submitted tasks, then the reads for their idempotency keys."""
+    submits: list[Submit] = [
+        submit for _, request in calls for submit in getattr(request, "submits", [request])
+    ]
+    keys = [submit.idempotency_key for submit in submits if submit.idempotency_key is not None]
+    if len(submits) == 1:
+        yield Read("task_named", (submits[0].task_id,))
+    else:
+        yield Read("each_task_named", (json_text([submit.task_id for submit in submits]),))
+    if len(keys) == 1:
+        yield Read("result_keyed", (keys[0],))
+    elif keys:
+        yield Read("results_keyed", (json_text(keys),))
+    if keys and (begun := planner.recall("removal_has_begun")) is not None and begun.value:
+        yield Read("removed_tasks_keyed", (removed_tasks.asked_for(keys),))
+
+
+def _claim_filter(calls: Calls) -> tuple[str | None, str | None, int] | None:
+    """Return the first claim's kinds and effect classes, and the total limit of all claims like it.
+
+    Returns None if the claim will be rejected.
+    """
+    try:
+        kinds, effects = (
+            None if names is None else json_text(names) for names in grants.may_claim(*calls[0])
+        )
+    except TesseraError:
+        return None
+    signature = similar_claims.looks(*calls[0])
+    similar = (request for caller, request in calls if similar_claims.looks(caller, request) == signature)
+    return kinds, effects, sum(map(similar_claims.limit, similar))
+
+
+def _postgres_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
+    """Yield the reads for a claim's candidate tasks, if an earlier operation has cached the queue."""
+    queue: QueueRow | None = planner.recall("queue_named", name=calls[0][1].queue)
+    if queue is None:
+        return
+    yield Read("earliest_due", (queue.queue,))
+    if queue.paused or (claim_filter := _claim_filter(calls)) is None:
+        return
+    kinds, effects, limit = claim_filter
+    if kinds is None and effects is None and not queue.limited:
+        yield planner.read("next_ready", queue=queue.queue, limit=limit)
+    elif (lanes := planner.recall("lanes_matching", queue=queue.queue, kinds=kinds, effects=effects)) is None:
+        return
+    elif not queue.limited:
+        yield planner.read("next_ready_in_lanes", lanes=lanes.value, limit=limit)
+    elif queue.limited == 1 and limit == 1:
+        yield planner.read("next_grouped", queue=queue.queue, lanes=lanes.value)
+
+
+def _d1_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
+    """Yield the reads for the claimed queues and, for cached queues, their candidate tasks."""
+    queues: dict[str, QueueRow] = {}
+    for caller, request in calls:
+        names = [name for name in dict.fromkeys((request.queue, *(request.queues or ()))) if name is not None]
+        for name in names:
+            yield Read("queue_named", (name,))
+            if (row := planner.recall("queue_named", name=name)) is not None:
+                queues[name] = row
+        if (key := request.idempotency_key) is not None:
+            numbers = json_text([queues[name].queue for name in names if name in queues])
+            yield planner.read("tasks_claimed_under", claim_key=key, key_id=caller.key_id, queues=numbers)
+    if (claim_filter := _claim_filter(calls)) is None:
+        return
+    kinds, effects, limit = claim_filter
+    for row in queues.values():
+        queue = row.queue
+        yield from (Read("earliest_due", (queue,)), Read("slot_clock", (queue,)))
+        matching = planner.read("lanes_matching", queue=queue, kinds=kinds, effects=effects)
+        lanes = ColumnOf(matching, "value")
+        if row.limited:
+            yield from (matching, Read("limits_of", (queue,)), Read("queue_states", (queue,)))
+            yield planner.read("next_grouped", queue=queue, lanes=lanes)
+            continue
+        if kinds is None and effects is None:
+            candidates = planner.read("next_ready", queue=queue, limit=limit)
+        else:
+            yield matching
+            candidates = planner.read("next_ready_in_lanes", lanes=lanes, limit=limit)
+        yield candidates
+        if limit == 1:
+            for name in ("children_of", "dependencies_of", "inputs_of"):
+                yield Read(name, (ColumnOf(candidates, "serial"),))
+            yield Read("id_of", (ColumnOf(candidates, "parent"),))
+
+
+def _briefs(rows: list[Any]) -> Iterator[tuple[Read, list[BriefRow]]]:
+    """Yield the brief reads that candidate rows already cover, unless their briefs were too large to send."""
+    briefs = [BriefRow(row.serial, row.sha256, row.brief, row.traceparent) for row in rows if row.sha256]
+    if all(brief.brief is not None for brief in briefs):
+        yield Read("briefs_of", (json_text([row.serial for row in rows]),)), briefs
+        for brief in briefs:
+            yield Read("brief_of", (brief.serial,)), [brief]
+
+
+def _halved(claim: ClaimBatch) -> ClaimBatch | None:
+    return replace(claim, limit=claim.limit // 2) if claim.limit > 1 else None
+
+
+POSTGRES = Hints(prefetch=(_postgres_reads,), implied_reads={ReadyRow: _briefs, GroupedRow: _briefs})
+D1 = Hints(
+    prefetch=(_d1_reads,),
+    implied_reads={ReadyRow: _briefs},
+    followed_by={"expired_in_queue": ("lapsed_in_queue", "due_in_queue")},
+    shrink={ClaimBatch: _halved},
+)

@@ -1,0 +1,115 @@
+"""The vocabulary in which features tell a remote engine what to lock and prefetch.
+
+On PostgreSQL and D1 every read costs a round trip, so the engine locks and reads as much as it can before an
+operation runs. Only the feature knows which rows a request refers to. It declares them in a `locking.py` or
+`prefetch.py` next to its `statements.sql`, as a `Hints` constant named `POSTGRES` or `D1`. The SQLite engine
+never loads these modules.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import cache
+from importlib import import_module
+from typing import Any, NamedTuple, Protocol
+
+from msgspec import Struct
+from msgspec.structs import astuple
+
+from tessera.core.rows import Row
+from tessera.storage.catalogue import FEATURES, PACKAGE
+from tessera.storage.port import Verb
+from tessera.storage.verb_jobs import Job, grouped, name_of
+
+
+class Read(NamedTuple):
+    """A statement's name and its parameter values, in order."""
+
+    name: str
+    values: tuple[object, ...]
+
+
+class ColumnOf(NamedTuple):
+    """A parameter value taken from the first row of another read in the same round trip (D1 only)."""
+
+    read: Read
+    column: str
+    as_list: bool = False  # wrap the value in a JSON array
+
+
+class Planner(Protocol):
+    """The engine methods that a prefetch function may call. They never contact the database."""
+
+    def read(self, name: str, /, **params: object) -> Read:
+        """Build a `Read` from named parameters."""
+
+    def recall(self, name: str, /, **params: object) -> Any:
+        """Return the cached row of a statement, or None."""
+
+
+class Locks(Struct):
+    """The locks that a transaction takes before its operations run."""
+
+    tasks: set[str] = set()
+    ending: set[str] = set()  # the `tasks` that may finish, and so unblock other tasks
+    families: set[str] = set()  # tasks to lock together with their descendants
+    claim_keys: set[str] = set()  # idempotency keys of claims
+    requeues: bool = False  # take the lock that serializes requeues
+
+
+Calls = Sequence[tuple[Any, Any]]  # the (caller, request) pairs of one operation
+
+
+class Hints(Struct, frozen=True):
+    """A feature's declarations for one engine. A wrong prefetch wastes a read but never changes a result."""
+
+    # Functions that predict an operation's reads from its name and calls.
+    prefetch: tuple[Callable[[Planner, str, Calls], Iterable[Read]], ...] = ()
+    # By row type, a function that derives the results of other reads from such rows.
+    implied_reads: Mapping[type[Row], Callable[[list[Any]], Iterable[tuple[Read, list[Any]]]]] = {}
+    # By operation name, the thread pool that runs it: "holding" or "claiming". Default: "other".
+    pools: Mapping[str, str] = {}
+
+    # PostgreSQL: functions that add the locks for an operation's name and request.
+    locks: tuple[Callable[[Locks, str, Any], None], ...] = ()
+    # PostgreSQL: row types that may be used only while the task with their `serial` is locked.
+    locked_rows: tuple[type[Row], ...] = ()
+    # PostgreSQL: statements that lock the tasks they return and skip tasks locked by other transactions.
+    skip_locked: frozenset[str] = frozenset()
+    # PostgreSQL: statements that return a positive value if a claim skipped locked tasks.
+    skip_checks: frozenset[str] = frozenset()
+    # PostgreSQL: result types that mean "nothing found". The operation is retried if it skipped locked tasks.
+    empty_results: tuple[type, ...] = ()
+
+    # D1: by row type, the columns that suffice to detect a change. Default: all integer and text columns.
+    version_columns: Mapping[type[Row], tuple[str, ...]] = {}
+    # D1: statements whose results need not be unchanged at commit.
+    may_change: frozenset[str] = frozenset()
+    # D1: by statement, the statements that usually follow it with the same parameters.
+    followed_by: Mapping[str, tuple[str, ...]] = {}
+    # D1: by request type, a function that returns a request for less data, or None if there is none.
+    shrink: Mapping[type, Callable[[Any], Any]] = {}
+
+    def reads_of(self, planner: Planner, operation: Verb, args: Iterable[tuple[Any, ...]]) -> Iterator[Read]:
+        """Yield the predicted reads of one operation, given the arguments of each call."""
+        if calls := [call for call in args if len(call) == 2]:
+            for predict in self.prefetch:
+                yield from predict(planner, name_of(operation), calls)
+
+    def reads_of_jobs(self, planner: Planner, jobs: list[Job]) -> Iterator[Read]:
+        """Yield the predicted reads of all jobs in a transaction."""
+        for _, group in grouped(jobs):
+            yield from self.reads_of(planner, group[0].verb, (job.args for job in group))
+
+
+@cache
+def load(engine: str) -> Hints:
+    """Merge the hints of all features for an engine, "POSTGRES" or "D1"."""
+    merged = astuple(Hints())
+    for feature in FEATURES:
+        for module in ("locking", "prefetch"):
+            if (PACKAGE / feature / f"{module}.py").exists():
+                declared = getattr(import_module(f"tessera.{feature}.{module}"), engine, Hints())
+                pairs = zip(merged, astuple(declared), strict=True)
+                merged = tuple(old + new if isinstance(old, tuple) else old | new for old, new in pairs)
+    return Hints(*merged)

@@ -1,0 +1,141 @@
+"""The thread and event-loop engines shared by the remote databases, PostgreSQL and D1."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
+from typing import Any, Protocol
+
+from tessera.core.errors import Unavailable
+from tessera.core.limits import READERS_MAX
+from tessera.storage.engine_metrics import EngineMetrics
+from tessera.storage.forks import USED_BY_PARENT, keep, watch
+from tessera.storage.port import Answer, News, Verb
+from tessera.storage.verb_jobs import Job, answer, resolve
+
+Deliver = Callable[[list[Job]], None]  # passes the outcomes of finished jobs to their callers
+
+
+class Backend(Protocol):
+    """The threads and connections that run operations on one remote database."""
+
+    def add(self, job: Job) -> None:
+        """Queue a job. It is delivered once its outcome is durable."""
+
+    def reader(self, query: Verb, *args: Any) -> Callable[[], Any]:
+        """Return a function that runs a read-only operation. Its timeout, if any, starts now."""
+
+    def listen(self, callback: Callable[[News], None]) -> None:
+        """Call `callback`, from any thread, after commits by this or another process."""
+
+    def drain(self) -> None:
+        """Run and deliver the queued jobs, then stop the writer threads."""
+
+    def close(self) -> None:
+        """Close the remaining threads and connections."""
+
+
+class _BaseEngine:
+    """Closing and fork handling for both engines."""
+
+    def __init__(self, backend: Backend, read_pool: ThreadPoolExecutor | None = None) -> None:
+        self._backend = backend
+        self._read_pool = read_pool
+        self._closing = threading.Lock()
+        self._closed_reason: str | None = None
+        watch(self)
+
+    def close(self) -> None:
+        """Finish the queued operations and disconnect. A second call does nothing."""
+        with self._closing:
+            if self._closed_reason is None:
+                self._closed_reason = "the store is closed"
+                self._backend.drain()
+                if self._read_pool is not None:
+                    self._read_pool.shutdown()
+                self._backend.close()
+
+    def stand_still(self) -> None:
+        """Do nothing: the child never uses the inherited connections."""
+
+    def go_on(self) -> None:
+        """Do nothing: the engine was not paused."""
+
+    def forked(self) -> None:
+        """Disable the engine in the child, without closing the parent's connections."""
+        if self._closed_reason is None:
+            self._closed_reason = USED_BY_PARENT
+            self._closing = threading.Lock()
+            keep(self._backend, self._read_pool)
+
+
+class RemoteEngine(_BaseEngine):
+    """An `Engine` for a remote database. Safe to use from any thread."""
+
+    def submit(self, verb: Verb, *args: Any) -> Answer:
+        """Queue an operation and return a future for its result."""
+        self._check_open()
+        future: Future[Any] = Future()
+        self._backend.add(Job(verb, args, partial(resolve, future)))
+        return future
+
+    def read(self, query: Verb, *args: Any) -> Any:
+        """Run a read-only operation in the calling thread."""
+        self._check_open()
+        return self._backend.reader(query, *args)()
+
+    def _check_open(self) -> None:
+        if self._closed_reason is not None:
+            raise Unavailable(self._closed_reason, definite=True)
+
+
+class RemoteLoopEngine(_BaseEngine):
+    """An `EngineOnLoop` for a remote database. Call its methods only from the loop's thread."""
+
+    def __init__(
+        self, backend: Callable[[Deliver], Backend], meter: EngineMetrics, loop: asyncio.AbstractEventLoop
+    ) -> None:
+        self.meter = meter
+        self._loop = loop
+        read_pool = ThreadPoolExecutor(READERS_MAX, thread_name_prefix="tessera-read")
+        super().__init__(backend(self._deliver), read_pool)
+
+    def submit(self, verb: Verb, *args: Any) -> asyncio.Future[Any]:
+        """Queue an operation and return a future for its result."""
+        future: asyncio.Future[Any] = self._loop.create_future()
+        self.call(partial(resolve, future), verb, *args)
+        return future
+
+    def call(self, then: Callable[[Any], None], verb: Verb, *args: Any) -> None:
+        """Queue an operation, and call `then` with its result or error after the commit."""
+        if self._closed_reason is not None:
+            then(Unavailable(self._closed_reason, definite=True))
+        else:
+            self._backend.add(Job(verb, args, then))
+
+    def read(self, query: Verb, *args: Any) -> asyncio.Future[Any]:
+        """Run a read-only operation in a worker thread."""
+        return self.compute(self._backend.reader(query, *args))
+
+    def compute(self, work: Callable[[], Any]) -> asyncio.Future[Any]:
+        """Run a function in a worker thread."""
+        if self._closed_reason is not None:
+            future: asyncio.Future[Any] = self._loop.create_future()
+            future.set_exception(Unavailable(self._closed_reason, definite=True))
+            return future
+        return self._loop.run_in_executor(self._read_pool, work)
+
+    def watch(self, callback: Callable[[News], None]) -> None:
+        """Call `callback` on the loop after each commit, by any process, that changed something."""
+
+        def on_loop(news: News) -> None:
+            if self._closed_reason is None:
+                self._loop.call_soon_threadsafe(callback, news)
+
+        self._backend.listen(on_loop)
+
+    def _deliver(self, jobs: list[Job]) -> None:
+        self._loop.call_soon_threadsafe(answer, jobs)
