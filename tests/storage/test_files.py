@@ -183,7 +183,7 @@ def test_foreign_files_are_refused(tmp_path: Path) -> None:
 
 def test_unknown_urls_are_refused(tmp_path: Path) -> None:
     """A store URL of a kind that this version does not open is refused; a path and sqlite:/// are opened."""
-    with pytest.raises(tessera.TesseraError, match="redis:// names no store"):
+    with pytest.raises(tessera.TesseraError, match="unsupported store URL scheme redis://"):
         tessera.open("redis://somewhere")
     tessera.open(f"sqlite:///{tmp_path}/s.db").close()
 
@@ -193,7 +193,7 @@ def test_unknown_urls_are_refused(tmp_path: Path) -> None:
 @pytest.mark.parametrize("path", [":memory:", "sqlite:///:memory:", "a\0b"])
 def test_what_is_no_file_is_refused(path: str) -> None:
     """A store that no file could hold is refused, rather than kept in memory or made under a strange name."""
-    with pytest.raises(tessera.TesseraError, match="a store is a file on disk") as refusal:
+    with pytest.raises(tessera.TesseraError, match="must be a file on disk") as refusal:
         tessera.open(path)
     assert refusal.value.code == "invalid_request"
 

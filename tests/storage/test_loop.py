@@ -19,10 +19,10 @@ from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import CLAIMS_PER_TURN_MAX
 from tessera.models import Raw
 from tessera.queue import queries
-from tessera.queue.claim import claim
 from tessera.queue.define_queue import define_queue
 from tessera.queue.enqueue import enqueue
 from tessera.queue.models import AskCounts, Claim, DefineQueue, TaskSpec
+from tessera.schedules.claim import claim
 from tessera.storage.port import News
 from tessera.storage.sqlite import wal
 from tessera.storage.sqlite.loop_engine import GATHER_VERBS_MAX, SPLIT_VERBS_MIN, LoopEngine

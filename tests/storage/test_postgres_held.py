@@ -12,8 +12,8 @@ import pytest
 import tessera
 from tessera.access.grants import OWNER
 from tessera.core.clock_and_chance import real_runtime
-from tessera.queue.claim import claim
 from tessera.queue.models import Claim, Empty, Lease
+from tessera.schedules.claim import claim
 from tessera.storage.postgres.connection import ENGINE, SESSION, Dsn, connect
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.engine import PostgresEngine

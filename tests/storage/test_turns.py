@@ -11,9 +11,9 @@ import pytest
 from tessera.access.grants import OWNER
 from tessera.core.errors import NotFound, StaleLease
 from tessera.models import Raw
-from tessera.queue.claim import claim
 from tessera.queue.enqueue import enqueue
 from tessera.queue.models import Claim, Heartbeat, Submit
+from tessera.schedules.claim import claim
 from tessera.storage.sqlite.loop_engine import (
     CLAIMS_BESIDE_HEARTBEATS_MAX,
     SPLIT_VERBS_MIN,
