@@ -9,7 +9,9 @@ from pathlib import Path
 
 HERE = Path(__file__).parent
 FILES = [
-    path for folder in ("cases", "service", "chaos") for path in (HERE.parents[1] / folder).glob("test_*.py")
+    path
+    for name in ("system/cases", "service", "system/chaos")
+    for path in (HERE.parents[1] / name).glob("test_*.py")
 ]
 
 
