@@ -25,9 +25,9 @@ from tessera.core.clock_and_chance import real_runtime
 from tessera.library import Tessera
 from tessera.limits.queue_limits import define_limit
 from tessera.queue import briefs
-from tessera.queue.claim import claim
 from tessera.queue.define_queue import define_queue
 from tessera.queue.models import Claim, DefineLimit, DefineQueue, Lease
+from tessera.schedules.claim import claim
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.storage.sqlite.writer import Job, Writer
 

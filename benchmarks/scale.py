@@ -16,9 +16,9 @@ from pathlib import Path
 from tessera.access.grants import OWNER
 from tessera.core.clock_and_chance import real_runtime
 from tessera.queue import briefs
-from tessera.queue.claim import claim
 from tessera.queue.define_queue import define_queue
 from tessera.queue.models import Claim, DefineQueue
+from tessera.schedules.claim import claim
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.storage.sqlite.writer import Job, Writer
 

@@ -6,8 +6,7 @@ from typing import Any
 
 from conformance.audit import audit
 from conformance.bench import PAST_SHORT, Bench
-from tessera.handover.models import Handover
-from tessera.queue.models import Lease
+from tessera.models import Handover, Lease
 
 
 def passed_on(lease: Lease) -> Handover:

@@ -4,12 +4,11 @@ machine, under miniflare.
 
 from __future__ import annotations
 
-from cloudflare.databases import SECRET, Databases
-
 import tessera
 from conformance.backends.http import HttpBackend
 from conformance.backends.store import StoreBackend
 from tessera.library import Tessera
+from tests.system.cloudflare.databases import SECRET, Databases
 
 
 class D1Backend(StoreBackend):

@@ -7,8 +7,7 @@ import textwrap
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
-from tessera.handover.models import Handover
-from tessera.queue.models import Lease, Outcome
+from tessera.queue.models import Handover, Lease, Outcome
 from tessera.swarm.permissions import TOOL_SERVER
 from tessera.swarm.repository import Worktree
 

@@ -23,8 +23,9 @@ from tessera.storage.d1.database import Database
 from tessera.storage.d1.engine import D1Engine, opened
 from tessera.storage.d1.holding import held
 from tessera.storage.d1.migrate import OWN, statements_of
-from tessera.storage.d1.statements import Asked, Part, Read, prepared, spelled
+from tessera.storage.d1.statements import Asked, Part, prepared, spelled
 from tessera.storage.d1.worker import Answer
+from tessera.storage.hints import Read
 from tessera.storage.sqlite.migrate import migrations
 from tests.system.cloudflare.cutting import CuttingProxy
 from tests.system.cloudflare.databases import SECRET, Databases

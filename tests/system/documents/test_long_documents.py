@@ -16,8 +16,8 @@ from tessera.surface import SURFACE
 @pytest.mark.parametrize(
     ("filling", "last", "reason"),
     [
-        (b"12,", b"1e400", "a number larger than a double can hold"),
-        (b"12,", b"9" * 5_000, "an integer beyond 2^53 - 1: write it as a string"),
+        (b"12,", b"1e400", "number is too large for a double"),
+        (b"12,", b"9" * 5_000, "integer exceeds 2^53 - 1: send it as a string"),
         (b"[],", b"1", "more than 1048576 bytes of canonical JSON"),
         (b'{"a":""},', b"1", "more than 1048576 bytes of canonical JSON"),
     ],

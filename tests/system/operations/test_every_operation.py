@@ -240,7 +240,7 @@ def test_what_nobody_foresaw(stocked: StoreHarness, caplog: pytest.LogCaptureFix
         file.execute("alter table events rename to lost")
         refusal = refused(stocked, "internal", stocked.raw, verb, body(verb))
         file.execute("alter table lost rename to events")
-    assert refusal.detail == "Something unforeseen happened."
+    assert refusal.detail == "An unexpected error occurred."
 
 
 def test_every_code_of_every_verb_is_listed() -> None:

@@ -145,7 +145,7 @@ class Caller:
             await self.ask("heartbeat", task_id=lease.task_id, fencing_token=lease.fencing_token)
 
     async def break_something(self) -> None:
-        with pytest.raises(TesseraError, match="unforeseen"):
+        with pytest.raises(TesseraError, match="unexpected error"):
             await self.engine.submit(breaks)
 
 
