@@ -1,9 +1,9 @@
--- What a verb locks before it reads a row, other than a task's, that it decides by and another one may change. A lock is
--- a statement of its own: the one that follows sees what was committed while it waited. Of several rows, those of one
--- table are locked in the order of their keys.
+-- Locks that an operation takes before it reads a row, other than a task, that another operation may change.
+-- Each lock is a separate statement, so the read that follows sees what was committed during the wait. Rows
+-- of one table are locked in key order.
 
 -- name: job_named
--- A job, whose status another one may end.
+-- Lock a job, because another operation may finish it.
 select j.status from jobs j where j.job_id = :job_id for no key update;
 
 -- name: next_queue

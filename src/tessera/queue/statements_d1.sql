@@ -1,6 +1,6 @@
 -- name: save_task
 -- rows: as arrays
--- Tasks' rows as they shall be, each if nobody has changed it since it was read.
+-- Update tasks, each only if it is unchanged since it was read.
 update tasks set state = :state, due = :due, not_before = :not_before, fencing_token = :fencing_token,
   attempts = :attempts, failures = :failures, parks = :parks, children = :children,
   pending_children = :pending_children, pending_deps = :pending_deps, wait_reason = :wait_reason,
@@ -10,7 +10,8 @@ from given_rows j where tasks.serial = :serial and tasks.revision = :revision - 
 
 -- name: insert_task
 -- rows: as arrays
--- New tasks, ready or waiting, numbered in the order given. Their tokens begin above the store's epoch.
+-- Insert ready or waiting tasks, numbered in the order given. Their fencing tokens start above the store's
+-- epoch.
 insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, parent, depth,
                    dependencies, pending_deps, wait_reason, requeued_from, requirement, cancel_at, uses,
                    fencing_token)
@@ -22,7 +23,7 @@ order by j.key;
 
 -- name: mark_dependencies
 -- rows: as arrays
--- What several new tasks depend on has so many dependents more.
+-- Increase the dependent counts of the new tasks' dependencies.
 update tasks set dependents = dependents + d.times, revision = revision + d.times
 from (select i.value as task_id, count(*) as times from given_rows j cross join json_each(:dependencies) i
       group by i.value) d
@@ -30,26 +31,26 @@ where tasks.task_id = d.task_id;
 
 -- name: insert_lease
 -- rows: as arrays
--- Tasks' leases, from their rows.
+-- Insert leases from task rows.
 insert into leases (serial, queue, fencing_token, worker, key_id, claim_key, claimed_at, expires_at, hard_expires_at)
 select :serial, :queue, :fencing_token, :worker, :key_id, :claim_key, :claimed_at, :expires_at, :hard_expires_at
 from given_rows j;
 
 -- name: end_lease
 -- rows: as arrays
--- Leases that are over, each if nobody has extended it since it was read.
+-- Delete leases, each only if it has not been extended since it was read.
 delete from leases where (serial, fencing_token, expires_at) in (
   select :serial, :fencing_token, :expires_at from given_rows j);
 
 -- name: extend_lease
 -- rows: as arrays
--- Later deadlines for leases that are still the tasks' own.
+-- Extend leases whose fencing tokens still match.
 update leases set expires_at = :expires_at
 from given_rows j where leases.serial = :serial and leases.fencing_token = :fencing_token;
 
 -- name: insert_result
 -- rows: as arrays
--- Outcomes of submits, numbered in the order given, above the store's epoch.
+-- Insert results, numbered in the order given and above the store's epoch.
 insert into results (result, idempotency_key, serial, fencing_token, worker, ok, output, error, sha256, submitted_at,
                      state)
 select 1 + j.key + max(coalesce((select max(result) from results), 0),
@@ -59,7 +60,7 @@ from given_rows j order by j.key;
 
 -- name: append_event
 -- rows: as arrays
--- Lines of the log, at no earlier instant than its last.
+-- Append events, with timestamps no earlier than the last event's.
 insert into events (at, type, queue, task_id, worker, fencing_token, key_id, data)
 select max(:at, coalesce((select at from events order by seq desc limit 1), 0)), :type, :queue, :task_id, :worker,
   :fencing_token, :key_id, :data
@@ -67,7 +68,7 @@ from given_rows j order by j.key;
 
 -- name: next_ready
 -- row: ReadyRow
--- The ready tasks of a queue that go first, each with its brief unless all of them may be too long.
+-- The next ready tasks of a queue. A brief is included unless it could make the result too large.
 select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null as claimed_at,
   null as expires_at, null as hard_expires_at, b.sha256,
   case when octet_length(b.brief) * :limit <= 4194304 then b.brief end as brief, b.traceparent
@@ -77,7 +78,7 @@ order by t.priority desc, t.created_at, t.task_id limit :limit;
 
 -- name: next_ready_in_lanes
 -- row: ReadyRow
--- The same among some lanes: the first of each, then the first of those.
+-- The next ready tasks of the given lanes: the first of each lane, merged in claim order.
 select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null as claimed_at,
   null as expires_at, null as hard_expires_at, b.sha256,
   case when octet_length(b.brief) * :limit <= 4194304 then b.brief end as brief, b.traceparent

@@ -1,1 +1,1 @@
-"""The store: the port that verbs see, the statement catalogue, and the engines behind it."""
+"""The storage layer: the interfaces that operations use, the SQL catalogue, and the database engines."""

@@ -1,17 +1,17 @@
-"""Named statements from .sql files.
+"""Loads named SQL statements from each feature's .sql files.
 
-Each feature's folder has its statements in `statements.sql` and what they answer with in `rows.py`. The
-file is a list of blocks: `-- name: x`, then `-- row: XRow` when it answers with rows, an optional `--
-remembered until: y, z`, one comment sentence, the statement. A remembered statement is answered from memory
-until one of the named statements writes. Parameters are `:name` in the file and positions at run time.
+A feature keeps its statements in `statements.sql` and their row types in `rows.py`. Each block consists of
+`-- name: x`, then `-- row: XRow` if it returns rows, an optional `-- remembered until: y, z`, a comment and
+the statement. The result of a remembered statement is cached until one of the listed statements runs.
+Parameters are written `:name` and bound by position at run time.
 
-The statements are written for SQLite and for every dialect that reads the same words.
-`statements_postgres.sql` replaces a statement by the same name where PostgreSQL's words differ.
-`locks_postgres.sql` says, again by name, what a verb runs just before it reads: a statement that locks the
-rows by which the verb is about to decide. A replacement with the line `-- rows: as arrays` writes any
-number of rows at once: each of its parameters, which are those of the statement that it replaces, is an
-array of that column's values. SQLite writes row by row: a statement with that line that it shares with D1
-begins its tables with `given_rows j cross join`, which SQLite leaves out.
+Statements are written for SQLite and shared with other dialects where possible. `statements_postgres.sql` and
+`statements_d1.sql` override them by name. `locks_postgres.sql` gives, by the same name, a statement that
+locks the rows before an operation reads them.
+
+An override marked `-- rows: as arrays` writes many rows in one statement. It has the same parameters as the
+original, but each is an array of column values. SQLite writes row by row, so when it shares such a statement
+with D1, it drops the leading `given_rows j cross join` from the table list.
 
 Why: docs/decisions/postgres.md#one-catalogue-of-sql
 """
@@ -31,7 +31,7 @@ from msgspec.structs import replace
 from tessera.core.rows import Row
 
 PACKAGE = Path(__file__).parent.parent
-# The folders that use a store.
+# The packages that define SQL statements.
 FEATURES = (
     "access",
     "queue",
@@ -58,44 +58,45 @@ Bind = Callable[[dict[str, object]], tuple[object, ...]]
 
 
 class Dialect(Struct, frozen=True):
-    """How a database wants a statement spelled."""
+    """The rules for translating a statement for one database."""
 
-    name: str | None  # of its replacements and locks, as their files' names end
-    place: str  # of a parameter, before its number
-    words: tuple[tuple[str, str], ...] = ()  # what the files say, and what it says instead
+    name: str | None  # suffix of the dialect's override and lock files
+    place: str  # prefix of a numbered placeholder
+    words: tuple[tuple[str, str], ...] = ()  # (old, new) text substitutions
 
 
 SQLITE = Dialect(None, "?", (("given_rows j cross join ", ""),))
-# SQLite's `cross join … on` keeps the tables in the order of the text. PostgreSQL's `join` does too on a
-# connection that is set so, and its `cross join` knows no `on`.
+# In SQLite, `cross join … on` fixes the join order. PostgreSQL does not accept that syntax, but its
+# connections are configured so that a plain `join` keeps the written order.
 POSTGRES = Dialect("postgres", "$", (("cross join", "join"),))
-# D1 is a SQLite behind JSON. What writes many rows takes them as one array: `given_rows` there.
+# D1 is SQLite behind a JSON API. Multi-row writes receive their rows, `given_rows`, as one JSON array.
 D1 = Dialect("d1", "?", (("given_rows", "json_each(?)"),))
 
 
 class Statement(Struct, frozen=True):
-    """One statement as its file has it; an engine compiles it."""
+    """A parsed SQL statement, ready for an engine to prepare."""
 
     name: str
     text: str
     params: tuple[str, ...]
     bind: Bind
-    row: type[Row] | None  # None: it writes
-    remembered_until: tuple[str, ...]  # the statements that change its answer; none: never remembered
-    as_rows: bool = False  # each parameter is an array: of one column of any number of rows
-    locks: Statement | None = None  # what a verb, but no look, runs first with the same parameters
+    row: type[Row] | None  # None for a write
+    remembered_until: tuple[str, ...]  # statements that invalidate the cached result; empty if not cached
+    as_rows: bool = False  # each parameter is an array of column values
+    locks: Statement | None = None  # run first, with the same parameters, except in read-only operations
 
 
 class Block(Struct, frozen=True):
-    """What a file says of one statement."""
+    """The unparsed text of one statement and the feature that defines it."""
 
     feature: str
     text: str
 
 
 class Statements(Mapping[str, Statement]):
-    """Statements by name. Each is read from its block, and its row's module loaded, when it is first asked
-    for: a command needs ten of hundreds.
+    """A lazy mapping of statements by name.
+
+    A statement is parsed, and its row module imported, on first use. A typical command needs ten of hundreds.
     """
 
     def __init__(
@@ -126,20 +127,23 @@ class Statements(Mapping[str, Statement]):
     def _statement(self, name: str) -> Statement:
         statement = _statement(name, self._blocks[name], self._dialect)
         if statement.as_rows and set(statement.params) != set(_params(self._replaced[name].text)):
-            raise ValueError(f"{name} takes other parameters than what it replaces")
+            raise ValueError(f"{name} must have the same parameters as the statement it overrides")
         if name not in self._locks:
             return statement
         lock = _statement(f"{name}, locked", self._locks[name], self._dialect)
         if unknown := set(lock.params) - set(statement.params):
-            raise ValueError(f"the lock of {name} asks for more than the statement: {sorted(unknown)}")
+            raise ValueError(
+                f"the lock for {name} uses parameters that the statement lacks: {sorted(unknown)}"
+            )
         return replace(statement, locks=lock)
 
 
 def load(
     features: Sequence[str] = FEATURES, dialect: Dialect = SQLITE, package: Path = PACKAGE
 ) -> Mapping[str, Statement]:
-    """Every statement of some features, by name. A name used twice, or a dialect's statement that replaces or
-    locks for nothing, refuses to load.
+    """Return the statements of `features` by name.
+
+    Raises `ValueError` if a name is defined twice, or if an override or lock refers to an unknown statement.
     """
     blocks = ours = _blocks(features, package, "statements")
     locks: dict[str, Block] = {}
@@ -154,12 +158,12 @@ def load(
 
 @cache
 def stores() -> Mapping[str, Statement]:
-    """A store's statements for SQLite, read once by a process however many connections it opens."""
+    """Return the store's SQLite statements, loaded once per process."""
     return load()
 
 
 def _blocks(features: Iterable[str], package: Path, stem: str) -> dict[str, Block]:
-    """The blocks of the files of that name in some features' folders, those that have one."""
+    """Read the blocks of `<stem>.sql` from every feature that has that file."""
     blocks: dict[str, Block] = {}
     for feature in features:
         path = package / feature / f"{stem}.sql"
@@ -174,14 +178,12 @@ def _blocks(features: Iterable[str], package: Path, stem: str) -> dict[str, Bloc
 
 
 def _struct(feature: str, name: str) -> type[Row]:
-    """What a statement answers with: a struct of its feature's rows, of those that all share, or of another
-    feature's.
-    """
+    """Find a row type by name: first in the feature's `rows.py`, then in `core`, then in other features."""
     for folder in (feature, "core", *FEATURES):
         found = getattr(import_module(f"tessera.{folder.replace('/', '.')}.rows"), name, None)
         if isinstance(found, type) and issubclass(found, Row):
             return found
-    raise ValueError(f"no rows.py has {name}, which a statement of {feature} answers with")
+    raise ValueError(f"row type {name}, used by a statement in {feature}, is not defined in any rows.py")
 
 
 def _params(text: str) -> tuple[str, ...]:
@@ -213,7 +215,7 @@ def _statement(name: str, block: Block, dialect: Dialect) -> Statement:
 
 
 def _binder(params: tuple[str, ...]) -> Bind:
-    """From keyword arguments to positions, in C wherever there are two or more."""
+    """Return a function that converts named parameters to a positional tuple."""
     if not params:
         return lambda given: ()
     if len(params) == 1:

@@ -1,7 +1,7 @@
-"""Whether a store's disk still takes what is written to it.
+"""Detects a disk that no longer accepts writes.
 
-SQLite writes to the -shm file as to memory. When a disk has become read-only, such a write ends the process
-by SIGBUS. So the system is asked first, and the refusal says what is wrong.
+SQLite memory-maps the -shm file. If the disk becomes read-only, writing to that mapping kills the process
+with SIGBUS. The engine therefore checks the disk first and reports the cause as an error.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ import apsw
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import DISK_LOOK_SECONDS, SECOND_US
 
-READ_ONLY: Final = "the store's disk has become read-only: the system's log says why; reads go on"
-NO_RIGHT: Final = "the store's files may not be written: look at their permissions and attributes (lsattr)"
-FAILING: Final = "the store's disk reports errors: the system's log says which"
+READ_ONLY: Final = "the store's disk has become read-only: check the system log; reads still work"
+NO_RIGHT: Final = "the store's files are not writable: check their permissions and attributes (lsattr)"
+FAILING: Final = "the store's disk reports I/O errors: check the system log"
 _REASONS: Final = {errno.EROFS: READ_ONLY, errno.EIO: FAILING}
-# A commit that breaks off here may have reached the log, or not.
+# After one of these errors, the commit may or may not have reached the write-ahead log.
 _UNKNOWN: Final = frozenset(
     {
         apsw.SQLITE_IOERR_FSYNC,
@@ -32,10 +32,10 @@ _UNKNOWN: Final = frozenset(
 
 
 class Disk:
-    """What one engine knows of its store's disk."""
+    """A rate-limited check that a store's disk is writable."""
 
     def __init__(self, path: str, index: int, runtime: Runtime) -> None:
-        """`index` is a descriptor of the -shm file."""
+        """Watch the store at `path`. `index` is a file descriptor of its -shm file."""
         self._path = path
         self._index = index
         self._elapsed_us = runtime.elapsed_us
@@ -43,7 +43,7 @@ class Disk:
         self._trouble: str | None = None
 
     def trouble(self) -> str | None:
-        """Why nothing can be written; None if the disk takes it. The system is asked once a millisecond."""
+        """Return the reason why the disk is not writable, or None. Checks at most once per millisecond."""
         now_us = self._elapsed_us()
         if self._asked_us is None or now_us - self._asked_us >= DISK_LOOK_SECONDS * SECOND_US:
             self._trouble, self._asked_us = trouble(self._path, self._index), now_us
@@ -51,9 +51,9 @@ class Disk:
 
 
 def trouble(path: str, index: int) -> str | None:
-    """Why nothing can be written to an open store, whose -shm file has the descriptor `index`."""
+    """Return the reason why an open store is not writable, or None. `index` is its -shm file descriptor."""
     try:
-        os.pwrite(index, b"", 0)  # nothing, which a disk that has stopped refuses all the same
+        os.pwrite(index, b"", 0)  # a failed disk rejects even an empty write
         if os.access(f"{path}-shm", os.W_OK) and os.access(f"{path}-wal", os.W_OK):
             return None
     except OSError as error:
@@ -63,8 +63,10 @@ def trouble(path: str, index: int) -> str | None:
 
 
 def why_not_written(path: str) -> str | None:
-    """Why a store's files cannot be written by this user, or by nobody; None if they can. The file itself is
-    opened only if there is no log, for then nobody has it open, who would lose locks.
+    """Return the reason why this user cannot write a store's files, or None.
+
+    Closing the database file would drop this process's locks on it, so it is opened only if there is no
+    write-ahead log, which means that no connection is open.
     """
     names = [name for name in (f"{path}-wal", f"{path}-shm") if os.path.exists(name)]
     if not all(os.access(name, os.W_OK) for name in (path, *names)):
@@ -77,14 +79,12 @@ def why_not_written(path: str) -> str | None:
 
 
 def told_of(error: apsw.IOError) -> tuple[str, bool]:
-    """What SQLite's error says of the disk, and whether the verb has certainly changed nothing."""
+    """Return a message for a SQLite I/O error, and True if the operation definitely changed nothing."""
     code = getattr(error, "extendedresult", 0)
     if code in (apsw.SQLITE_IOERR_READ, apsw.SQLITE_IOERR_SHORT_READ):
-        return "the store's file could not be read: the system's log says why", True
-    says = "the store's disk does not take what is written: the system's log says why"
+        return "the store's file could not be read: check the system log", True
+    says = "could not write to the store's disk: check the system log"
     limit, _ = resource.getrlimit(resource.RLIMIT_FSIZE)
     if limit != resource.RLIM_INFINITY:
-        says = (
-            f"{says}, unless a file has reached the {limit:,} bytes that this process may write (ulimit -f)"
-        )
+        says = f"{says}, and whether a file has reached the size limit of {limit:,} bytes (ulimit -f)"
     return says, code not in _UNKNOWN

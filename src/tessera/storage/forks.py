@@ -1,10 +1,10 @@
-"""What a fork does to the stores that a process has open.
+"""Makes open stores safe across `fork()`.
 
-SQLite remembers for a whole process what is locked in a file. A child copies that memory without the locks:
-a store that it opened anew would take its parent's locks for its own, and lose its work when the parent
-closes. An engine therefore stands still while its process forks, and in the child its copied connections are
-closed before anything else runs. An engine that cannot stand still leaves them be: then the child may
-not open that file at all.
+SQLite tracks file locks per process. A child inherits that bookkeeping but not the locks. If it reopened the
+store, it would mistake the parent's locks for its own and lose its writes when the parent closes.
+
+Each engine therefore pauses during a fork, and the child closes the inherited connections before anything
+else runs. If an engine cannot pause, the child leaves its connections open and must not open that file.
 
 Why: docs/decisions/sqlite.md#a-fork-waits
 """
@@ -29,38 +29,41 @@ _BARRED = (
 
 
 class Forks(Protocol):
-    """An engine, as a fork meets it."""
+    """The hooks that an engine provides for `fork()`."""
 
     def stand_still(self) -> None:
-        """Before the fork."""
+        """Pause the engine before the fork."""
 
     def go_on(self) -> None:
-        """After it, in the parent."""
+        """Resume the engine in the parent."""
 
     def forked(self) -> None:
-        """After it, in the child."""
+        """Disable the engine in the child."""
 
 
 _open: weakref.WeakSet[Forks] = weakref.WeakSet()
 _still: list[Forks] = []
-_one_at_a_time = threading.Lock()  # two threads that fork at once
-_barred: set[tuple[int, int]] = set()  # files that this process may not open, by identity
+_one_at_a_time = threading.Lock()  # serializes forks from different threads
+_barred: set[tuple[int, int]] = set()  # (device, inode) of the files that this process must not open
 
 
 def watch(engine: Forks) -> None:
-    """From now on tell the engine of forks."""
+    """Register an engine's fork hooks."""
     _open.add(engine)
 
 
 def abandon(connection: apsw.Connection) -> None:
-    """In a child, close a connection that stood still. No checkpoint: the log is its parent's."""
+    """Close an inherited, paused connection in the child, without checkpointing the parent's write-ahead
+    log.
+    """
     connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
     connection.close(True)
 
 
 def bar(path: str, *connections: object) -> None:
-    """In a child, leave connections as they are, for ever: closing one that another thread was using would
-    harm its parent. Nor may the child open that file.
+    """Leak inherited connections in the child, and forbid it to open their file.
+
+    Closing a connection that another thread was using during the fork would harm the parent.
     """
     keep(*connections)
     if (file := identity(path)) is not None:
@@ -68,7 +71,7 @@ def bar(path: str, *connections: object) -> None:
 
 
 def keep(*things: object) -> None:
-    """In a child, let no end of these ever come."""
+    """Keep objects alive for the rest of the process, so that their finalizers never run."""
     import ctypes
 
     for thing in things:
@@ -76,7 +79,7 @@ def keep(*things: object) -> None:
 
 
 def refuse_barred(path: str) -> None:
-    """Refuse to open a file that `bar` has closed to this process."""
+    """Raise `Unavailable` if `bar` has forbidden this process to open the file."""
     if _barred and identity(path) in _barred:
         raise Unavailable(_BARRED, definite=True)
 

@@ -1,8 +1,9 @@
-"""What an act is made of, and who carries it out.
+"""Multi-step operations and their synchronous driver.
 
-An act is a generator. It yields steps and is sent what came of each: a verb's answer, the next bytes of the
-request's body, a computation's result; a step that is refused is thrown into it. So it knows no engine, no
-socket, no clock and no thread, and between two of its steps nobody waits for it.
+A multi-step operation is a generator. It yields steps and receives the result of each: a transaction's
+result, the next chunk of the request body, or a computed value. A step's error is thrown into it. The
+generator does no I/O itself and holds no transaction between steps, so it can run in a thread or on an event
+loop.
 """
 
 from __future__ import annotations
@@ -16,22 +17,23 @@ from tessera.storage.port import Engine, Verb
 
 
 class VerbStep(Struct, frozen=True):
-    """Run a verb in a transaction; its answer is durable."""
+    """A step that runs an operation in a transaction and waits until its result is durable."""
 
     verb: Verb
     ask: Any
 
 
 class ReadStep(Struct, frozen=True):
-    """Run a verb that only reads."""
+    """A step that runs a read-only operation."""
 
     verb: Verb
     ask: Any
 
 
 class Work(Struct, frozen=True):
-    """Compute something that would hold up an event loop; `outside` if it may wait some seconds for somebody
-    outside of this machine.
+    """A step that runs a function that would block an event loop.
+
+    Set `outside` if the function may wait several seconds for a remote service.
     """
 
     compute: Callable[[], Any]
@@ -39,11 +41,11 @@ class Work(Struct, frozen=True):
 
 
 class TakeBytes(Struct, frozen=True):
-    """Take the body's next bytes, as many as come; none means its end."""
+    """A step that reads the next chunk of the request body. An empty chunk marks the end."""
 
 
 class PauseStep(Struct, frozen=True):
-    """Go on after so many seconds: something else has to happen first."""
+    """A step that sleeps for `seconds`."""
 
     seconds: float
 
@@ -60,8 +62,9 @@ def carry_out(
     take: Callable[[], Any] = bytes,
     rest: Callable[[float], None] | None = None,
 ) -> Answer:
-    """Take an act's steps in this thread; `take` gives the body's next bytes, `rest` sleeps. Returns its
-    answer.
+    """Run a multi-step operation in this thread and return its result.
+
+    `take` reads the next chunk of the request body, and `rest` sleeps.
     """
 
     def outcome(step: Step) -> Any:
@@ -70,7 +73,7 @@ def carry_out(
         if isinstance(step, ReadStep):
             return engine.read(step.verb, caller, step.ask)
         if isinstance(step, PauseStep):
-            assert rest is not None, "this act rests: say how"
+            assert rest is not None, "this operation needs a sleep function"
             return rest(step.seconds)
         return step.compute() if isinstance(step, Work) else take()
 

@@ -1,4 +1,4 @@
-"""Carries out an act on an event loop. What an act is, `operations.py` says."""
+"""Runs multi-step operations (see `operations.py`) on an event loop."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tessera.core.limits import OUTSIDE_AT_ONCE
 from tessera.storage.operations import Answer, Operation, PauseStep, ReadStep, Step, TakeBytes, VerbStep
 from tessera.storage.port import EngineOnLoop
 
-# Of their own, so that whoever waits for a network holds up no look; threads start when needed.
+# A separate pool, so that slow network calls do not delay queries. Threads start on demand.
 _OUTSIDE = ThreadPoolExecutor(OUTSIDE_AT_ONCE, thread_name_prefix="tessera-outside")
 
 
@@ -21,8 +21,10 @@ async def carry_out_on_loop(
     caller: object,
     take: Callable[[], Awaitable[Any]] | None = None,
 ) -> Answer:
-    """Take an act's steps on an event loop; `take` gives the body's next bytes. If the task is cancelled,
-    what was staged is left to the sweep.
+    """Run a multi-step operation on an event loop and return its result.
+
+    `take` reads the next chunk of the request body. If the task is cancelled, periodic cleanup removes any
+    staged data.
     """
 
     def outcome(step: Step) -> Awaitable[Any]:
@@ -33,7 +35,7 @@ async def carry_out_on_loop(
         if isinstance(step, PauseStep):
             return asyncio.sleep(step.seconds)
         if isinstance(step, TakeBytes):
-            assert take is not None, "this act takes bytes: say whose"
+            assert take is not None, "this operation needs a request body"
             return take()
         if step.outside:
             return asyncio.get_running_loop().run_in_executor(_OUTSIDE, step.compute)

@@ -1,5 +1,6 @@
-"""What the verbs of one transaction note besides what they write: counts and lines of the log, which the
-engine writes once before the commit, and who is to be told after it. The same on every engine.
+"""Buffers a transaction's count changes, events and after-commit callbacks, for all engines.
+
+The engine writes the counts and events once, just before the commit.
 """
 
 from __future__ import annotations
@@ -17,36 +18,39 @@ EVENT_FIELDS = ("at", "type", "queue", "task_id", "worker", "fencing_token", "ke
 
 
 class Pending:
-    """The notes of one writer, for one open transaction at a time."""
+    """The buffered side effects of a writer's current transaction."""
 
     __slots__ = ("_due", "after", "counts", "events", "ready")
 
     def __init__(self) -> None:
-        self.counts: dict[int, list[int]] = defaultdict(lambda: [0] * len(STATES))  # queue -> change by state
-        self.events: list[tuple[Any, ...]] = []  # by EVENT_FIELDS
-        self.ready: set[int] = set()  # queues that gained a task to claim
-        self.after: list[Callable[[], None]] = []  # to be called once it is committed
-        self._due: list[Callable[[], None]] = []  # those of transactions that are
+        # queue -> change per state
+        self.counts: dict[int, list[int]] = defaultdict(lambda: [0] * len(STATES))
+        self.events: list[tuple[Any, ...]] = []  # in the order of EVENT_FIELDS
+        self.ready: set[int] = set()  # queues that gained a claimable task
+        self.after: list[Callable[[], None]] = []  # callbacks to run after the commit
+        self._due: list[Callable[[], None]] = []  # callbacks of transactions that have committed
 
     def clear(self) -> None:
-        """Forget what was noted: the transaction is over."""
+        """Discard the buffers of the current transaction."""
         self.counts.clear()
         self.events.clear()
         self.ready.clear()
         self.after.clear()
 
     def committed(self) -> None:
-        """Forget it but for whom to call, who will be called whatever becomes of the next transaction."""
+        """Clear the buffers after a commit, but keep its callbacks even if the next transaction rolls
+        back.
+        """
         self._due += self.after
         self.clear()
 
     def to_call(self) -> list[Callable[[], None]]:
-        """Whom to call now, each once. A call may run the next verb, which notes calls of its own."""
+        """Remove and return the due callbacks. A callback may run another operation that adds new ones."""
         due, self._due = self._due, []
         return due
 
     def news(self, name_of: Callable[[int], str], *, foreign: bool = False) -> News:
-        """The news of the transaction; `name_of` tells a queue's name by its number."""
+        """Summarize the transaction's changes. `name_of` maps a queue number to its name."""
         return News(
             ready=frozenset(name_of(queue) for queue in self.ready),
             events=[(EVENT_TYPES[event[1]], event[3]) for event in self.events],
@@ -55,7 +59,7 @@ class Pending:
 
 
 class PendingTransaction(ABC):
-    """The part of a verb's transaction that only takes notes."""
+    """The `Transaction` methods that only add to the buffers."""
 
     __slots__ = ("_after", "_counts", "_events", "_ready", "passed_over", "settled", "wrote")
 
@@ -68,12 +72,12 @@ class PendingTransaction(ABC):
         self._events = gathered.events
         self._ready = gathered.ready
         self._after = gathered.after
-        self.passed_over: set[int] = set()  # queues, by this verb
+        self.passed_over: set[int] = set()  # queues whose overdue work this operation skips
 
     @property
     @abstractmethod
     def now(self) -> int:
-        """The verb's instant, which each engine knows in its own way."""
+        """The operation's timestamp in microseconds."""
 
     def count(self, queue: int, came_from: int | None, goes_to: int | None, tasks: int = 1) -> None:
         counts = self._counts[queue]

@@ -1,4 +1,7 @@
-"""What a verb sees of a store, and what a door sees of an engine. Every engine gives exactly this."""
+"""The interfaces that every storage engine implements.
+
+Operations use `Transaction`. The library, CLI and service use `Engine` or `EngineOnLoop`.
+"""
 
 from __future__ import annotations
 
@@ -13,40 +16,43 @@ from tessera.storage.engine_metrics import EngineMetrics
 
 
 class Transaction(Protocol):
-    """One verb's view: one instant, all reads before the first write, no way to refuse after it."""
+    """One operation's view of the store, at a single timestamp.
 
-    settled: int  # how many overdue things were settled on behalf of this verb so far
-    writable: bool  # whether the store takes writes, as far as that is known
+    An operation must do all its reads before its first write, and must not raise an error after it.
+    """
+
+    settled: int  # the number of overdue items processed so far for this operation
+    writable: bool  # False if the store is known to reject writes
 
     @property
     def now(self) -> int:
-        """The verb's instant in microseconds since 1970, read once the lock is held. In a store it never runs
-        backwards.
+        """The operation's timestamp in microseconds since the Unix epoch.
+
+        The clock is read after locking, and never goes backwards within a store.
         """
 
     def one(self, name: str, /, **params: object) -> Any:
-        """A statement's only row, as the struct that its block names, or None."""
+        """Run a query and return its only row, or None."""
 
     def all(self, name: str, /, **params: object) -> list[Any]:
-        """Every row of a statement."""
+        """Run a query and return all its rows."""
 
     def write(self, name: str, /, **params: object) -> None:
-        """Run a writing statement. It must change a row: none changed means the race was lost, and the verb
-        re-runs.
-        """
+        """Run a write statement. If it changes no row, the operation has lost a race and is retried."""
 
     def save(self, name: str, row: Any) -> None:
-        """The same for a statement whose parameters are attributes of a row."""
+        """Run a write statement with the attributes of `row` as its parameters."""
 
     def save_all(self, name: str, rows: Sequence[Any]) -> None:
-        """The same for each of several rows."""
+        """Run a write statement for each of `rows`. Each must change a row, or the operation is retried."""
 
     def save_any(self, name: str, rows: Sequence[Any]) -> None:
-        """The same, but a row may find nothing that it would change."""
+        """Run a write statement for each of `rows`, allowing it to change nothing."""
 
     def count(self, queue: int, came_from: int | None, goes_to: int | None, tasks: int = 1) -> None:
-        """Note a change of state for the queue's counts; written once, before the commit. None is where new
-        tasks come from, and where removed ones go.
+        """Record a state change in the queue's task counts, which are written just before the commit.
+
+        `came_from` is None for new tasks, and `goes_to` is None for removed tasks.
         """
 
     def event(
@@ -59,72 +65,74 @@ class Transaction(Protocol):
         key_id: str | None = None,
         data: str | None = None,
     ) -> None:
-        """Note a line of the log; written once, before the commit."""
+        """Append an event to the event log. Events are written just before the commit."""
 
     def alarm(self, queue: int, at: int) -> None:
-        """Something in the queue falls due at that instant."""
+        """Record that something in the queue becomes due at time `at`."""
 
     def quiet(self, queue: int) -> bool:
-        """Whether nothing in the queue can be overdue, as far as memory knows, or what is was passed over;
-        False when nobody knows.
-        """
+        """Return True if the queue is known to have no overdue work, or if that work was skipped."""
 
     def pass_over(self, queue: int) -> None:
-        """What is overdue in the queue cannot be settled now: others are about to, or its rows are damaged.
-        The verb goes on without.
+        """Skip the queue's overdue work for this operation.
+
+        Use this if another transaction is about to process that work, or if its rows are damaged.
         """
 
     def quiet_until(self, queue: int, at: int) -> None:
-        """Remember that nothing in the queue falls due before that instant, unless an alarm says so."""
+        """Record that nothing in the queue is due before `at`. A later `alarm` can move that time earlier."""
 
     def ready(self, queue: int) -> None:
-        """Tell the queue's waiting claims after the commit; a count that goes to ready does so by itself."""
+        """Wake the queue's waiting claims after the commit. `count` does this when a task becomes ready."""
 
     def after_commit(self, tell: Callable[[], None]) -> None:
-        """Call this once the verb's changes are committed; never on a rollback or a re-run."""
+        """Register a callback to run after the commit. A rollback or retry discards it."""
 
 
-Verb = Callable[..., Any]  # verb(tx, runtime, caller, ask)
-Settle = Callable[[Transaction, Runtime], int]  # returns how many things it settled
+Verb = Callable[..., Any]  # called as operation(tx, runtime, caller, request)
+Settle = Callable[[Transaction, Runtime], int]  # processes overdue work and returns the number of items
 
 
 class Answer(Protocol):
-    """What will come of a verb: a `concurrent.futures.Future`, an `asyncio.Future`, or the like."""
+    """A future for an operation's result, such as `concurrent.futures.Future` or `asyncio.Future`."""
 
     def done(self) -> bool:
-        """Whether it has come."""
+        """Return True if the operation has finished."""
 
     def result(self) -> Any:
-        """The answer; raises the refusal."""
+        """Return the operation's result, or raise its error."""
 
 
 class Engine(Protocol):
-    """A store that runs verbs. An answer is given only once it would survive a power cut."""
+    """Runs operations on a store. A result is returned only once it would survive a power cut."""
 
     def submit(self, verb: Verb, *args: Any) -> Answer:
-        """Run `verb(tx, runtime, *args)` in a transaction. The future holds its answer or its refusal. A verb
-        whose `provisional` is true may be answered before it is on disk: a later one will be, and it with
-        it. Of those that stand in line, one whose `patient` is true goes after the others, and one whose
-        `presses` is true may go before them.
+        """Run `verb(tx, runtime, *args)` in a transaction and return a future for its result.
+
+        Optional attributes of `verb` affect scheduling:
+
+        - `provisional`: the result may be returned before it is on disk. A later operation's sync covers it.
+        - `patient`: the operation runs after other queued operations.
+        - `presses`: the operation may run ahead of other queued operations.
         """
 
     def read(self, look: Verb, *args: Any) -> Any:
-        """Run a verb that only reads, beside the writer; return its answer or raise its refusal."""
+        """Run a read-only operation concurrently with the writer and return its result."""
 
     def close(self) -> None:
-        """Finish what runs and let go of the store."""
+        """Finish running operations and close the store."""
 
 
 class News(Struct, frozen=True):
-    """What a commit has changed, for whoever waits for that."""
+    """A summary of what a commit changed, used to wake waiting requests."""
 
-    ready: frozenset[str] = frozenset()  # queues, by name, that gained a task to claim
-    events: Sequence[tuple[str, str | None]] = ()  # of each new line of the log: its type and its task
-    foreign: bool = False  # another process has written since the last news: anything may have changed
+    ready: frozenset[str] = frozenset()  # names of the queues that gained a claimable task
+    events: Sequence[tuple[str, str | None]] = ()  # (type, task id) of each new event
+    foreign: bool = False  # another process has written, so anything may have changed
 
 
 class EngineOnLoop(Protocol):
-    """The same for callers on one event loop: answers are awaited, and commits are news."""
+    """An engine for callers on one event loop, with awaitable results and commit notifications."""
 
     meter: EngineMetrics
 
@@ -132,42 +140,42 @@ class EngineOnLoop(Protocol):
         """Run `verb(tx, runtime, *args)` in a transaction."""
 
     def call(self, then: Callable[[Any], None], verb: Verb, *args: Any) -> None:
-        """The same, where a future would cost as much as the verb: `then` is called on the loop with the
-        answer, or with the refusal or error that came instead; at once if the store is closed. It may not
-        raise.
+        """Run an operation and call `then` on the loop with its result or error.
+
+        This is cheaper than `submit`, because it needs no future. If the store is closed, `then` is called
+        immediately. `then` must not raise.
         """
 
     def read(self, look: Verb, *args: Any) -> Awaitable[Any]:
-        """Run a verb that only reads, beside the writer."""
+        """Run a read-only operation concurrently with the writer."""
 
     def compute(self, work: Callable[[], Any]) -> Awaitable[Any]:
-        """Compute something in a thread."""
+        """Run a function in a worker thread."""
 
     def watch(self, tell: Callable[[News], None]) -> None:
-        """From now on, call this on the loop after each commit that changed something."""
+        """Register a callback to run on the loop after each commit that changed something."""
 
     def close(self) -> None:
-        """Finish what runs and let go of the store."""
+        """Finish running operations and close the store."""
 
 
 class Overdue(Exception):
-    """A verb found something that has fallen due. Its engine settles that in a transaction of its own, then
-    runs the verb again: this is how a claim reaps first, and how a lapse is kept though the caller is
-    refused. Raised before the verb's first write only.
+    """Raised by an operation, before its first write, to have overdue work processed first.
 
-    If several steps are given, the engine runs them in order before it reruns the operation. A step may find
-    nothing left to do, and steps may be dropped after a rollback.
+    The engine runs the given steps in order, separately from the operation, and then retries it. This is how
+    a claim expires leases first, and how an expiry is stored even though the caller's request is rejected. A
+    step may find nothing left to do, and steps may be dropped after a rollback.
     """
 
     def __init__(self, settle: Settle, *more: Settle) -> None:
-        super().__init__("settle first")
+        super().__init__("overdue work must be processed first")
         self.settle = settle
         self.more = more
 
 
 class NotThereYet(Unavailable):
-    """The store cannot be opened yet: what it is in is only starting."""
+    """The store cannot be opened yet, because its database or network is still starting."""
 
 
 class LostRace(Exception):
-    """A row was not as the verb had read it: nothing was changed, run the verb again."""
+    """A row changed after the operation read it. Nothing was written, and the operation can be retried."""

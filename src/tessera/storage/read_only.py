@@ -1,4 +1,4 @@
-"""What a look may not do, on every engine."""
+"""Rejects writes in read-only operations, on every engine."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ from typing import NoReturn
 
 
 class ReadOnly:
-    """The part of a look's view that writes: none of it."""
+    """A mixin whose `Transaction` write methods all raise `AssertionError`."""
 
     __slots__ = ()
     writable = True
 
     def _refuse(self, *_: object, **__: object) -> NoReturn:
-        raise AssertionError("a look may not write")
+        raise AssertionError("a read-only operation must not write")
 
     write = save = save_all = save_any = count = event = ready = after_commit = _refuse
     alarm = quiet = pass_over = quiet_until = _refuse

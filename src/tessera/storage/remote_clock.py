@@ -1,4 +1,4 @@
-"""The clock of a store on PostgreSQL: the database's, which every node shares. (Contract §2.)"""
+"""Timestamps for remote stores, based on the database's clock so that all nodes agree."""
 
 from __future__ import annotations
 
@@ -9,20 +9,24 @@ from tessera.core.limits import CLOCK_STEP_US
 
 
 class Clock:
-    """The instants of one process. They follow the database's clock, never falling behind what this process
-    or the store has seen. Where it was put back, or another machine took over whose clock is behind, time
-    goes on from there. (Small differences are those of two clocks, and do not add up.) Safe from any thread.
+    """A thread-safe, monotonic clock that follows the database's clock.
+
+    It never falls behind a time that this process or the store has seen. If the database's clock jumps back,
+    for example after a failover, time keeps advancing from the last value. Smaller differences are treated as
+    skew and do not accumulate.
     """
 
     def __init__(self, runtime: Runtime) -> None:
         self._elapsed_us = runtime.elapsed_us
         self._lock = threading.Lock()
-        self.last = 0  # the latest instant that this process has given
+        self.last = 0  # the latest timestamp returned
         self._last_elapsed = runtime.elapsed_us()
         self.scripted = runtime.now_us if runtime.scripted else _never
 
     def instant(self, reading: int, seen: int) -> int:
-        """The instant of a transaction that has read the clock, and in the log a last instant."""
+        """Return a transaction's timestamp, given the database's clock `reading` and the latest stored
+        time.
+        """
         with self._lock:
             elapsed = self._elapsed_us()
             goes_on = self.last + elapsed - self._last_elapsed
@@ -33,4 +37,4 @@ class Clock:
 
 
 def _never() -> None:
-    """The database's own clock counts."""
+    """Return no scripted time, so that the database's clock is used."""

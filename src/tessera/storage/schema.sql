@@ -1,7 +1,7 @@
--- Version 11 of the store on SQLite and D1, whole. A new store is made of it and of the later migrations in
--- `storage/migrations/`; an older one gets those that it lacks. Times are integer microseconds since 1970; states, effects, wait reasons and event types are
--- positions in the tuples of states.py and names.py. A task's integer `serial` never leaves the database; `task_id` is
--- its public name.
+-- Version 11 of the SQLite and D1 schema. A new store gets this file plus the later migrations in
+-- `storage/migrations/`. An older store gets the migrations it lacks. Times are integer microseconds since the Unix
+-- epoch. States, effects, wait reasons and event types are indexes into the tuples in states.py and names.py. A
+-- task's integer `serial` is internal; `task_id` is its public id.
 
 create table migrations (
   version integer primary key,
@@ -9,14 +9,14 @@ create table migrations (
   applied_at integer not null
 ) strict;
 
--- Housekeeping: the store's id, the last instant it wrote, the reaper's last run.
+-- Store metadata, such as its id, its latest timestamp and the reaper's last run.
 create table meta (
   name text primary key,
   value any
 ) strict, without rowid;
 
--- Queues that only one tenant's keys, and admin keys, know of. Its claims are decided by an ordered log, where ids
--- stand as commitments under the secret.
+-- Tenants. A workspace's queues are visible only to its own API keys and to admin keys. Its claims are decided by an
+-- ordered log, in which ids appear as commitments derived from `secret`.
 create table workspaces (
   workspace_id text primary key,
   name text not null,
@@ -38,7 +38,7 @@ create table queues (
   workspace_id text references workspaces
 ) strict;
 
--- One row per queue, changed in the transaction that changes a state.
+-- Task counts per queue, updated in the same transaction as each state change.
 create table counts (
   queue integer primary key references queues,
   ready integer not null default 0,
@@ -49,7 +49,7 @@ create table counts (
   cancelled integer not null default 0
 ) strict;
 
--- A lane is one (queue, kind, effect class): a filtered claim looks at the head of each lane it may draw from.
+-- A lane is one (queue, kind, effect class). A filtered claim reads the first task of each matching lane.
 create table lanes (
   lane integer primary key,
   queue integer not null references queues,
@@ -58,11 +58,10 @@ create table lanes (
   unique (queue, kind, effect)
 ) strict;
 
--- `due` is when time moves the task: a delayed task's start, a parked task's wake-up. Null: time does not.
--- (What time does to a lease stands in `leases`.)
+-- `due` is when a delayed task starts or a parked task wakes up, and null otherwise. Lease deadlines are in `leases`.
 create table tasks (
   serial integer primary key,
-  revision integer not null default 0, -- rises with every change: what a writer compares
+  revision integer not null default 0, -- incremented on every change, for optimistic locking
   task_id text not null unique,
   queue integer not null references queues,
   lane integer not null references lanes,
@@ -92,7 +91,7 @@ create table tasks (
   requirement integer references requirements
 ) strict;
 
--- Only tasks that could be claimed this instant are in the two ready indexes, so a claim costs the same at any depth.
+-- The two ready indexes contain only claimable tasks, so a claim costs the same at any queue depth.
 create index tasks_ready_in_lane on tasks (lane, priority desc, created_at, task_id)
   where state = 0 and due is null;
 create index tasks_ready_in_queue on tasks (queue, priority desc, created_at, task_id)
@@ -103,9 +102,9 @@ create index tasks_requeued_from on tasks (requeued_from) where requeued_from is
 create index tasks_parked on tasks (queue, updated_at) where state = 2 and wait_reason = 2;
 create index tasks_ready_to_win on tasks (requirement, priority desc, created_at, task_id)
   where state = 0 and due is null and requirement is not null;
-create index tasks_in_lane on tasks (lane, state, serial); -- lists by state, kind and queue
+create index tasks_in_lane on tasks (lane, state, serial); -- for listing by state, kind and queue
 
--- A task's live lease: there is a row here exactly while its state is `leased`.
+-- Active leases. A task has a row here exactly while its state is `leased`.
 create table leases (
   serial integer primary key references tasks,
   queue integer not null references queues,
@@ -120,7 +119,7 @@ create table leases (
 create index leases_expiring on leases (queue, expires_at);
 create index leases_claimed_under on leases (claim_key) where claim_key is not null;
 
--- Who may claim in a workspace: its agents hold roles, and each role has a topic of the ordered log.
+-- A workspace's roles. Agents hold roles, and each role has a topic in the ordered log.
 create table roles (
   workspace_id text not null references workspaces,
   role_id text not null,
@@ -140,8 +139,8 @@ create table agents (
   primary key (workspace_id, agent_id)
 ) strict;
 
--- What a task of a queue asks of whoever claims it: one (role, set of capabilities). A claim looks at the head of each
--- that its agent meets.
+-- The role and capabilities that a task requires. A claim reads the first task of each requirement that its agent
+-- meets.
 create table requirements (
   requirement integer primary key,
   queue integer not null references queues,
@@ -150,9 +149,9 @@ create table requirements (
   unique (queue, role_id, capabilities)
 ) strict;
 
--- One attempt to win a task: reserved before its message goes to the log, settled after. `fencing_token` is the one
--- that the lease would carry: with the task it names the contest. `after_sequence` is where the topic ended when it
--- was reserved.
+-- Attempts to win a task, reserved before their message goes to the ordered log and decided afterwards.
+-- `fencing_token` is the token that the lease would get; with the task, it identifies the contest. `after_sequence`
+-- is the topic's last sequence number at the time of the reservation.
 create table claims (
   claim_id text primary key,
   workspace_id text not null references workspaces,
@@ -181,7 +180,7 @@ create index claims_reserved on claims (reserved_at) where state = 0;
 create index claims_contesting on claims (serial, fencing_token);
 create index claims_in_topic on claims (topic_id, sequence_number) where sequence_number is not null;
 
--- What a claim-next was answered, while asking again under its key shall give the same.
+-- Stored claim-next responses, replayed for retries with the same idempotency key.
 create table claim_requests (
   workspace_id text not null references workspaces,
   agent_id text not null,
@@ -195,7 +194,7 @@ create table claim_requests (
 ) strict;
 create index claim_requests_until on claim_requests (until);
 
--- What a workspace has used of the log.
+-- A workspace's usage of the ordered log.
 create table usage_events (
   event_id text primary key,
   workspace_id text not null references workspaces,
@@ -206,8 +205,8 @@ create table usage_events (
 ) strict;
 create index usage_events_of_workspace on usage_events (workspace_id, at);
 
--- Apart from the hot row. The hash is checked before a brief is handed out. `traceparent` is the W3C trace context that
--- the task was enqueued in.
+-- Task inputs, kept apart from the frequently updated task row. The hash is verified before a brief is returned.
+-- `traceparent` is the W3C trace context of the enqueue.
 create table briefs (
   serial integer primary key references tasks,
   sha256 text not null,
@@ -223,7 +222,7 @@ create table task_deps (
 ) strict, without rowid;
 create index task_deps_of on task_deps (dependent);
 
--- What answered each park, or its timing out.
+-- The input that resumed each park, or a record of its timeout.
 create table task_inputs (
   serial integer not null references tasks,
   park integer not null,
@@ -233,7 +232,7 @@ create table task_inputs (
   primary key (serial, park)
 ) strict, without rowid;
 
--- What a park said its input must look like.
+-- The schema that a park's input must match.
 create table park_schemas (
   serial integer not null references tasks,
   park integer not null,
@@ -256,7 +255,7 @@ create table results (
 ) strict;
 create index results_of_task on results (serial);
 
--- A key is kept as its hash; its grant as canonical JSON.
+-- API keys, stored as hashes, with their grants as canonical JSON.
 create table keys (
   key_id text primary key,
   key_sha256 text not null unique,
@@ -267,7 +266,7 @@ create table keys (
   revoked_at integer
 ) strict;
 
--- The owner's word that one key of this grant may be `public`, usable once.
+-- Single-use approvals from the owner to create an API key whose grant includes `public`.
 create table approvals (
   approval_sha256 text primary key,
   grant_json text not null,
@@ -276,7 +275,7 @@ create table approvals (
   key_id text
 ) strict;
 
--- Work that a lease's holder has given to a model.
+-- Model jobs registered by lease holders.
 create table jobs (
   job integer primary key,
   job_id text not null unique,
@@ -292,7 +291,7 @@ create table jobs (
 ) strict;
 create index jobs_of_task on jobs (serial);
 
--- What workers tell each other about a task, or about a queue where `serial` is null.
+-- Notes on a task, or on a queue if `serial` is null.
 create table notes (
   note integer primary key,
   note_id text not null unique,
@@ -306,7 +305,7 @@ create table notes (
 create index notes_of_task on notes (serial, note) where serial is not null;
 create index notes_of_queue on notes (queue, note) where serial is null;
 
--- What a holder has asked, with its answer. The answer to a park's question is the park's input, in `task_inputs`.
+-- Questions from lease holders, with their answers. The answer to a park's question is its input in `task_inputs`.
 create table questions (
   question integer primary key,
   question_id text not null unique,
@@ -327,7 +326,7 @@ create table questions (
 create index questions_of_task on questions (serial, question);
 create index questions_open on questions (queue, question) where answered_at is null;
 
--- How far a task's last attempt has told that it is, and what the next one can go on from.
+-- The progress that a task's last attempt reported, and the checkpoint from which the next attempt can resume.
 create table progress (
   serial integer primary key references tasks,
   fencing_token integer not null,
@@ -338,7 +337,7 @@ create table progress (
   saved_at integer
 ) strict;
 
--- What a worker has to know about a queue, or about one kind of its tasks; the latest version counts.
+-- Instructions for the workers of a queue, or of one task kind. The latest version applies.
 create table instructions (
   queue integer not null references queues,
   kind text not null,
@@ -349,7 +348,7 @@ create table instructions (
   primary key (queue, kind, version)
 ) strict, without rowid;
 
--- Which version a worker was shown last.
+-- The version of the instructions that each worker last received.
 create table instructions_shown (
   queue integer not null references queues,
   worker text not null,
@@ -371,7 +370,7 @@ create table events (
   data text
 ) strict;
 
--- Every version of every record; the head names the latest.
+-- All versions of all records. `record_heads` points to the latest.
 create table records (
   store text not null,
   key text not null,
@@ -388,7 +387,7 @@ create table record_heads (
   primary key (store, key)
 ) strict, without rowid;
 
--- The bytes of a blob are the chunks of an upload; a blob of no bytes has none.
+-- A blob's content is the chunks of its upload. An empty blob has no upload.
 create table blobs (
   sha256 text primary key,
   size integer not null,
@@ -396,7 +395,7 @@ create table blobs (
   upload text
 ) strict;
 
--- A put under way: what it has staged, and when that may be swept.
+-- Uploads in progress: the data staged so far, and when cleanup may remove it.
 create table uploads (
   upload text primary key,
   chunks integer not null,
@@ -405,7 +404,7 @@ create table uploads (
 ) strict;
 create index uploads_expiring on uploads (expires_at);
 
--- The bytes of uploads, published or not, in pieces.
+-- The content of uploads, published or not, in chunks.
 create table chunks (
   upload text not null,
   chunk integer not null,
@@ -413,7 +412,7 @@ create table chunks (
   primary key (upload, chunk)
 ) strict;
 
--- Objects and bytes are those of the heads, changed in the transaction that changes a head.
+-- `objects` and `bytes` total the latest versions, and are updated in the same transaction as those.
 create table buckets (
   bucket integer primary key,
   name text not null unique,
@@ -423,7 +422,7 @@ create table buckets (
   created_at integer
 ) strict;
 
--- Every version of every object; the head names the latest.
+-- All versions of all objects. `object_heads` points to the latest.
 create table objects (
   bucket integer not null references buckets,
   key text not null,
@@ -442,7 +441,7 @@ create table object_heads (
   primary key (bucket, key)
 ) strict, without rowid;
 
--- A feed, and the cursor of its last item.
+-- Feeds. `head` is the cursor of the last item.
 create table feeds (
   feed integer primary key,
   name text not null unique,
@@ -458,8 +457,8 @@ create table feed_items (
   primary key (feed, cursor)
 ) strict, without rowid;
 
--- The ordered log of lite claims: how far the store knows each topic, and the messages of those that it keeps itself.
--- Consensus times are nanoseconds since 1970; none is given twice, whatever the topic.
+-- The ordered log of lite claims: the store's position in each topic, and the messages of locally hosted topics.
+-- Consensus times are nanoseconds since the Unix epoch, and unique across all topics.
 create table topics (
   topic integer primary key,
   topic_id text not null unique,
@@ -482,8 +481,8 @@ create table topic_messages (
   primary key (topic, sequence_number)
 ) strict, without rowid;
 
--- What search_nouns finds: the latest version of every record (in_bucket 0) and object (1), with its title and as much
--- of its text as can be found, in lines.
+-- The documents for search_nouns: the latest version of every record (in_bucket 0) and object (1), with its title and
+-- its searchable text.
 create table nouns (
   noun integer primary key,
   in_bucket integer not null,
@@ -497,7 +496,7 @@ create table nouns (
   unique (in_bucket, place, key)
 ) strict;
 
--- What match_reflex compares with: the trigger of a reflex (warns 0), or kind, error and brief of a tombstone (1).
+-- The texts for match_reflex: a reflex's trigger (warns 0), or a tombstone's kind, error and brief (1).
 create table reflexes (
   noun integer primary key references nouns,
   warns integer not null,
@@ -505,7 +504,8 @@ create table reflexes (
 ) strict;
 create index reflexes_by_text on reflexes (text) where warns = 0;
 
--- The words of both, without their texts; marks are letters, for many scripts write vowels with them.
+-- Contentless full-text indexes of nouns and reflexes. Combining marks count as letters, since many scripts use them
+-- for vowels.
 create virtual table nouns_words using fts5 (title, text, content = '', contentless_delete = 1,
   tokenize = "unicode61 remove_diacritics 2 categories 'L* N* Co Mn Mc'");
 insert into nouns_words (nouns_words, rank) values ('rank', 'bm25(4.0, 1.0)');
@@ -514,9 +514,9 @@ create virtual table reflexes_words using fts5 (step, dead_end, content = '', co
 create virtual table reflexes_parts using fts5 (step, dead_end, content = '', contentless_delete = 1,
   tokenize = 'trigram');
 
--- What people are told of while it lasts: a question that waits, tasks that died of one cause, a queue that stands
--- still. `subject` names the thing itself, so that it is told of once. `details` is a JSON object with what a message
--- says; `outcome` is how it ended.
+-- Alerts, such as an unanswered question, tasks that died of one cause, or a stalled queue. `subject` identifies the
+-- problem, for deduplication. `details` is a JSON object with the message's content, and `outcome` is how the alert
+-- ended.
 create table alerts (
   alert_id text primary key,
   about text not null,
@@ -536,9 +536,10 @@ create table alert_tasks (
   primary key (alert_id, serial)
 ) strict, without rowid;
 
--- What a channel has been sent of an alert. `sends` counts a message before it leaves, and `ends` the one that tells of
--- the end, so that none which may have arrived is sent again as the first. `sent_at` is when the last one left, null if
--- it surely did not arrive; `told_at` is when the channel last took one. `is_over` is 1 once nothing more is to be sent.
+-- An alert's delivery state per channel. `sends` and `ends` count alert and resolution messages before they are sent,
+-- so a message that may have arrived is never resent as the first. `sent_at` is when the last one was sent, or null
+-- if it definitely did not arrive. `told_at` is when the channel last accepted one. `is_over` is 1 when nothing is
+-- left to send.
 create table alert_messages (
   alert_id text not null references alerts,
   channel text not null,
@@ -551,14 +552,14 @@ create table alert_messages (
 ) strict, without rowid;
 create index alert_messages_going_on on alert_messages (alert_id, channel) where is_over = 0;
 
--- What one of several nodes does for all of them, who that is, and until when.
+-- Leader election: the node that holds each singleton role, and when its term expires.
 create table node_roles (
   role text primary key,
   holder text not null,
   expires_at integer not null
 ) strict;
 
--- They exist from the start, so they have no other time than the store's first.
+-- The built-in buckets. They have no creation time of their own.
 insert into buckets (name, description) values
   ('nouns', 'What there is: facts, documents, summaries'),
   ('verbs', 'What can be done: scripts, prompts, procedures'),

@@ -1,4 +1,4 @@
-"""Files made whole or not at all: a name of one's own while it is being written, then the name it is for."""
+"""File helpers for stores. New files are written under a temporary name and then moved into place."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from tessera.core import disk_sync
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, NotFound, Unavailable
 
-fsync = disk_sync.fsync  # by this name, so that a test can stand in for the disk
-SIDECARS = ("-wal", "-shm", "-journal")  # what SQLite keeps beside a database
+fsync = disk_sync.fsync  # a module attribute, so that tests can replace it
+SIDECARS = ("-wal", "-shm", "-journal")  # suffixes of the files that SQLite keeps next to a database
 
 
 @contextmanager
 def told() -> Iterator[None]:
-    """What the machine refuses is told as `unavailable`; it changed nothing under a name that counts."""
+    """Convert `OSError` to a definite `Unavailable`, for code that has changed only temporary files."""
     try:
         yield
     except OSError as error:
@@ -28,26 +28,29 @@ def told() -> Iterator[None]:
         raise Unavailable(f"{name}{error.strerror or error}", definite=True) from error
 
 
-PRIVATE: Final = 0o600  # briefs, outputs and the hashes of keys are its owner's affair
+PRIVATE: Final = 0o600  # only the owner may read briefs, outputs and API key hashes
 
 
 def existing(path: str) -> str:
-    """The path, if there is a file; a store that was never made is not there to be looked at."""
+    """Return `path`, or raise `NotFound` if there is no store file there."""
     if not os.path.exists(path):
-        raise NotFound(f"there is no store at {path}: name another, or make one (tessera queues define NAME)")
+        raise NotFound(
+            f"there is no store at {path}: check the path, or create one (tessera queues define NAME)"
+        )
     return path
 
 
 def made_private(path: str) -> None:
-    """Make a store's file, if there is none yet, so that its owner alone reads it. SQLite gives the files
-    beside it the same rights. An existing file keeps its own.
+    """Create a store's file with owner-only permissions, unless it exists.
+
+    SQLite gives the sidecar files the same permissions.
     """
-    with suppress(OSError):  # SQLite says what is wrong with the place
+    with suppress(OSError):  # SQLite reports a bad path when it opens the file
         os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_RDWR, PRIVATE))
 
 
 def mode_of(path: str) -> int:
-    """Who may read the file that is to stand at a path: as it is now, else its owner alone."""
+    """Return the permissions of the file at `path`, or owner-only permissions if it does not exist."""
     try:
         return stat.S_IMODE(os.stat(path).st_mode)
     except FileNotFoundError:
@@ -56,8 +59,9 @@ def mode_of(path: str) -> int:
 
 @contextmanager
 def partial(file: str, runtime: Runtime, mode: int) -> Iterator[str]:
-    """A new empty file beside the one it is to become; gone at the end unless it was put in place. A process
-    that dies leaves it behind: its name ends in `.partial`.
+    """Create an empty temporary file next to `file`, and remove it on exit unless it was moved.
+
+    A crash leaves the temporary file behind. Its name ends in `.partial`.
     """
     name = f"{file}.{runtime.new_id('')}.partial"
     os.close(os.open(name, os.O_CREAT | os.O_EXCL | os.O_RDWR, mode))
@@ -70,23 +74,24 @@ def partial(file: str, runtime: Runtime, mode: int) -> Iterator[str]:
 
 
 class StoreFiles:
-    """The files that a store's names lead to: its own, and those that SQLite keeps beside it while it is
-    open. SQLite goes on with a file that has lost its name; but what is stored there nobody will find, and a
-    process that opens the new one does not meet our locks.
+    """Detects that an open store's database, -wal or -shm file was removed or replaced.
+
+    SQLite keeps using an unlinked file. Data written there would be lost, and a process that opened the
+    replacement would not see our locks.
     """
 
     def __init__(self, path: str) -> None:
-        """The store is open, so all are there."""
+        """Record the identities of the files. The store must be open, so that all of them exist."""
         self._names = [path, f"{path}-wal", f"{path}-shm"]
         self._held = [identity(name) for name in self._names]
 
     def are_lost(self) -> bool:
-        """Whether one of them was removed or replaced since."""
+        """Return True if any of the files has been removed or replaced."""
         return [identity(name) for name in self._names] != self._held
 
 
 def identity(name: str) -> tuple[int, int] | None:
-    """Which file has a name now, by device and inode; None if none has."""
+    """Return a file's device and inode, or None if it does not exist."""
     try:
         status = os.stat(name)
     except (FileNotFoundError, NotADirectoryError):
@@ -95,7 +100,7 @@ def identity(name: str) -> tuple[int, int] | None:
 
 
 def sync(file: str) -> None:
-    """Return once the bytes of a file that nobody has open are on disk."""
+    """Flush a file to disk. Closing it drops this process's locks, so no connection may have it open."""
     number = os.open(file, os.O_RDONLY)
     try:
         fsync(number)
@@ -104,18 +109,20 @@ def sync(file: str) -> None:
 
 
 def sync_folder_of(file: str) -> None:
-    """Return once the names in a file's folder are on disk."""
+    """Flush the directory that contains `file` to disk."""
     sync(str(folder_of(file)))
 
 
 def folder_of(file: str) -> Path:
-    """The folder that a file is in."""
+    """Return the directory that contains `file`, with symlinks resolved."""
     return Path(file).resolve().parent
 
 
 def put_in_place(name: str, file: str, *, replace: bool) -> None:
-    """Give a synced file the name it is for, durably. Without `replace` it takes the place of nothing, not
-    even of what has come since it was looked.
+    """Durably move the synced file `name` to `file`.
+
+    Without `replace`, raises `InvalidRequest` if `file` exists, even if it was created after an earlier
+    check.
     """
     if replace:
         os.replace(name, file)
@@ -125,9 +132,9 @@ def put_in_place(name: str, file: str, *, replace: bool) -> None:
 
 
 def refuse_taken(file: str) -> None:
-    """Refuse a name that something has."""
+    """Raise `InvalidRequest` if the path already exists."""
     if os.path.lexists(file):
-        raise InvalidRequest(f"{file} exists: name another, or use --force")
+        raise InvalidRequest(f"{file} already exists: choose another path, or use --force")
 
 
 def _link(name: str, file: str) -> None:
@@ -140,11 +147,11 @@ def _link(name: str, file: str) -> None:
         if error.errno not in (errno.EPERM, errno.ENOTSUP, errno.EOPNOTSUPP, errno.EMLINK):
             raise
         refuse_taken(file)
-        os.rename(name, file)  # a file system without links
+        os.rename(name, file)  # the file system does not support hard links
 
 
 def same(one: str, other: str) -> bool:
-    """Whether two names lead to one file."""
+    """Return True if two paths refer to the same file."""
     try:
         return os.path.samefile(one, other)
     except FileNotFoundError:

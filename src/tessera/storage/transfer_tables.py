@@ -1,4 +1,7 @@
-"""The tables of a store, read from what a new one is made of, so that a table that is added is moved too."""
+"""Table metadata and interfaces for moving a store between databases.
+
+The tables are read from the schema, so new tables are included automatically.
+"""
 
 from __future__ import annotations
 
@@ -13,9 +16,10 @@ from tessera.storage.port import Verb
 from tessera.storage.sqlite.migrate import migrations, schema
 
 Row = tuple[Any, ...]
-MARK: Final = "moving"  # a row of `meta`: here is part of a store, and of which
-WHOLE: Final = frozenset({"migrations", "meta"})  # short tables, that a new store has rows in: put at once
-DERIVED: Final = ("nouns_words", "reflexes_words", "reflexes_parts")  # made anew of the rows they are about
+MARK: Final = "moving"  # the `meta` row that marks an incomplete copy and identifies its source
+# small tables that a new store already has rows in; copied whole
+WHOLE: Final = frozenset({"migrations", "meta"})
+DERIVED: Final = ("nouns_words", "reflexes_words", "reflexes_parts")  # indexes that are rebuilt, not copied
 _DOCUMENTS: Final = frozenset(
     {"bytes", "brief", "output", "value", "payload", "input", "input_schema", "text", "message", "checkpoint"}
 )
@@ -23,7 +27,7 @@ _DOCUMENTS: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """A table: its columns in order, its primary key in order, and whether a row may hold a document."""
+    """A table's columns and primary key. `is_heavy` is True if its rows may hold large documents."""
 
     name: str
     columns: tuple[str, ...]
@@ -31,14 +35,14 @@ class Table:
     is_heavy: bool
 
     def key_of(self, row: Row) -> Row:
-        """A row's primary key."""
+        """Return a row's primary key."""
         return tuple(row[self.columns.index(column)] for column in self.key)
 
 
 @cache
 def tables() -> tuple[Table, ...]:
-    """Every table, each behind those that it refers to, else in the order of the schema. What SQLite derives
-    from others, such as an index of words, is none.
+    """Return all tables in foreign key order, then schema order, except derived ones such as search
+    indexes.
     """
     file = apsw.Connection(":memory:")
     file.execute(schema(migrations()))
@@ -62,61 +66,62 @@ def _refers_to(file: apsw.Connection, name: str) -> set[str]:
 
 
 def after(table: Table, start: Row | None, place: Callable[[int], str]) -> str:
-    """The end of a query for the rows of a table behind a key, in the key's order."""
+    """Return the WHERE and ORDER BY clauses that select the rows after key `start`, in key order."""
     key = ", ".join(table.key)
     places = ", ".join(place(number) for number in range(1, len(table.key) + 1))
     return f"{'' if start is None else f'where ({key}) > ({places}) '}order by {key}"
 
 
 class Source(Protocol):
-    """Where a store comes from: nobody changes it as long as this is open."""
+    """The store being copied. It cannot change while this object is open."""
 
-    shown: str  # its place, without a password
-    identity: str  # which store it is, and how far it has gone
+    shown: str  # its location, without a password
+    identity: str  # identifies the store and its current state
 
     def count(self, table: Table) -> int:
-        """How many rows a table has."""
+        """Return the number of rows in a table."""
 
     def rows(self, table: Table, start: Row | None = None) -> Iterator[Row]:
-        """A table's rows behind a key, in the key's order."""
+        """Yield a table's rows after key `start`, in key order."""
 
     def close(self) -> None:
-        """Let go of it, unchanged."""
+        """Close the source without changing it."""
 
 
 class Target(Protocol):
-    """Where a store goes to: nobody opens it as a store until it is whole."""
+    """The destination of a copy. It cannot be opened as a store until the copy is complete."""
 
     shown: str
 
     def begin(self, identity: str) -> bool:
-        """Be the place for that store. True if part of it is here already, of an attempt that was cut off;
-        what is here of another one is thrown away.
+        """Prepare to receive the store with this identity. Return True if an interrupted copy can be resumed.
+
+        A partial copy of a different store is discarded.
         """
 
     def clear(self) -> None:
-        """Throw away what is here, but for the mark whose place this is."""
+        """Discard the copied data, but keep the incomplete-copy marker."""
 
     def last(self, table: Table) -> Row | None:
-        """The key of the last row that is here, or None."""
+        """Return the key of the last copied row, or None."""
 
     def put(self, table: Table, rows: Iterable[Row]) -> None:
-        """Add rows, all or none."""
+        """Insert rows atomically."""
 
     def kept(self, table: Table, row: Row) -> Row:
-        """A row as it is once it is here: an engine may not keep every text as it was."""
+        """Return a row as this database would store it. Some databases cannot store all text unchanged."""
 
     def write(self, statement: str, given: Iterable[dict[str, object]]) -> None:
-        """Run a statement of the catalogue for each of some parameters, all or none."""
+        """Run a catalogue statement once per parameter set, atomically."""
 
     def rows(self, table: Table, start: Row | None = None) -> Iterator[Row]:
-        """A table's rows behind a key, in the key's order."""
+        """Yield a table's rows after key `start`, in key order."""
 
     def look(self, look: Verb, *args: Any) -> Any:
-        """Run a look on what is here."""
+        """Run a read-only operation on the copied data."""
 
     def finish(self) -> None:
-        """From here on it is a store."""
+        """Mark the copy as complete, so that it can be opened as a store."""
 
     def close(self) -> None:
-        """Let go of it; what is here stays, for whoever goes on."""
+        """Close the target. Copied data remains, so that the copy can be resumed."""

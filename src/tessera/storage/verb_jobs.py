@@ -1,4 +1,4 @@
-"""Verbs on their way through an engine, whichever it is."""
+"""Jobs: queued operations and their outcomes, shared by all engines."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ if TYPE_CHECKING:
 
 log = logger("tessera.storage")
 _is_patient = attrgetter("patient")
-AGAIN = object()  # an attempt's answer: what is settled stays, run the verb again in the next turn
+AGAIN = object()  # an outcome: commit the processed overdue work, then retry in the next transaction
 
 
 class Backlog:
-    """The settle steps that must run before an operation is retried, kept from one turn to the next."""
+    """The steps that must process overdue work before an operation is retried. Kept across transactions."""
 
     __slots__ = ("passed_over", "steps")
 
@@ -30,7 +30,7 @@ class Backlog:
 
 
 class Job:
-    """A verb on its way: what to run, then what came out."""
+    """A queued operation, with its arguments, scheduling state and outcome."""
 
     __slots__ = (
         "answer", "args", "backlog", "number", "outcome", "patient", "presses", "provisional", "settled",
@@ -45,13 +45,13 @@ class Job:
         self.answer = answer
         self.outcome: Any = None
         self.provisional = getattr(verb, "provisional", False)
-        self.patient = getattr(verb, "patient", False)  # others go first
-        self.presses = getattr(verb, "presses", False)  # it goes before others
-        self.number = 0  # the commit that must be on disk before the answer is given
+        self.patient = getattr(verb, "patient", False)  # low priority
+        self.presses = getattr(verb, "presses", False)  # high priority
+        self.number = 0  # the commit that must be on disk before the outcome is delivered
         self.settled = 0
-        self.backlog: Backlog | None = None  # while the operation is between two turns
-        self.since: int | None = None  # when it first found the store locked by another process
-        self.until: int | None = None  # when it stops waiting for a database that does not answer
+        self.backlog: Backlog | None = None  # set between the operation's transactions
+        self.since: int | None = None  # when the job first found the store locked by another process
+        self.until: int | None = None  # deadline for waiting on an unreachable database
 
 
 def name_of(verb: Verb) -> str:
@@ -60,18 +60,18 @@ def name_of(verb: Verb) -> str:
 
 
 def answer(jobs: list[Job]) -> None:
-    """Tell those who wait what came out, the patient last. One that cannot be told is no harm to the rest."""
+    """Deliver each job's outcome, low-priority jobs last. A failing callback is logged and skipped."""
     for job in sorted(jobs, key=_is_patient):
         assert job.answer is not None
         try:
             job.answer(job.outcome)
         except Exception:
-            log.exception("the outcome of %s could not be told", name_of(job.verb))
+            log.exception("could not deliver the result of %s", name_of(job.verb))
 
 
 def resolve(future: Future[Any] | asyncio.Future[Any], outcome: Any) -> None:
-    """Give a future its outcome, a refusal as what it raises."""
-    if future.done():  # the caller has gone
+    """Set a future's result, or its exception if `outcome` is one."""
+    if future.done():  # the caller cancelled it
         return
     if isinstance(outcome, Exception):
         future.set_exception(outcome)
@@ -80,9 +80,10 @@ def resolve(future: Future[Any] | asyncio.Future[Any], outcome: Any) -> None:
 
 
 def run_grouped(jobs: list[Job], run: Callable[[Job, Verb, tuple[Any, ...]], Any]) -> None:
-    """Run verbs one after the other and give each its outcome; several of one verb that has a form for many
-    callers run as one, on behalf of the first. `run` gives one outcome for all of them, or a list with one
-    for each.
+    """Run jobs in sequence and set their outcomes.
+
+    Jobs of an operation that has a `for_many` form run as one call, on behalf of the first job. For such a
+    call, `run` returns either one shared outcome or a list with one per job.
     """
     if len(jobs) == 1:
         (job,) = jobs
@@ -99,8 +100,9 @@ def run_grouped(jobs: list[Job], run: Callable[[Job, Verb, tuple[Any, ...]], Any
 
 
 def grouped(jobs: list[Job]) -> list[tuple[Verb, list[Job]]]:
-    """Jobs whose verb has a form for many callers, together, under that form; the others each alone. The
-    callers all wait, so any order is as good as theirs.
+    """Group jobs by their operation's `for_many` form. Other jobs each get their own group.
+
+    Reordering is safe because all the jobs are concurrent.
     """
     if len(jobs) == 1:
         return [(jobs[0].verb, jobs)]

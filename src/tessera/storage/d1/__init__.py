@@ -1,1 +1,1 @@
-"""The engine for a store on Cloudflare D1, which is reached through a Worker."""
+"""The Cloudflare D1 storage engine. It reaches the database through a Cloudflare Worker."""

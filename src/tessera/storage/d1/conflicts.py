@@ -30,16 +30,16 @@ class Conflicts:
 
     @property
     def are_futile(self) -> bool:
-        """Whether attempts keep failing although no other writer is active."""
+        """True if attempts keep failing although no other writer is active."""
         return self._unexplained >= LOST_RACES_MAX
 
     def error(self) -> TesseraError:
         """Return the error for the caller. Nothing was changed."""
         if self._reason == guards.MARK:
-            detail = "another process copies the store, and nobody writes until it is done"
+            detail = "writes are blocked while another process copies the store; try again"
             return Unavailable(detail, definite=True)
         if self._rows_changed and not self.are_futile:
-            return Unavailable("the rows kept changing under the verb; try again", definite=True)
+            return Unavailable("the operation kept conflicting with other writes; try again", definite=True)
         detail = f"D1 rejected the write ({self._reason}) although the rows it read did not change"
         if not self.are_futile:  # other writers were active, so a change may have been undone each time
             return Unavailable(f"{detail}: try again, and run `tessera verify` if it persists", definite=True)

@@ -1,7 +1,7 @@
-"""Copies a store on D1 into a file while others write in it.
+"""Copies a D1 store to a SQLite file while other processes keep writing.
 
-Triggers note the key of each row that changes meanwhile. These rows are read again, the last of them while
-writes wait: the copy is of that instant.
+Triggers record the key of each row that changes during the copy, and those rows are copied again. Writes are
+blocked for the last few, so the copy is a snapshot of that moment.
 
 Why: docs/decisions/d1.md#a-store-is-copied-while-others-write
 """
@@ -21,15 +21,15 @@ from tessera.storage.d1.transfer import pages
 from tessera.storage.sqlite.transfer import SqliteTarget
 from tessera.storage.transfer_tables import WHOLE, Row, Table, tables
 
-_KEY: Final = ("a", "b", "c", "d")  # of a row that has changed; most tables have a shorter one
+_KEY: Final = ("a", "b", "c", "d")  # a changed row's key columns; most tables use fewer
 _CHANGES: Final = f"create table changes (place integer primary key, name text not null, {', '.join(_KEY)})"
-_FEW: Final = 500  # changes that are read while others wait
+_FEW: Final = 500  # block writes once at most this many changes remain
 _AT_ONCE: Final = 5_000
 _IS_COPIED: Final = f"exists (select 1 from holds where hold = {Hold.COPYING:d} and until > unixepoch())"
 
 
 def copy(database: Database, target: SqliteTarget, tell: Tell) -> None:
-    """Put all rows of a store into a new file, as they are at the end of this."""
+    """Copy all rows of a store into a new file, as of the end of the copy."""
     with held(database, Hold.COPYING):
         database.ask([*_forgetting(), Asked(_CHANGES), *_noting()])
         try:
@@ -40,7 +40,7 @@ def copy(database: Database, target: SqliteTarget, tell: Tell) -> None:
                     _put(target, table, page)
                     done += len(page)
             place, left, before = 0, _last_change(database), math.inf
-            while _FEW < left < before:  # they become fewer as long as this is quicker than those who write
+            while _FEW < left < before:  # catch up as long as the backlog shrinks
                 tell("copy changes", place, place + left)
                 _follow(database, target, place, place + left)
                 place, before = place + left, left
@@ -48,13 +48,13 @@ def copy(database: Database, target: SqliteTarget, tell: Tell) -> None:
             with held(database):
                 _follow(database, target, place, _last_change(database))
                 if _sizes(database) != [target.count(table) for table in _long_tables()]:
-                    raise Unavailable("the copy is not what the store is: try again", definite=True)
+                    raise Unavailable("the copy does not match the store; try again", definite=True)
         finally:
             database.ask(list(_forgetting()))
 
 
 def _follow(database: Database, target: SqliteTarget, after: int, last: int) -> None:
-    """Bring the rows up to date that changed after one change, up to another."""
+    """Recopy the rows affected by the changes numbered from `after` + 1 to `last`."""
     for first in range(after, last, _AT_ONCE):
         these = f"from changes where place > {first} and place <= {min(first + _AT_ONCE, last)}"
         changed = {name for (name,) in database.ask([Asked(f"select distinct name {these}")]).rows[0]}
@@ -68,7 +68,9 @@ def _follow(database: Database, target: SqliteTarget, after: int, last: int) -> 
 
 
 def _pages(database: Database, table: Table, among: str | None = None) -> Iterator[list[Row]]:
-    """The rows of a table, or some of them. A short table is one page."""
+    """Yield a table's rows in pages, optionally only those that `among` selects. A small table is one
+    page.
+    """
     if table.name in WHOLE:
         yield [row for page in pages(database, table) for row in page]
     else:
@@ -83,7 +85,9 @@ def _put(target: SqliteTarget, table: Table, page: list[Row]) -> None:
 
 
 def _noting() -> Iterator[Asked]:
-    """Triggers that note changes. They end with the hold, should this process die."""
+    """Yield the triggers that record changes. If this process dies, they stop firing when its lock
+    expires.
+    """
     for table in tables():
         into = f"insert into changes (name, {', '.join(_KEY[: len(table.key)])})"
         for action, rows in (("insert", ["new"]), ("update", ["old", "new"]), ("delete", ["old"])):

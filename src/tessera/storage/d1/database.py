@@ -1,4 +1,4 @@
-"""What one process has of a store on D1."""
+"""The state shared by all threads of one D1 engine."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tessera.storage.remote_clock import Clock
 
 @dataclass
 class Spent:
-    """What a process has asked of a database, for whoever counts it."""
+    """Counters of a process's round trips and billable rows."""
 
     round_trips: int = 0
     rows_read: int = 0
@@ -30,7 +30,7 @@ class Spent:
 
 
 class Database:
-    """A store's database. Safe to use from several threads."""
+    """One process's handle on a D1 store. Thread-safe."""
 
     def __init__(self, url: str, runtime: Runtime) -> None:
         address = Address.of(url)
@@ -40,20 +40,18 @@ class Database:
         self.clock = Clock(runtime)
         self.prepared = prepared()
         self.hints = hints.load("D1")
-        self.node = ""  # the marks of this process begin with it; drawn by the database
+        self.node = ""  # a random prefix for this process's commit markers
         self.closing = threading.Event()
         self.meter = EngineMetrics()
         self.watch: Callable[[News], None] | None = None
         self.spent = Spent()
-        # What was answered last to questions whose answer seldom changes. A verb never decides by it: it
-        # tells what else to ask for in the same round trip.
+        # The last results of statements that rarely change. They guide prefetching only, and never reach an
+        # operation.
         self._remembered: dict[tuple[str, tuple[object, ...]], Any] = {}
-        self._names: dict[int, str] = {}  # of queues
+        self._names: dict[int, str] = {}  # queue number -> name
 
     def ask(self, batch: Sequence[Asked]) -> Answer:
-        """Run statements that only read, again until they are answered. Refuses with `unavailable` if the
-        database does not answer in time.
-        """
+        """Run a batch that is safe to repeat, with retries. Raises `Unavailable` after the deadline."""
         backoff = self.backoff()
         while True:
             try:
@@ -66,17 +64,17 @@ class Database:
         return Backoff(self.runtime, self.closing)
 
     def wait_or_raise(self, backoff: Backoff, error: Away | NoAnswer) -> None:
-        """Pause before retrying a batch that had no effect. Raises `unavailable` after the deadline."""
+        """Pause before retrying a batch that had no effect. Raises `Unavailable` after the deadline."""
         if backoff.wait():
             return
         if isinstance(error, Away):
             raise error
         raise Unavailable(
-            f"the store's D1 database does not answer ({error})", definite=True, inside=self.shown
+            f"the store's D1 database is not responding ({error})", definite=True, inside=self.shown
         ) from error
 
     def run(self, batch: Sequence[Asked]) -> Answer:
-        """Run statements as one transaction, once. Raises what `Worker.run` raises."""
+        """Run a batch as one transaction, without retries. Raises the same errors as `Worker.run`."""
         since = self.runtime.elapsed_us()
         self.spent.round_trips += 1
         answer = self.worker.run(batch)
@@ -87,7 +85,7 @@ class Database:
         return answer
 
     def remember(self, statement: Prepared, values: tuple[object, ...], rows: list[Any]) -> None:
-        """Note what was answered."""
+        """Cache queue names and rarely changing rows from a statement's result."""
         if statement.row is self.prepared["queue_numbered"].row:
             self._names |= {row.queue: row.name for row in rows}
         if statement.is_steady and rows:
@@ -100,11 +98,11 @@ class Database:
         return Read(name, self.prepared[name].bind(params))
 
     def recall(self, name: str, /, **params: object) -> Any:
-        """What a question was last answered with, or None."""
+        """Return the cached row of a statement, or None."""
         return self._remembered.get(self.read(name, **params))
 
     def name_of(self, queue: int) -> str:
-        """The name of a queue, which never changes."""
+        """Return a queue's name. Names never change, so they are cached."""
         if queue not in self._names:
             statement = self.prepared["queue_numbered"]
             answer = self.ask([Asked(statement.text, (queue,))])
@@ -112,6 +110,6 @@ class Database:
         return self._names[queue]
 
     def close(self) -> None:
-        """Let go of the connections."""
+        """Stop all retries and close the HTTP connections."""
         self.closing.set()
         self.worker.close()

@@ -1,4 +1,4 @@
-"""The engines for a store on D1: one for threads (library, command line), one for an event loop."""
+"""The D1 engines: one for threads (library, CLI) and one for an event loop (service)."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tessera.storage.verb_jobs import Job, answer, name_of
 
 
 class Line:
-    """Verbs that wait, and the thread that runs all of them together."""
+    """A job queue, and the thread that runs its jobs in batches."""
 
     def __init__(self, database: Database, name: str, deliver: Deliver) -> None:
         self._database = database
@@ -36,7 +36,7 @@ class Line:
         self._closed = False
 
     def add(self, job: Job) -> None:
-        """Let a verb stand in line."""
+        """Queue a job, and start the thread if needed."""
         with self._changed:
             if self._closed:
                 raise Unavailable("the store is closed", definite=True)
@@ -47,7 +47,7 @@ class Line:
             self._changed.notify()
 
     def close(self) -> None:
-        """Run what stands in line, then end the thread."""
+        """Finish the queued jobs, then stop the thread."""
         with self._changed:
             self._closed = True
             self._changed.notify()
@@ -123,7 +123,7 @@ class D1LoopEngine(RemoteLoopEngine):
 
 
 def opened(url: str, runtime: Runtime) -> Database:
-    """The database of a store's URL, brought to this version."""
+    """Connect to a store's database and upgrade its schema."""
     database = Database(url, runtime)
     try:
         migrate(database)
@@ -134,7 +134,7 @@ def opened(url: str, runtime: Runtime) -> Database:
 
 
 def _look_for_others(database: Database, tell: Callable[[News], None]) -> None:
-    """Ask now and then whether other processes have written: D1 tells nobody."""
+    """Poll for commits by other processes, because D1 has no notifications."""
     statement = database.prepared["commits_of_others"]
     last: object = None
     while not database.closing.wait(D1_NEWS_SECONDS):

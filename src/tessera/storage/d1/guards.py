@@ -1,4 +1,4 @@
-"""Statements that abort a batch: because rows changed since they were read, or a result would be too large.
+"""Guards: statements that abort a batch if rows changed after they were read, or if a result is too large.
 
 A batch cannot branch, so a guard raises an SQL error whose message names the failed condition.
 """
@@ -27,7 +27,7 @@ from tessera.storage.d1.statements import (
 from tessera.storage.d1.worker import Refused, TooLarge
 from tessera.storage.hints import Read
 
-MARK: Final = "mark"  # the condition that fails while another process holds the store
+MARK: Final = "mark"  # the guard that fails while another process has locked the store
 _SIZE: Final = "size"
 _CONFLICT: Final = re.compile(r"lost (\w+)|UNIQUE constraint failed[^:]*(?::[\w., ]*)?")
 _PAGING_PARAMETER: Final = re.compile(r"\b(limit|offset) [^,]{0,40}?\?")  # cannot refer to an outer query
@@ -47,7 +47,7 @@ def conflict_in(error: Refused) -> str | None:
 
 
 def small(sizes: Sequence[Asked]) -> list[Asked]:
-    """Return guards that abort a batch if some expressions could add up to more than a result's limit."""
+    """Return guards that abort a batch if the size expressions could add up to more than the result limit."""
     return [
         require(Part(f"{' + '.join(terms)} <= {RESULT_BYTES_MAX * len(terms) // len(sizes)}", values), _SIZE)
         for terms, values in combined(sizes)
@@ -55,7 +55,7 @@ def small(sizes: Sequence[Asked]) -> list[Asked]:
 
 
 def is_too_large(error: Refused) -> bool:
-    """Whether a guard from `small` aborted the batch."""
+    """Return True if a guard from `small` aborted the batch."""
     return conflict_in(error) == _SIZE
 
 
@@ -81,7 +81,7 @@ def unchanged(reads: Mapping[Read, Sequence[Any]]) -> Iterator[Asked]:
 
 
 def compares_many(statement: Prepared) -> bool:
-    """Whether `each_is_now` is valid SQL for a statement."""
+    """Return True if `each_is_now` produces valid SQL for the statement."""
     return _PAGING_PARAMETER.search(statement.text) is None
 
 

@@ -1,4 +1,4 @@
-"""Holds on a store on D1, which one process has at a time."""
+"""Expiring locks on a D1 store, each held by one process at a time."""
 
 from __future__ import annotations
 
@@ -12,24 +12,25 @@ from tessera.core.errors import TesseraError, Unavailable
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.statements import spelled
 
-HELD_SECONDS: Final = 60  # if the process dies that has a hold, it ends after so long
+HELD_SECONDS: Final = 60  # a lock expires this long after its last renewal
 _RENEW_SECONDS: Final = 15
 
 
 class Hold(IntEnum):
-    """What a process may have for itself."""
+    """The kinds of store lock."""
 
-    WRITING = 1  # the others wait with their writes
-    COPYING = 2  # the others write, and note what they change
+    WRITING = 1  # blocks other processes' writes
+    COPYING = 2  # other processes may write, and triggers record their changes
 
 
 @contextmanager
 def held(database: Database, hold: Hold = Hold.WRITING) -> Iterator[None]:
-    """Have a hold. Refuses with `unavailable` if another process has it, and in the end if it was lost
-    meanwhile.
+    """Hold a store lock and keep renewing it.
+
+    Raises `Unavailable` on entry if another process has the lock, and on exit if it expired in the meantime.
     """
     if not _ask(database, "hold", hold):
-        raise Unavailable("another process copies this store or looks it over: wait for it", definite=True)
+        raise Unavailable("another process is copying or verifying this store: wait for it", definite=True)
     done = threading.Event()
     renewing = threading.Thread(target=_renew, args=(database, hold, done), name="tessera-hold", daemon=True)
     renewing.start()
@@ -37,7 +38,8 @@ def held(database: Database, hold: Hold = Hold.WRITING) -> Iterator[None]:
         yield
         if not _ask(database, "keep_hold", hold):
             raise Unavailable(
-                "the database was out of reach for so long that others went on: try again", definite=True
+                "the database was unreachable for so long that the store lock expired; try again",
+                definite=True,
             )
     finally:
         done.set()
@@ -53,5 +55,5 @@ def _ask(database: Database, name: str, hold: Hold) -> bool:
 
 def _renew(database: Database, hold: Hold, done: threading.Event) -> None:
     while not done.wait(_RENEW_SECONDS):
-        with suppress(TesseraError):  # there is time for another try
+        with suppress(TesseraError):  # the next renewal is still in time
             _ask(database, "keep_hold", hold)

@@ -1,7 +1,7 @@
-"""How a D1 database becomes a store of this version: as a file does, with the same schema and migrations.
+"""Creates and upgrades the schema of a D1 store, using SQLite's schema and migrations.
 
-Each migration is one batch with its own record, so an interrupted upgrade goes on where it stopped, and of
-two processes that upgrade at once one finds the record there and looks again.
+Each migration is one batch that includes its record, so an interrupted upgrade resumes. If two processes
+upgrade concurrently, one fails on the existing record and rereads the version.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from tessera.storage.d1.statements import Asked, spelled
 from tessera.storage.d1.worker import Away, NoAnswer, Refused
 from tessera.storage.sqlite.migrate import Migration, migrations, schema
 
-# What a store has beside the tables of a file: the marks of its writers, and who keeps them from writing.
+# The tables that only D1 needs: commit markers and store locks.
 OWN: Final = (
     "create table marks (writer text primary key, number integer not null, given_up integer not null, "
     "at integer not null) strict, without rowid",
     "create table holds (hold integer primary key, holder text not null, until integer not null) strict",
 )
 PART: Final = "a store is being moved to this database"
-MOVE_ON: Final = "run `tessera migrate-store` to its end"
+MOVE_ON: Final = "run `tessera migrate-store` again to finish the move"
 _QUOTED_OR_COMMENT: Final = re.compile(r"""('[^']*'|"[^"]*")|--[^\n]*""")
 _FOUND: Final = (
     "select max(version) as version, lower(hex(randomblob(12))) as node from migrations",
@@ -38,15 +38,16 @@ _TABLES: Final = (
 
 
 class Found(NamedTuple):
-    """What is in a database."""
+    """The schema version and completeness of a database."""
 
-    version: int | None  # of the schema; None if it is empty
-    is_part: bool  # of a store that is being moved to it
+    version: int | None  # None if the database is empty
+    is_part: bool  # the store is an incomplete copy from a move
 
 
 def migrate(database: Database, *, whole: bool = True) -> None:
-    """Bring a database to the schema of this version, or refuse it with `unavailable`. Unless `whole` is
-    false, a database to which a store is being moved is refused: what is there is part of one.
+    """Create or upgrade the schema, or raise `Unavailable` if the database is not a compatible store.
+
+    Unless `whole` is False, an incomplete copy from a store move is rejected too.
     """
     known, backoff = migrations(), database.backoff()
     found = look_at_schema(database)
@@ -54,8 +55,8 @@ def migrate(database: Database, *, whole: bool = True) -> None:
         version = found.version
         if version is not None and version > len(known):
             raise Unavailable(
-                f"this store was written by a newer Tessera (schema {version}, this one knows {len(known)}): "
-                "upgrade, or open another store",
+                f"this store was written by a newer Tessera (schema {version}, "
+                f"this version supports {len(known)}): upgrade Tessera, or open another store",
                 definite=True,
             )
         missing = known if version is None else known[version : version + 1]
@@ -70,7 +71,7 @@ def migrate(database: Database, *, whole: bool = True) -> None:
         try:
             database.run(batch)
         except (Away, NoAnswer) as error:
-            if (found := look_at_schema(database)).version == version:  # else only the response was lost
+            if (found := look_at_schema(database)).version == version:  # otherwise the migration committed
                 database.wait_or_raise(backoff, error)
                 continue
         except Refused as refused:
@@ -83,13 +84,13 @@ def migrate(database: Database, *, whole: bool = True) -> None:
 
 
 def look_at_schema(database: Database) -> Found:
-    """What is in a database. Refuses one that holds something else than a store."""
+    """Read a database's schema state. Raises `Unavailable` if it contains another program's tables."""
     try:
         [[version, database.node]], _, part = database.ask(list(map(Asked, _FOUND))).rows
     except Refused as refused:
         if database.ask([Asked(_TABLES)]).rows[0]:
             raise Unavailable(
-                "this D1 database holds other tables, but no Tessera store: make one for the store alone",
+                "this D1 database contains other tables and no Tessera store: create a dedicated database",
                 definite=True,
                 inside=database.shown,
             ) from refused
@@ -98,7 +99,7 @@ def look_at_schema(database: Database) -> Found:
 
 
 def statements_of(script: str) -> Iterator[str]:
-    """The statements of a script, one by one, without comments: D1 takes nothing behind a statement's end."""
+    """Split a script into statements without comments, since D1 rejects text after a statement's end."""
     statement = ""
     for line in _QUOTED_OR_COMMENT.sub(lambda found: found[1] or "", script).splitlines():
         if line.strip():

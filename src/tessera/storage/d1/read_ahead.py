@@ -1,8 +1,8 @@
-"""Predicts the reads of a loop.
+"""Predicts the reads that an operation makes in a loop.
 
 An operation that runs one statement per item would need one round trip per item on D1. The items come from
-its request or from rows that it has read. So the values of a read are looked up there, and the same statement
-is fetched for the items that follow. A wrong prediction costs rows read and never changes a result.
+its request or from rows that it has read. So a read's values are looked up in those lists, and the same
+statement is prefetched for the items that follow. A wrong prediction wastes reads but never changes a result.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ _ONE_NUMBER: Final = re.compile(r"\[(\d+)\]")
 
 
 class ReadAhead:
-    """The lists of items that one attempt at some operations has seen."""
+    """Tracks the lists that one attempt has seen, and predicts reads for their items."""
 
     def __init__(self, requests: Sequence[object]) -> None:
-        self._requests = requests  # until they are needed
+        self._requests = requests  # indexed on first use
         self._lists: dict[object, list[Any]] = defaultdict(list)  # rows, request structs or plain values
         self._previous: dict[str, Read] = {}
         self._window: dict[str, int] = {}  # by statement: how many reads to fetch together
@@ -44,7 +44,7 @@ class ReadAhead:
         self._previous[read.name] = read
 
     def likely_after(self, read: Read, params: Sequence[str], known: Container[Read]) -> list[Read]:
-        """Return the reads that are likely to follow one, except those that are `known`."""
+        """Return the reads that are likely to follow `read`, except those that are `known`."""
         name = read.name
         window = self._window.get(name, _FIRST_READS)
         if name in self._window and name not in self._reduced:
@@ -113,7 +113,7 @@ class _Items:
             )
 
     def columns_with(self, values: Sequence[object], name: str | None) -> list[Sequence[object]]:
-        """Return the columns that contain all of some values. With a `name`, only that column qualifies."""
+        """Return the columns that contain all of `values`. With a `name`, only that column qualifies."""
         return [
             column
             for field, column in self._columns.items()
@@ -122,7 +122,7 @@ class _Items:
 
 
 def _item(value: object) -> object:
-    """Return the item that a parameter refers to. A statement for many tasks may get an array of only one."""
+    """Return the item that a parameter refers to, unwrapping a JSON array with a single number."""
     found = _ONE_NUMBER.fullmatch(value) if isinstance(value, str) else None
     return value if found is None else int(found[1])
 

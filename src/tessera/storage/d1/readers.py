@@ -1,4 +1,4 @@
-"""Looks at a store on D1: verbs that only read."""
+"""Runs read-only operations on D1."""
 
 from __future__ import annotations
 
@@ -12,12 +12,13 @@ from tessera.storage.d1.transaction import D1Snapshot
 from tessera.storage.d1.worker import TooLarge
 from tessera.storage.port import Verb
 
-_TRIES_MAX: Final = 8  # how often a look begins again because others write
+_TRIES_MAX: Final = 8  # attempts before a query gives up because of concurrent writes
 
 
 def look_at(database: Database, look: Verb, *args: Any) -> Any:
-    """Run a look. All that it sees is of one state of the store: if somebody wrote in between, it looks
-    again, and asks for everything at once.
+    """Run a read-only operation on a consistent snapshot.
+
+    If a write lands between its round trips, it is retried with all its reads prefetched together.
     """
     earlier: Reads | None = None
     for _ in range(_TRIES_MAX):
@@ -32,7 +33,7 @@ def look_at(database: Database, look: Verb, *args: Any) -> Any:
             found = look(D1Snapshot(reads), database.runtime, *args)
         except TooLarge as too_large:
             raise guards.request_too_large(too_large) from too_large
-        except Exception as raised:  # it counts only if the rows were consistent
+        except Exception as raised:  # reported only if the rows were consistent
             error = raised
         reads.raise_failure()
         # The first retry usually takes one round trip, which is no more than a comparison.
@@ -45,6 +46,6 @@ def look_at(database: Database, look: Verb, *args: Any) -> Any:
 
 
 def look_long(database: Database, look: Verb, *args: Any) -> Any:
-    """Run a look that reads much. Nobody may write meanwhile: see `held`."""
+    """Run a large query without caching. The caller must block writes with `held`."""
     reads = Reads(database, keep=False)
     return look(D1Snapshot(reads), database.runtime, *args)

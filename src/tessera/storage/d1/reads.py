@@ -1,4 +1,4 @@
-"""What verbs and looks read of a store on D1, in as few round trips as they allow."""
+"""Fetches and caches an attempt's reads from D1, in as few round trips as possible."""
 
 from __future__ import annotations
 
@@ -18,21 +18,21 @@ from tessera.storage.d1.statements import Asked, Part, Prepared, first_page, spe
 from tessera.storage.d1.worker import Refused, TooLarge
 from tessera.storage.hints import ColumnOf, Read
 
-# What never changes once it can be read. It may be read at any time, and is too much to be asked for at once.
+# Statements with large, immutable results. They need no consistent snapshot and are never prefetched.
 _LASTING: Final = frozenset({"chunk"})
 # Frequent statements that return one row, of at most 2 MB. A few of them need no size check.
 _ONE_ROW: Final = frozenset({"task_named", "task_numbered", "brief_of", "result_keyed", "chunk"})
 _UNCHECKED_READS_MAX: Final = 4
 _TIMES_MIN_US: Final = 10**15  # September 2001; smaller parameters are counts or row numbers
 _PREFETCHED_READS_MAX: Final = 2_000
-_NONE_HELD: Final = "select 0 as value"  # a statement that asks nothing
+_NONE_HELD: Final = "select 0 as value"  # a constant result, which needs no round trip
 
 
 class Reads:
-    """Answers, each asked for once. They are of one state of the store if `is_one_state` says so."""
+    """The cached reads of one attempt. They form a consistent snapshot if `is_one_state` is True."""
 
     def __init__(self, database: Database, requests: Sequence[object] = (), *, keep: bool = True) -> None:
-        """`requests` are the operations' arguments, to predict reads. Without `keep`, nothing is cached."""
+        """Create the cache. `requests` are used to predict reads, and `keep=False` disables caching."""
         self._database = database
         self._keeps = keep
         self._opening = database.prepared["opening"]
@@ -40,39 +40,39 @@ class Reads:
         self._ahead = ReadAhead(requests)
         self._now = 0
         self._earlier: Reads | None = None
-        self.used: dict[Read, list[Any]] = {}  # the reads that were not just prefetched, with their rows
+        self.used: dict[Read, list[Any]] = {}  # the reads that an operation has used, with their rows
         self.paged: set[Read] = set()  # the reads whose rows took several round trips
-        self.commits: set[int] = set()  # the states that the round trips have seen
+        self.commits: set[int] = set()  # the commit counters that the round trips have seen
         self.may_page = True  # otherwise a large read raises `TooLarge`
         self._failure: TesseraError | None = None
 
     @property
     def now(self) -> int:
-        """The instant of the first round trip, which is made for it if there was none."""
+        """The timestamp of the first round trip. Makes one if there has been none."""
         if not self._now:
             self._ask([])
         return self._now
 
     @property
     def is_one_state(self) -> bool:
-        """Whether nobody has written between two round trips."""
+        """True if no write was committed between the round trips."""
         return len(self.commits) <= 1
 
     @property
     def asked(self) -> list[Read]:
-        """All that was used, to be asked in one round trip the next time."""
+        """The reads used so far, to prefetch for a retry."""
         return [read for read in self.used if read.name not in _LASTING]
 
     def read(self, name: str, params: dict[str, object]) -> Read:
-        """A question, by the names of its parameters."""
+        """Build a `Read` from named parameters."""
         return Read(name, self._database.prepared[name].bind(params))
 
     def params(self, name: str) -> tuple[str, ...]:
-        """The parameters of a statement, in order."""
+        """Return a statement's parameter names, in order."""
         return self._database.prepared[name].params
 
     def rows(self, read: Read) -> list[Any]:
-        """What a question is answered with."""
+        """Return the rows of a read, fetching them if they are not cached."""
         if self._database.prepared[read.name].text == _NONE_HELD:
             return [Scalar(0)]
         if read not in self._answers:
@@ -101,7 +101,7 @@ class Reads:
         self.prefetch([*guessed, *earlier.asked])
 
     def are_current(self, reads: Iterable[Read]) -> bool:
-        """Whether some reads describe one state of the store. Compares them in the database if necessary."""
+        """Return True if the reads form a consistent snapshot, checking with the database if necessary."""
         if self.is_one_state:
             return True
         try:
@@ -113,16 +113,18 @@ class Reads:
         return True
 
     def comparisons(self, reads: Iterable[Read]) -> Iterable[Asked]:
-        """Return statements that abort a batch if one of these reads would now return other rows."""
+        """Return statements that abort a batch if any of these reads would now return different rows."""
         return guards.unchanged({read: self.used[read] for read in reads if read in self.used})
 
     def raise_failure(self) -> None:
-        """Raise the error of a failed round trip, which an operation may have caught as one of its own."""
+        """Re-raise the error of a failed round trip, in case the operation caught it."""
         if self._failure is not None:
             raise self._failure
 
     def _as_asked_earlier(self, read: Read) -> Read:
-        """Return the earlier attempt's read that differs from this one only by the time since, if any."""
+        """Return the earlier attempt's read that differs from `read` only by the elapsed time, or else
+        `read`.
+        """
         if self._earlier is None or not self._now:
             return read
         passed = self._now - self._earlier._now
@@ -143,23 +145,16 @@ class Reads:
                     return self._ask([read, *likely])
                 except Refused:
                     self._ahead.reduce(read.name)
+        following = self._database.hints.followed_by.get(read.name, ())
         try:
-            self._ask(
-                [
-                    read,
-                    *(
-                        Read(name, read.values)
-                        for name in self._database.hints.followed_by.get(read.name, ())
-                    ),
-                ]
-            )
+            self._ask([read, *(Read(name, read.values) for name in following)])
         except TooLarge:
             if not self.may_page:
                 raise
             self._ask_in_pages(statement, read)
 
     def _ask(self, reads: Sequence[Read]) -> None:
-        """Make a round trip for some questions. Raises `TooLarge` if their rows do not fit in one result."""
+        """Fetch reads in one round trip. Raises `TooLarge` if their rows do not fit in one result."""
         wanted = [read for read in reads if read not in self._answers]
         prepared = self._database.prepared
         checked = [read for read in wanted if prepared[read.name].may_be_large]
@@ -196,7 +191,7 @@ class Reads:
         self._keep(statement, read, rows)
 
     def _round_trip(self, batch: list[Asked], *, lasting: bool = False) -> list[list[list[Any]]]:
-        """Run statements and note the state of the store that they saw."""
+        """Run statements, and record the clock and commit counter that they saw."""
         first, *answers = self._send(
             [spelled(self._opening.text, (self._database.clock.scripted(),)), *batch]
         )
@@ -218,7 +213,7 @@ class Reads:
             self.commits.add(opening.commits)
 
     def _keep(self, statement: Prepared, read: Read, rows: list[Any]) -> None:
-        self._answers.setdefault(read, rows)  # an operation may have decided on the rows it has seen
+        self._answers.setdefault(read, rows)  # keep the rows that an operation may have used already
         self._database.remember(statement, read.values, rows)
         if self._keeps:
             self._ahead.note_rows(read.name, rows)
@@ -235,7 +230,7 @@ class Reads:
         return Part(f"(select {value} from ({text}) limit 1)", self._values(of.read))
 
     def _known(self, read: Read, found: dict[Read, list[Any]]) -> Read | None:
-        """A question with the values that others have given it; None if one of them has no row."""
+        """Return the read with its `ColumnOf` values resolved, or None if a source returned no row."""
         values: list[object] = []
         for value in read.values:
             if not isinstance(value, ColumnOf):

@@ -1,4 +1,4 @@
-"""What the engine's own statements answer with."""
+"""Row types for the D1 engine's own statements."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ __all__ = ["Opening", "OptionalText", "Scalar"]
 
 
 class Opening(Row, frozen=True):
-    """The state of the store that some reads see."""
+    """The clock and commit counter, read at the start of each round trip."""
 
     now: int  # the database's clock
-    last: int  # the last instant that the store has written
-    commits: int  # it is another one after every batch that wrote
+    last: int  # the latest stored timestamp
+    commits: int  # changes with every batch that writes

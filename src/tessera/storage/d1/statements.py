@@ -1,7 +1,7 @@
-"""How the statements of the catalogue are asked of D1.
+"""Translates catalogue statements, parameters and results for D1.
 
-Every number that reaches D1 in JSON is a double there. So a whole number travels as text and is cast, and one
-that may be larger than a double can tell comes back as text. Bytes travel in base64.
+D1 treats every JSON number as a double. Integers are therefore sent as text and cast, and those that may
+exceed a double's precision are returned as text. Bytes are sent as hex and returned as base64.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from tessera.core.rows import OptionalText, Row, Text
 from tessera.storage import catalogue, hints
 from tessera.storage.catalogue import Statement
 
-WHOLE_NUMBERS_MAX: Final = 2**53 - 1  # beyond it a double skips some
+WHOLE_NUMBERS_MAX: Final = 2**53 - 1  # the largest integer that is safe in a double
 _BYTES = (bytes, bytearray, memoryview)
-_BYTES_AT_ONCE: Final = 900_000  # in hex they are twice as many, and no value of D1's has 2 MB
+_BYTES_AT_ONCE: Final = 900_000  # hex doubles the size, and a D1 value is limited to 2 MB
 _SURE = re.compile(r"insert into \w+ \([^)]*\) values ")
 _PLACE = re.compile(r"\?(\d+)")
-_AS_BLOB = re.compile(r"cast\(([\w.]+) as blob\) as ")  # a text is sent as it is, and is taken as bytes here
+_AS_BLOB = re.compile(r"cast\(([\w.]+) as blob\) as ")  # fetch as text, and encode to bytes locally
 # D1 passes at most 32 MiB to a Worker, and JSON needs six bytes for a control character.
 RESULT_BYTES_MAX: Final = 5_000_000
 _COLUMN_BYTES: Final = 10  # overhead of one value in a result
@@ -51,30 +51,30 @@ Item = TypeVar("Item")
 
 
 class Asked(NamedTuple):
-    """A statement as it is sent: its text, and a value for each of its places."""
+    """A statement ready to send: SQL text and a value for each placeholder."""
 
     text: str
     values: Sequence[object] = ()
 
     @property
     def is_sure(self) -> bool:
-        """Whether it changes a row unless it fails."""
+        """True if the statement always changes a row when it succeeds."""
         return bool(_SURE.match(self.text)) and " on conflict " not in self.text
 
     def moved(self, by: int) -> str:
-        """The text with the numbers of its places so much higher."""
+        """Return the text with its placeholder numbers increased by `by`."""
         return _PLACE.sub(lambda found: f"?{int(found[1]) + by}", self.text) if by else self.text
 
 
 class Part(NamedTuple):
-    """A value that the database finds by itself: an expression, with values of its own."""
+    """An SQL expression, with its own parameters, that is used in place of a parameter value."""
 
     text: str
     values: Sequence[object]
 
 
 def spelled(text: str, given: Sequence[object]) -> Asked:
-    """A statement with its values, each in the place of its number."""
+    """Bind values to a statement's numbered placeholders, encoding them for D1."""
     places: list[str] = []
     values: list[object] = []
     for value in given:
@@ -99,17 +99,17 @@ def spelled(text: str, given: Sequence[object]) -> Asked:
 
 
 def is_wide(column: str) -> bool:
-    """Whether a column's numbers may be larger than a double can tell."""
+    """Return True if a column's integers may exceed a double's precision."""
     return column.endswith("_ns")
 
 
 def shown(column: str) -> str:
-    """A column as it is asked for."""
+    """Return the select expression for a column, casting wide integers to text."""
     return f"cast({column} as text) as {column}" if is_wide(column) else column
 
 
 def taken(columns: Sequence[str], row: Sequence[Any]) -> tuple[Any, ...]:
-    """A row of a table, whose columns were asked for so."""
+    """Decode a table row whose columns were selected with `shown`."""
     return tuple(
         b64decode(value["base64"])
         if isinstance(value, dict)
@@ -121,8 +121,8 @@ def taken(columns: Sequence[str], row: Sequence[Any]) -> tuple[Any, ...]:
 
 
 class Prepared:
-    """A statement of the catalogue: how it is asked, what it answers with, and how it is seen whether it
-    still answers the same.
+    """A catalogue statement for D1: its SQL, its row decoding, and SQL to check that its result is
+    unchanged.
     """
 
     __slots__ = ("_compared_as", "_fields", "_row", "as_rows", "bind", "is_steady", "may_be_large",
@@ -141,7 +141,7 @@ class Prepared:
             given = _PLACE.sub(lambda found: f"(j.value ->> {int(found[1]) - 1})", self.text)
             self.text = given.replace("json_each(?)", "json_each(?1)")
         self._row: Callable[..., Any] = tuple
-        self._fields: list[tuple[int, Callable[[Any], Any]]] = []  # those that do not come as they are
+        self._fields: list[tuple[int, Callable[[Any], Any]]] = []  # columns that need decoding
         self.telling: tuple[str, ...] = ()
         self._compared_as: dict[str, str] = {}
         self.may_be_large = False
@@ -158,7 +158,7 @@ class Prepared:
             versions = hints.load("D1").version_columns
             told = next((told for row, told in versions.items() if issubclass(statement.row, row)), None)
             if not self.text.startswith(("select", "with")):
-                return  # nobody decides by what it answers
+                return  # only queries are checked for changes
             self.telling = told or tuple(field for field in fields if kinds[field] in (int, str))
             self._compared_as = {one: _compared_as(statement.row, one, kinds[one]) for one in self.telling}
             texts = [field for field in fields if kinds[field] in (str, bytes)]
@@ -168,7 +168,7 @@ class Prepared:
             )
 
     def made(self, answer: Sequence[Sequence[Any]]) -> list[Any]:
-        """The rows of an answer."""
+        """Convert a raw result to row objects."""
         row = self._row
         if not self._fields:
             return [row(*columns) for columns in answer]
@@ -186,7 +186,7 @@ class Prepared:
         return f"(select total({self.row_size}) from ({self.text}))"
 
     def is_now(self, limit: int = -1, offset: int = 0) -> str:
-        """Return an expression for the sorted fingerprints of some rows as one text, or null without rows."""
+        """Return an expression that joins the sorted fingerprints of a range of rows, or is null if empty."""
         fingerprint = " || ',' || ".join(
             _FINGERPRINT[self._compared_as[field]].format(field) for field in self.telling
         )
@@ -196,8 +196,9 @@ class Prepared:
         return f"(select group_concat(fingerprint, ';' order by fingerprint) from ({rows}))"
 
     def each_is_now(self) -> str:
-        """Return a condition that compares many reads. Its parameter is a JSON array with one array per read:
-        the read's values, then the expected result of `is_now`.
+        """Return a condition that checks many reads of this statement at once.
+
+        Its parameter is a JSON array with one array per read: the read's values, then the expected `is_now`.
         """
         is_now = _PLACE.sub(lambda found: f"(expected.value ->> {int(found[1]) - 1})", self.is_now())
         return (
@@ -237,8 +238,9 @@ def row_size(columns: Sequence[str], column_count: int) -> str:
 
 
 def first_page(query: str, values: Sequence[object], size: str) -> list[Asked]:
-    """Return two statements: one counts a query's rows, the other returns as many of them as fit in a result,
-    and at least one. `size` comes from `row_size`.
+    """Return a statement that counts a query's rows, and one that returns as many as fit in a result.
+
+    At least one row is returned. `size` comes from `row_size`.
     """
     sizes = f"select {size} as size from ({query})"
     running = f"select sum(size) over (rows unbounded preceding) as size from ({sizes})"
@@ -250,8 +252,9 @@ def first_page(query: str, values: Sequence[object], size: str) -> list[Asked]:
 
 
 def _kinds(row: type[Row]) -> dict[str, type]:
-    """The type of each field, whether or not it may be missing. Read from the annotations' words: a field may
-    have the name of a type.
+    """Return each field's type, ignoring `| None`.
+
+    This parses the annotation strings instead of evaluating them, because a field name may shadow a type.
     """
     words = {
         name: word
@@ -263,16 +266,16 @@ def _kinds(row: type[Row]) -> dict[str, type]:
 
 
 def _made(kind: type) -> Callable[[Any], Any] | None:
-    """What is made of a value that comes, if it is not taken as it is."""
+    """Return the decoder for a field type, or None if values need no decoding."""
     makers: dict[type, Callable[[Any], Any]] = {int: _whole, float: float, bytes: _bytes}
     return makers.get(kind)
 
 
 def _whole(value: int | float | str) -> int:
-    """A whole number; refuses one that may have lost digits on its way."""
+    """Decode an integer. Raises `ValueError` if it may have lost precision as a double."""
     number = int(value)
     if abs(number) > WHOLE_NUMBERS_MAX and not isinstance(value, str):
-        raise ValueError("a number from D1 is too large to be exact: its statement has to cast it to text")
+        raise ValueError("a number from D1 is too large to be exact: the statement must cast it to text")
     return number
 
 
@@ -281,12 +284,14 @@ def _bytes(value: str | dict[str, str]) -> bytes:
 
 
 def as_rows(given: Sequence[Sequence[object]]) -> str:
-    """Rows for a statement that writes any number of them: a JSON array of arrays."""
+    """Encode rows for a multi-row statement, as a JSON array of arrays."""
     return json_text([[int(one) if isinstance(one, bool) else one for one in row] for row in given])
 
 
 def pieces(rows_given: Sequence[tuple[object, ...]]) -> Iterator[list[tuple[object, ...]]]:
-    """Rows in lists that fit a value of D1's as JSON; one with bytes, or too large, is alone."""
+    """Split rows into lists whose JSON fits in a D1 value. A large row, or one with bytes, gets its own
+    list.
+    """
     return chunks(rows_given, _json_bytes, D1_JSON_BYTES_MAX)
 
 
@@ -328,19 +333,19 @@ def combined(terms: Iterable[Asked]) -> Iterator[tuple[list[str], list[object]]]
 
 @cache
 def prepared() -> Mapping[str, Prepared]:
-    """Every statement of the store and of this engine, read once by a process."""
+    """Return the statements of the store and of this engine, loaded once per process."""
     statements = {**catalogue.load(dialect=catalogue.D1), **catalogue.load(("storage/d1",), catalogue.D1)}
     return {name: Prepared(statement) for name, statement in statements.items()}
 
 
 @cache
 def _for_one_row() -> Mapping[str, Prepared]:
-    """SQLite's statements for what D1 has a form for many rows of."""
+    """Return the single-row SQLite versions of D1's multi-row statements."""
     return {name: Prepared(catalogue.stores()[name]) for name, one in prepared().items() if one.as_rows}
 
 
 def for_one_row(name: str, values: Sequence[object]) -> Asked:
-    """A statement that writes one row, whose values are in the order of the engine's own form."""
+    """Return a single-row write. `values` are in the parameter order of the D1 statement."""
     statement = prepared()[name]
     if statement.as_rows:
         given = dict(zip(statement.params, values, strict=True))

@@ -1,6 +1,4 @@
-"""What a verb sees of a store on D1. Its writes are only noted: they travel together once it has decided all
-of them.
-"""
+"""The `Transaction` implementations for D1. Writes are buffered and sent in one batch at commit."""
 
 from __future__ import annotations
 
@@ -22,30 +20,32 @@ _OVERDUE: Final = frozenset({"expired_in_queue", "lapsed_in_queue", "due_in_queu
 
 
 class Write(NamedTuple):
-    """A statement that writes, and the values of each of its rows."""
+    """A buffered write statement, with the parameter values of each row."""
 
     name: str
     rows: list[tuple[object, ...]]
-    may_be_idle: bool = False  # whether a row may find nothing that it would change
+    may_be_idle: bool = False  # a row is allowed to change nothing
 
     @property
     def changes_all(self) -> bool:
-        """Whether it must change as many rows as it is given."""
+        """True if the statement must change as many rows as it is given."""
         return self.name not in _DEPENDENCIES and not self.may_be_idle
 
 
 class Decided:
-    """What one verb has read, and what it writes."""
+    """The reads and buffered writes of one operation."""
 
     def __init__(self) -> None:
-        self.reads: dict[Read, None] = {}  # in order
+        self.reads: dict[Read, None] = {}  # an ordered set
         self.writes: list[Write] = []
         self._merging: dict[str, Write] = {}  # the last writes, while they are from one group of `_MERGED`
-        self._saved: set[int] = set()  # the tasks in these
+        self._saved: set[int] = set()  # the serials of the tasks that those writes save
 
     def write(self, name: str, rows: list[tuple[object, ...]], serials: Sequence[int] = ()) -> None:
-        """Note a statement for some rows. `serials` are the tasks that it saves: one statement can update a
-        row only once.
+        """Buffer a write, merging it with the previous ones where possible.
+
+        `serials` are the tasks that it saves. They limit merging, because a statement can update a row only
+        once.
         """
         group = next((one for one in _MERGED if name in one), frozenset())
         if not (self._merging.keys() <= group and self._saved.isdisjoint(serials)):
@@ -59,13 +59,13 @@ class Decided:
             self._merging[name] = self.writes[-1]
 
     def write_any(self, name: str, rows: list[tuple[object, ...]]) -> None:
-        """Note a statement for some rows, each of which may change nothing."""
+        """Buffer a write whose rows are allowed to change nothing."""
         self._merging, self._saved = {}, set()
         self.writes.append(Write(name, rows, may_be_idle=True))
 
 
 class D1Transaction(PendingTransaction):
-    """One verb's view of the store."""
+    """One operation's view of the store, which records its reads and buffers its writes."""
 
     __slots__ = ("_overdue_max", "_reads", "decided")
 
@@ -79,7 +79,7 @@ class D1Transaction(PendingTransaction):
 
     @property
     def now(self) -> int:
-        """The verb's instant."""
+        """The operation's timestamp in microseconds."""
         return self._reads.now
 
     def one(self, name: str, /, **params: object) -> Any:
@@ -103,14 +103,14 @@ class D1Transaction(PendingTransaction):
         self.decided.write(name, [values(row) for row in rows], serials)
 
     def alarm(self, queue: int, at: int) -> None:
-        """Another process may make something fall due, so nobody here keeps a timer."""
+        """Do nothing. Due times are not cached, because other processes can change them."""
 
     def quiet(self, queue: int) -> bool:
-        """Nobody here keeps a timer."""
+        """Return True only if the queue's overdue work was skipped, since due times are not cached."""
         return queue in self.passed_over
 
     def quiet_until(self, queue: int, at: int) -> None:
-        """Nobody here keeps a timer."""
+        """Do nothing, since due times are not cached."""
 
     def save_any(self, name: str, rows: Sequence[Any]) -> None:
         self.wrote = True
@@ -127,7 +127,7 @@ class D1Transaction(PendingTransaction):
 
 
 class D1Snapshot(ReadOnly):
-    """A look's view of the store."""
+    """A read-only operation's view of the store."""
 
     __slots__ = ("_reads", "settled", "writable")
 
@@ -138,7 +138,7 @@ class D1Snapshot(ReadOnly):
 
     @property
     def now(self) -> int:
-        """The look's instant."""
+        """The operation's timestamp in microseconds."""
         return self._reads.now
 
     def one(self, name: str, /, **params: object) -> Any:

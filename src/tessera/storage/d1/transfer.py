@@ -1,7 +1,7 @@
-"""A D1 database, as the one end or the other of a move.
+"""A D1 database as the source or target of a store move.
 
-Nobody writes in it meanwhile. Where a store goes to has a mark until all is in it, and no process opens a
-database with that mark.
+Other writers are blocked during the move. The target carries a marker until the copy is complete, and no
+process opens a database with that marker.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _BUT_MARK: Final = f"where name <> '{MARK}'"
 def pages(
     database: Database, table: Table, start: Row | None = None, among: str | None = None
 ) -> Iterator[list[Row]]:
-    """A table's rows behind a key, in the key's order; `among` is a query for the rows to choose from."""
+    """Yield pages of a table's rows after key `start`, in key order. The query `among` restricts the rows."""
     columns = ", ".join(map(shown, table.columns))
     size, most = row_size(table.columns, len(table.columns)), _ROWS_AT_ONCE
     while True:
@@ -60,7 +60,7 @@ def pages(
 
 
 class _End:
-    """A database in which nobody else writes."""
+    """A D1 database that is locked against other writers."""
 
     def __init__(self, url: str, runtime: Runtime) -> None:
         self._open = ExitStack()
@@ -83,7 +83,7 @@ class _End:
         self._open.close()
 
     def _identity(self) -> str:
-        """Which store is here, and how far it has come."""
+        """Return a string that identifies the store and its current state."""
         return json_text(
             [
                 self._one("select value from meta where name = 'store_id'"),
@@ -98,7 +98,7 @@ class _End:
 
 
 class D1Source(_End):
-    """The database that a store is in."""
+    """The database that a store is moved from."""
 
     def __init__(self, url: str, runtime: Runtime) -> None:
         super().__init__(url, runtime)
@@ -116,7 +116,7 @@ class D1Source(_End):
 
 
 class D1Target(_End):
-    """The database that a store will be in."""
+    """The database that a store is moved to."""
 
     def begin(self, identity: str) -> bool:
         found = self._one("select value from meta where name = ?1", MARK)
@@ -137,7 +137,7 @@ class D1Target(_End):
         return taken(table.key, rows[0]) if rows else None
 
     def put(self, table: Table, rows: Iterable[Row]) -> None:
-        """The same rows may come twice, if an answer was lost."""
+        """Insert rows, ignoring duplicates, because a batch is resent if its response is lost."""
         batch: list[Asked] = []
         if table.name in WHOLE:
             batch.append(Asked(f"delete from {table.name} {_BUT_MARK if table.name == 'meta' else ''}"))
@@ -150,14 +150,14 @@ class D1Target(_End):
         )
         alone = f"insert or ignore into {table.name} values ({', '.join(f'?{one + 1}' for one in places)})"
         for piece in pieces(list(rows)):
-            if len(piece) == 1:  # it may have bytes, or be too large for JSON
+            if len(piece) == 1:  # the row may contain bytes or be too large for JSON
                 batch.append(spelled(alone, piece[0]))
             else:
                 batch.append(Asked(many, (as_rows(piece),)))
         self._write(batch)
 
     def kept(self, table: Table, row: Row) -> Row:
-        """Every text is kept as it is."""
+        """Return the row unchanged, since D1 stores all text as given."""
         return row
 
     def write(self, statement: str, given: Iterable[dict[str, object]]) -> None:
@@ -171,19 +171,25 @@ class D1Target(_End):
         self._write([spelled("delete from meta where name = ?1", (MARK,))])
 
     def _refuse_filled(self, identity: str) -> None:
-        """Refuse a store in which something was done; one that a process has just made is as good as none."""
+        """Raise `InvalidRequest` if the target has data. A store that was only initialized counts as
+        empty.
+        """
         for table in tables():
             if table.name not in WHOLE:
                 new = " where created_at is not null" if table.name == "buckets" else ""
                 if self._one(f"select 1 as one from {table.name}{new} limit 1"):
                     is_same = identity == self._identity()
                     raise InvalidRequest(
-                        "the database holds a store already: "
-                        + ("this one, whole; the move is complete" if is_same else "name an empty database")
+                        "the database already contains a store: "
+                        + (
+                            "it is this store, so the move is complete"
+                            if is_same
+                            else "use an empty database"
+                        )
                     )
 
     def _emptying(self) -> list[Asked]:
-        """What throws away all but the mark, the last table first: others refer to those before it."""
+        """Return statements that delete the copied data but keep the marker, in reverse foreign key order."""
         named = [*DERIVED, *(table.name for table in reversed(tables()) if table.name not in WHOLE)]
         return [Asked("pragma defer_foreign_keys = on"), *(Asked(f"delete from {name}") for name in named)]
 

@@ -1,4 +1,4 @@
-"""The Worker that has the database, over HTTP. (`deploy/cloudflare/database` is the Worker.)
+"""The HTTP client for the Cloudflare Worker in front of the database (see `deploy/cloudflare/database`).
 
 Why: docs/decisions/d1.md#tessera-talks-to-a-worker-not-to-cloudflares-api
 """
@@ -23,7 +23,7 @@ from tessera.storage.d1.statements import Asked
 SECRET: Final = "TESSERA_D1_SECRET"  # noqa: S105 - the variable's name
 _BEFORE_SENDING: Final = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
 _TIMEOUT: Final = httpx.Timeout(STATEMENT_SECONDS_MAX, connect=CONNECT_SECONDS_MAX)
-_IDLE_SECONDS: Final = 30  # a connection that was idle for longer is made anew
+_IDLE_SECONDS: Final = 30  # idle connections are closed after this time
 # D1 accepts 32 MiB per call, and V8 serializes a string with one non-Latin-1 character at two bytes each.
 REQUEST_BYTES_MAX: Final = 16_000_000
 # D1 reports errors only as text. After these, the batch was not committed and a retry would fail too.
@@ -35,7 +35,7 @@ _NO_SECRET: Final = "the Worker has no secret"  # noqa: S105 - an error message
 
 
 class Refused(Exception):
-    """The database has refused a statement: nothing of its batch was done."""
+    """The database rejected a statement, and its whole batch was rolled back."""
 
 
 class TooLarge(Refused):
@@ -43,30 +43,30 @@ class TooLarge(Refused):
 
 
 class NoAnswer(Exception):
-    """Nobody knows whether a batch was run."""
+    """No usable response arrived, so the batch may or may not have run."""
 
 
 class Away(Unavailable):
-    """Nothing answers, or not now: the batch has certainly not been run, and may be asked for again."""
+    """The Worker is unreachable or rate-limited. The batch did not run and is safe to retry."""
 
 
 class Answer(msgspec.Struct, frozen=True):
-    """What came of a batch."""
+    """The result of a batch."""
 
-    rows: list[list[list[Any]]]  # of each statement
-    read: int  # rows that the database looked at
+    rows: list[list[list[Any]]]  # per statement
+    read: int  # rows scanned
     written: int
 
 
 class Address(NamedTuple):
-    """Where a store's database is."""
+    """The location of a store's database."""
 
     shown: str
-    url: str  # of its batches
+    url: str  # the batch endpoint
 
     @classmethod
     def of(cls, url: str) -> Address:
-        """The address that a store's URL gives: d1://HOST[:PORT][/BINDING]. Refuses another form."""
+        """Parse a d1://HOST[:PORT][/BINDING] URL. Raises `InvalidRequest` if it is malformed."""
         try:
             parts = httpx.URL(url)
         except httpx.InvalidURL as error:
@@ -85,17 +85,17 @@ class Address(NamedTuple):
 
 
 class Worker:
-    """The connections of one process. Safe to use from several threads."""
+    """A thread-safe HTTP connection pool for the database Worker."""
 
     def __init__(self, address: Address, environment: Mapping[str, str] = os.environ) -> None:
         secret = setting(environment.get(SECRET, ""))
         if not secret:
             raise InvalidRequest(f"a store on D1 needs the secret of its Worker: set {SECRET}")
         if not (secret.isascii() and secret.isprintable()):
-            raise InvalidRequest(f"{SECRET} has characters that no header can carry")
+            raise InvalidRequest(f"{SECRET} must contain only printable ASCII characters")
         self._address = address
         limits = httpx.Limits(max_connections=None, keepalive_expiry=_IDLE_SECONDS)
-        # A client of httpx would write a line into everybody's log for each request.
+        # Use the transport directly, because `httpx.Client` logs every request.
         self._http = httpx.HTTPTransport(
             verify=address.url.startswith("https:"), limits=limits, proxy=proxy_for(address.url)
         )
@@ -106,8 +106,10 @@ class Worker:
         }
 
     def run(self, batch: Sequence[Asked]) -> Answer:
-        """Run statements as one transaction. Raises `Refused`, `NoAnswer`, or `unavailable` if the batch has
-        certainly not been run.
+        """Run statements as one transaction.
+
+        Raises `Refused` if the database rejected the batch, `Unavailable` if it definitely did not run, and
+        `NoAnswer` if the outcome is unknown.
         """
         body = msgspec.json.encode({"statements": batch})
         if len(body) > REQUEST_BYTES_MAX:
@@ -123,14 +125,14 @@ class Worker:
             got = self._http.handle_request(request)
             got.read()
         except _BEFORE_SENDING as error:
-            raise self._gone(f"nothing answers there ({type(error).__name__})", Away) from error
+            raise self._gone(f"could not connect to its Worker ({type(error).__name__})", Away) from error
         except httpx.HTTPError as error:
             raise NoAnswer(type(error).__name__) from error
         if got.status_code == httpx.codes.OK:
             try:
                 return msgspec.json.decode(got.content, type=Answer)
             except msgspec.MsgspecError as error:
-                raise self._gone("what answers there is no database Worker of Tessera's") from error
+                raise self._gone("the response is not from a Tessera database Worker") from error
         raise self._failure(got.status_code, _said(got))
 
     def _failure(self, status: int, reason: str) -> Exception:
@@ -144,9 +146,9 @@ class Worker:
         if status == httpx.codes.CONFLICT:
             return Refused(reason)
         if status == httpx.codes.UNAUTHORIZED:
-            return self._gone(f"its Worker refuses the secret: look at {SECRET}")
+            return self._gone(f"its Worker rejected the secret: check {SECRET}")
         if status < httpx.codes.INTERNAL_SERVER_ERROR or reason.startswith(_NO_SECRET):
-            return self._gone(f"its Worker refuses the request ({status} {reason})")
+            return self._gone(f"its Worker rejected the request ({status} {reason})")
         return NoAnswer(f"{status} {reason}".strip())
 
     def close(self) -> None:
@@ -159,7 +161,7 @@ class Worker:
 
 
 def _said(got: httpx.Response) -> str:
-    """Why the Worker refuses; nothing, if it is somebody else who does."""
+    """Return the Worker's reason for an error response, or an empty string if another server sent it."""
     try:
         return msgspec.json.decode(got.content, type=dict[str, str]).get("refused", "")
     except msgspec.MsgspecError:
@@ -168,6 +170,6 @@ def _said(got: httpx.Response) -> str:
 
 def _no_store(url: str) -> InvalidRequest:
     return InvalidRequest(
-        f"{'this URL' if '@' in url else url} names no D1 database: say d1://HOST/BINDING, and keep the "
+        f"{'this URL' if '@' in url else url} is not a valid D1 URL: use d1://HOST/BINDING, and put the "
         f"secret in {SECRET}"
     )

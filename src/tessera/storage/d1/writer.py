@@ -1,8 +1,8 @@
-"""Runs verbs on D1: they read, decide, and then all that they write is one batch.
+"""Runs write operations on D1 with optimistic concurrency: read first, then send all writes in one batch.
 
-The batch begins with a mark, which tells whether it was committed if its answer is lost. Before the writes of
-a verb it compares what the verb had read with what is there; a difference ends the batch, and the verbs run
-again.
+The batch starts with a commit marker, which shows whether it committed if the response is lost. Before each
+operation's writes, guards check that the rows it read are unchanged. A difference aborts the batch, and the
+operations are retried.
 
 Why: docs/decisions/d1.md#a-verb-reads-decides-then-writes-one-batch
 """
@@ -31,25 +31,25 @@ from tessera.storage.verb_jobs import AGAIN, Backlog, Job, grouped, name_of, run
 
 log = logging.getLogger("tessera.storage")
 
-_TRIES_TOGETHER: Final = 3  # of verbs that may be in each other's way
+_TRIES_TOGETHER: Final = 3  # attempts at a shared batch, whose operations may conflict with each other
 
 
 class Writer:
-    """One thread's."""
+    """Runs write operations for one thread."""
 
     def __init__(self, database: Database, name: str) -> None:
         self._database = database
         self._runtime = database.runtime
-        self._name = f"{database.node}.{name}"  # in its marks
-        self._number = 0  # of its last batch
+        self._name = f"{database.node}.{name}"  # identifies this writer in commit markers
+        self._number = 0  # the number of the last batch
         self._gathered = Pending()
         self._decided: list[Decided] = []
-        self._settled = False  # whether this batch settles something
+        self._settled = False  # this batch processes overdue work
         self._reads = Reads(database)
         self._overdue_max: int | None = None  # set while a full page of overdue tasks is too large to write
 
     def run(self, jobs: list[Job]) -> None:
-        """Run verbs; each has its outcome when this returns, and what was answered is stored."""
+        """Run jobs and set their outcomes, which are durable on return."""
         if len(jobs) > 1 and self._try(jobs):
             return
         for _, alike in grouped(jobs):
@@ -58,8 +58,9 @@ class Writer:
                     self._run_alone(job)
 
     def _try(self, jobs: list[Job]) -> bool:
-        """Run verbs together. Whether all have an outcome; if not, none of those without one has done
-        anything.
+        """Run jobs in a shared batch. Return True if all have an outcome.
+
+        Otherwise `jobs` is reduced to the unfinished ones, which have had no effect.
         """
         left, again, backoff = jobs, list[Read](), self._database.backoff()
         for _ in range(_TRIES_TOGETHER):
@@ -69,15 +70,15 @@ class Writer:
                     left = [job for job in left if job.outcome is AGAIN]
                     again = []
             except (LostRace, NoAnswer) as race:
-                log.debug("verbs lost a race: %s", race)
+                log.debug("operations lost a race: %s", race)
                 again = self._reads.asked
                 backoff.wait(CONFLICT_PAUSE_SECONDS_MAX)
-            except TesseraError as refusal:  # the database's, which has had its time
+            except TesseraError as refusal:  # a database error whose retries are used up
                 for job in left:
                     job.outcome = refusal
                 return True
             except Exception:
-                log.debug("verbs that ran together failed", exc_info=True)
+                log.debug("a shared batch failed", exc_info=True)
                 break
             else:
                 return True
@@ -85,7 +86,7 @@ class Writer:
         return False
 
     def _run_alone(self, job: Job) -> None:
-        """Run a verb until it has an outcome. Each transaction that it needs has its own retry budget."""
+        """Run one job until it has an outcome. Each transaction that it needs has its own retry budget."""
         try:
             job.outcome = AGAIN
             while job.outcome is AGAIN:
@@ -93,13 +94,13 @@ class Writer:
         except TesseraError as refusal:
             job.outcome = refusal
         except Exception as error:
-            log.exception("verb %s failed", name_of(job.verb))
-            job.outcome = TesseraError(f"the verb failed: {type(error).__name__}")
+            log.exception("operation %s failed", name_of(job.verb))
+            job.outcome = TesseraError(f"the operation failed: {type(error).__name__}")
         finally:
             self._overdue_max = None
 
     def _commit_next(self, job: Job) -> None:
-        """Commit a verb, or overdue work that it found, retrying after conflicts and outages."""
+        """Commit a job, or overdue work that it found, retrying after conflicts and outages."""
         backoff, conflicts, again = self._database.backoff(), Conflicts(), list[Read]()
         while True:
             try:
@@ -111,7 +112,7 @@ class Writer:
                 self._database.wait_or_raise(backoff, error)
                 again = self._reads.asked
             except LostRace as race:
-                log.debug("a verb lost a race: %s", race)
+                log.debug("an operation lost a race: %s", race)
                 conflicts.add(str(race), self._reads)
                 if conflicts.are_futile or not backoff.wait(
                     CONFLICT_PAUSE_SECONDS_MAX, retries_min=LOST_RACES_MAX
@@ -120,7 +121,7 @@ class Writer:
                 again = self._reads.asked
 
     def _shrink(self, job: Job, error: TooLarge) -> None:
-        """Halve the work of the next attempt. Raises `invalid_request` if it cannot be divided."""
+        """Halve the work of the next attempt. Raises `InvalidRequest` if it cannot be divided."""
         if self._settled and self._overdue_max != 1:
             self._overdue_max = (self._overdue_max or DUE_PER_SETTLE_MAX) // 2
         elif (smaller := self._smaller_request(job)) is not None:
@@ -129,7 +130,7 @@ class Writer:
             raise guards.request_too_large(error) from error
 
     def _attempt(self, jobs: list[Job], again: Sequence[Read]) -> None:
-        """Run verbs once, and store what they have decided."""
+        """Run jobs once and commit their writes. `again` lists extra reads to prefetch."""
         self._decided, self._settled = [], False
         self._gathered.clear()
         self._reads = Reads(self._database, [job.args for job in jobs])
@@ -149,23 +150,23 @@ class Writer:
         for call in self._gathered.to_call():
             try:
                 call()
-            except Exception:  # the verbs are committed: nobody may run them again for this
-                log.exception("somebody could not be told of a commit")
+            except Exception:  # already committed, so this must not cause a retry
+                log.exception("an after-commit callback failed")
 
     def _decide(self, jobs: list[Job]) -> None:
-        """Run verbs without storing their writes."""
+        """Run jobs and buffer their writes."""
         try:
             run_grouped(jobs, self._settling)
         except (Refused, TesseraError):
             raise
-        except Exception as error:  # rows from different states of the store can break a verb's assumptions
+        except Exception as error:  # inconsistent rows can break an operation's assumptions
             if not self._reads.are_current(self._reads.asked):
                 raise LostRace("reads") from error
             raise
         self._reads.raise_failure()
 
     def _settling(self, job: Job, verb: Callable[..., Any], args: tuple[Any, ...]) -> Any:
-        """Run a verb. What it finds overdue is settled in this batch, and the verb runs in the next."""
+        """Run an operation. If it reports overdue work, process that in this batch and retry in the next."""
         backlog, job.backlog = job.backlog, None
         passed_over = set() if backlog is None else backlog.passed_over
         for _ in range(SETTLES_PER_TURN_MAX):
@@ -174,17 +175,17 @@ class Writer:
                 try:
                     outcome = verb(tx, self._runtime, *args)
                 except Overdue as overdue:
-                    assert not tx.wrote, "a verb may not find something overdue after its first write"
+                    assert not tx.wrote, "an operation must not raise Overdue after its first write"
                     backlog = Backlog(overdue)
                 except TesseraError as refusal:
                     self._reads.raise_failure()
-                    assert not tx.wrote, "a verb may not refuse after its first write"
+                    assert not tx.wrote, "an operation must not raise an error after its first write"
                     self._decided.append(tx.decided)
                     return refusal
                 else:
                     self._decided.append(tx.decided)
                     return outcome
-            if self._settled:  # the next step has to read what that one writes
+            if self._settled:  # the next step must see the previous step's writes
                 break
             tx = self._transaction(job, passed_over)
             job.settled += backlog.steps.popleft()(tx, self._runtime)
@@ -219,7 +220,7 @@ class Writer:
                 self._gathered.after.append(lambda: watch(news))
 
     def _store(self) -> None:
-        """Send the batch; return once it is committed. `NoAnswer` means that it never will be."""
+        """Send the batch and return once it is committed. `NoAnswer` here means that it can never commit."""
         self._number += 1
         batch = list(self._batch())
         try:
@@ -229,12 +230,12 @@ class Writer:
                 raise LostRace(conflict) from refused
             raise
         except NoAnswer as lost:
-            log.info("the answer to a batch was lost: %s", lost)
+            log.info("the response to a batch was lost: %s", lost)
             if not self._was_committed():
                 raise
 
     def _batch(self) -> Iterator[Asked]:
-        """The mark, then for each verb what it has read and what it writes, then counts and the log."""
+        """Yield the commit marker, each operation's guards and writes, and then the counts and events."""
         yield self._ask("leave_mark", writer=self._name, number=self._number)
         yield guards.require(Part("changes() = 1", ()), guards.MARK)
         for decided in self._decided:
@@ -247,14 +248,14 @@ class Writer:
                 yield self._ask("change_counts", queue=queue, **dict(zip(STATES, changes, strict=True)))
         if events := self._gathered.events:
             yield from self._many(Write("append_event", events))
-        else:  # an event would tell the instant
+        else:  # events already record the timestamp
             yield self._ask("set_meta", name="last_instant", value=self._reads.now)
-        if self._number == 1:  # many processes write once and end: each has left a mark
+        if self._number == 1:  # clean up the markers of short-lived processes
             yield self._ask("add_old_marks")
             yield self._ask("sweep_marks")
 
     def _decisive(self, decided: Iterable[Decided]) -> Iterator[Read]:
-        """Yield the reads that must still return the same rows when verbs commit."""
+        """Yield the reads that must still return the same rows at commit."""
         for one in decided:
             for read in one.reads:
                 if not self._database.prepared[read.name].may_change or read in self._reads.paged:
@@ -272,7 +273,7 @@ class Writer:
                 yield guards.require(Part("changes() > 0", ()), write.name)
 
     def _many(self, write: Write) -> Iterator[Asked]:
-        """One statement for many rows, or several if they are heavy."""
+        """Yield a multi-row write, split into several statements if it is large."""
         statement = self._database.prepared[write.name]
         for rows in pieces(write.rows):
             if len(rows) == 1 and write.name != "append_event":
@@ -289,8 +290,9 @@ class Writer:
         return spelled(statement.text, statement.bind(params))
 
     def _was_committed(self) -> bool:
-        """Whether the last batch was committed; if not, it never will be. Raises `unavailable` if the
-        database does not say in time.
+        """Return True if the last batch was committed. If not, ensure that it never can be.
+
+        Raises `Unavailable` if the database does not respond in time.
         """
         mark = dict(writer=self._name, number=self._number)
         try:

@@ -1,7 +1,6 @@
--- The store on SQLite and D1, whole: what a new store is made of. An older store reaches the same schema through
--- `storage/migrations/`. Times are integer microseconds since 1970; states, effects, wait reasons and event types are
--- positions in the tuples of states.py and names.py. A task's integer `serial` never leaves the database; `task_id` is
--- its public name.
+-- The initial SQLite and D1 schema. Times are integer microseconds since the Unix epoch. States, effects, wait
+-- reasons and event types are indexes into the tuples in states.py and names.py. A task's integer `serial` is
+-- internal; `task_id` is its public id.
 
 create table migrations (
   version integer primary key,
@@ -9,7 +8,7 @@ create table migrations (
   applied_at integer not null
 ) strict;
 
--- Housekeeping: the store's id, the last instant it wrote, the reaper's last run.
+-- Store metadata, such as its id, its latest timestamp and the reaper's last run.
 create table meta (
   name text primary key,
   value any
@@ -28,7 +27,7 @@ create table queues (
   paused integer not null
 ) strict;
 
--- One row per queue, changed in the transaction that changes a state.
+-- Task counts per queue, updated in the same transaction as each state change.
 create table counts (
   queue integer primary key references queues,
   ready integer not null default 0,
@@ -39,7 +38,7 @@ create table counts (
   cancelled integer not null default 0
 ) strict;
 
--- A lane is one (queue, kind, effect class): a filtered claim looks at the head of each lane it may draw from.
+-- A lane is one (queue, kind, effect class). A filtered claim reads the first task of each matching lane.
 create table lanes (
   lane integer primary key,
   queue integer not null references queues,
@@ -48,11 +47,10 @@ create table lanes (
   unique (queue, kind, effect)
 ) strict;
 
--- `due` is when time moves the task: a delayed task's start, a parked task's wake-up. Null: time does not.
--- (What time does to a lease stands in `leases`.)
+-- `due` is when a delayed task starts or a parked task wakes up, and null otherwise. Lease deadlines are in `leases`.
 create table tasks (
   serial integer primary key,
-  revision integer not null default 0, -- rises with every change: what a writer compares
+  revision integer not null default 0, -- incremented on every change, for optimistic locking
   task_id text not null unique,
   queue integer not null references queues,
   lane integer not null references lanes,
@@ -81,7 +79,7 @@ create table tasks (
   requeued_from integer references tasks
 ) strict;
 
--- Only tasks that could be claimed this instant are in the two ready indexes, so a claim costs the same at any depth.
+-- The two ready indexes contain only claimable tasks, so a claim costs the same at any queue depth.
 create index tasks_ready_in_lane on tasks (lane, priority desc, created_at, task_id)
   where state = 0 and due is null;
 create index tasks_ready_in_queue on tasks (queue, priority desc, created_at, task_id)
@@ -90,7 +88,7 @@ create index tasks_due on tasks (queue, due) where due is not null;
 create index tasks_of_parent on tasks (parent, state) where parent is not null;
 create index tasks_requeued_from on tasks (requeued_from) where requeued_from is not null;
 
--- A task's live lease: there is a row here exactly while its state is `leased`.
+-- Active leases. A task has a row here exactly while its state is `leased`.
 create table leases (
   serial integer primary key references tasks,
   queue integer not null references queues,
@@ -105,7 +103,7 @@ create table leases (
 create index leases_expiring on leases (queue, expires_at);
 create index leases_claimed_under on leases (claim_key) where claim_key is not null;
 
--- Apart from the hot row. The hash is checked before a brief is handed out.
+-- Task inputs, kept apart from the frequently updated task row. The hash is verified before a brief is returned.
 create table briefs (
   serial integer primary key references tasks,
   sha256 text not null,
@@ -119,7 +117,7 @@ create table task_deps (
 ) strict, without rowid;
 create index task_deps_of on task_deps (dependent);
 
--- What answered each park, or its timing out.
+-- The input that resumed each park, or a record of its timeout.
 create table task_inputs (
   serial integer not null references tasks,
   park integer not null,
@@ -129,7 +127,7 @@ create table task_inputs (
   primary key (serial, park)
 ) strict, without rowid;
 
--- What a park said its input must look like.
+-- The schema that a park's input must match.
 create table park_schemas (
   serial integer not null references tasks,
   park integer not null,
@@ -152,7 +150,7 @@ create table results (
 ) strict;
 create index results_of_task on results (serial);
 
--- A key is kept as its hash; its grant as canonical JSON.
+-- API keys, stored as hashes, with their grants as canonical JSON.
 create table keys (
   key_id text primary key,
   key_sha256 text not null unique,
@@ -163,7 +161,7 @@ create table keys (
   revoked_at integer
 ) strict;
 
--- The owner's word that one key of this grant may be `public`, usable once.
+-- Single-use approvals from the owner to create an API key whose grant includes `public`.
 create table approvals (
   approval_sha256 text primary key,
   grant_json text not null,
@@ -172,7 +170,7 @@ create table approvals (
   key_id text
 ) strict;
 
--- Work that a lease's holder has given to a model.
+-- Model jobs registered by lease holders.
 create table jobs (
   job integer primary key,
   job_id text not null unique,
@@ -200,7 +198,7 @@ create table events (
   data text
 ) strict;
 
--- Every version of every record; the head names the latest.
+-- All versions of all records. `record_heads` points to the latest.
 create table records (
   store text not null,
   key text not null,

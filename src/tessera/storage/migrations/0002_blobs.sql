@@ -1,7 +1,7 @@
 -- Blobs in chunks, buckets, objects with every version.
 alter table blobs add column upload text;
 
--- A put under way: what it has staged, and when that may be swept.
+-- Uploads in progress: the data staged so far, and when cleanup may remove it.
 create table uploads (
   upload text primary key,
   chunks integer not null,
@@ -10,7 +10,7 @@ create table uploads (
 ) strict;
 create index uploads_expiring on uploads (expires_at);
 
--- The bytes of uploads, published or not, in pieces.
+-- The content of uploads, published or not, in chunks.
 create table chunks (
   upload text not null,
   chunk integer not null,
@@ -18,7 +18,7 @@ create table chunks (
   primary key (upload, chunk)
 ) strict;
 
--- Objects and bytes are those of the heads, changed in the transaction that changes a head.
+-- `objects` and `bytes` total the latest versions, and are updated in the same transaction as those.
 create table buckets (
   bucket integer primary key,
   name text not null unique,
@@ -28,7 +28,7 @@ create table buckets (
   created_at integer
 ) strict;
 
--- Every version of every object; the head names the latest.
+-- All versions of all objects. `object_heads` points to the latest.
 create table objects (
   bucket integer not null references buckets,
   key text not null,
@@ -47,7 +47,7 @@ create table object_heads (
   primary key (bucket, key)
 ) strict, without rowid;
 
--- They exist from the start, so they have no other time than the store's first.
+-- The built-in buckets. They have no creation time of their own.
 insert into buckets (name, description) values
   ('nouns', 'What there is: facts, documents, summaries'),
   ('verbs', 'What can be done: scripts, prompts, procedures'),

@@ -1,6 +1,4 @@
--- The index of nouns and reflexes. What was there before is indexed by the reaper, a page at a time.
--- What search_nouns finds: the latest version of every record (in_bucket 0) and object (1), with its title and as much
--- of its text as can be found, in lines.
+-- The search index of nouns and reflexes. The reaper indexes existing data one page at a time.
 create table nouns (
   noun integer primary key,
   in_bucket integer not null,
@@ -14,7 +12,7 @@ create table nouns (
   unique (in_bucket, place, key)
 ) strict;
 
--- What match_reflex compares with: the trigger of a reflex (warns 0), or kind, error and brief of a tombstone (1).
+-- The texts for match_reflex: a reflex's trigger (warns 0), or a tombstone's kind, error and brief (1).
 create table reflexes (
   noun integer primary key references nouns,
   warns integer not null,
@@ -22,7 +20,8 @@ create table reflexes (
 ) strict;
 create index reflexes_by_text on reflexes (text) where warns = 0;
 
--- The words of both, without their texts; marks are letters, for many scripts write vowels with them.
+-- Contentless full-text indexes of nouns and reflexes. Combining marks count as letters, since many scripts use them
+-- for vowels.
 create virtual table nouns_words using fts5 (title, text, content = '', contentless_delete = 1,
   tokenize = "unicode61 remove_diacritics 2 categories 'L* N* Co Mn Mc'");
 insert into nouns_words (nouns_words, rank) values ('rank', 'bm25(4.0, 1.0)');

@@ -1,2 +1,2 @@
--- The trace that a task was enqueued in goes with it to its end.
+-- The trace context of the enqueue, propagated for the task's lifetime.
 alter table briefs add column traceparent text;

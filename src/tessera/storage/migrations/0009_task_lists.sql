@@ -1,2 +1,2 @@
--- A list of tasks by state, kind or queue seeks them, however many others there are.
+-- Lets task lists filter by state, kind or queue without scanning other tasks.
 create index tasks_in_lane on tasks (lane, state, serial);

@@ -1,6 +1,6 @@
--- What people are told of while it lasts: a question that waits, tasks that died of one cause, a queue that stands
--- still. `subject` names the thing itself, so that it is told of once. `details` is a JSON object with what a message
--- says; `outcome` is how it ended.
+-- Alerts, such as an unanswered question, tasks that died of one cause, or a stalled queue. `subject` identifies the
+-- problem, for deduplication. `details` is a JSON object with the message's content, and `outcome` is how the alert
+-- ended.
 create table alerts (
   alert_id text primary key,
   about text not null,
@@ -20,9 +20,10 @@ create table alert_tasks (
   primary key (alert_id, serial)
 ) strict, without rowid;
 
--- What a channel has been sent of an alert. `sends` counts a message before it leaves, and `ends` the one that tells of
--- the end, so that none which may have arrived is sent again as the first. `sent_at` is when the last one left, null if
--- it surely did not arrive; `told_at` is when the channel last took one. `is_over` is 1 once nothing more is to be sent.
+-- An alert's delivery state per channel. `sends` and `ends` count alert and resolution messages before they are sent,
+-- so a message that may have arrived is never resent as the first. `sent_at` is when the last one was sent, or null
+-- if it definitely did not arrive. `told_at` is when the channel last accepted one. `is_over` is 1 when nothing is
+-- left to send.
 create table alert_messages (
   alert_id text not null references alerts,
   channel text not null,
@@ -35,7 +36,7 @@ create table alert_messages (
 ) strict, without rowid;
 create index alert_messages_going_on on alert_messages (alert_id, channel) where is_over = 0;
 
--- What one of several nodes does for all of them, who that is, and until when.
+-- Leader election: the node that holds each singleton role, and when its term expires.
 create table node_roles (
   role text primary key,
   holder text not null,

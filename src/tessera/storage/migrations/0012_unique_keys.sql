@@ -1,5 +1,5 @@
--- Which task stands for a key that may have one task at a time. `after_end` is for how many microseconds after that
--- task's end it still does; null if it does only until somebody claims it.
+-- The task that holds each unique key. `after_end` is how many microseconds it keeps the key after it ends, or null
+-- if it holds the key only until it is claimed.
 create table unique_keys (
   queue integer not null references queues,
   unique_key text not null,

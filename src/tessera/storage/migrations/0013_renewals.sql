@@ -1,3 +1,3 @@
--- A lease may take the place of an earlier one of the same holder. `renewed_from` is the earlier one's token: by it the
--- store knows a request whose answer was lost.
+-- A lease may replace an earlier one of the same holder. `renewed_from` is the earlier fencing token, which
+-- identifies a retry after a lost response.
 alter table leases add column renewed_from integer;

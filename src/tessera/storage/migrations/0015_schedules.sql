@@ -1,5 +1,5 @@
--- When tasks are due again and again. `task` has the fields of the task to make. `settled_at` and `next_at` are instants
--- of the wall clock, which may be put back; those of the store are not.
+-- Recurring schedules. `task` holds the fields of the task to create. `settled_at` and `next_at` are wall-clock
+-- times, which can go backwards, unlike the store's own timestamps.
 create table schedules (
   name text primary key,
   revision integer not null,

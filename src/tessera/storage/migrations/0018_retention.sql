@@ -1,5 +1,5 @@
--- How long things are kept, where an owner has said so. `what` is tasks, outputs, events, items, records or objects;
--- `name` is that of a queue, feed, store or bucket, or `*` for all that have no term of their own.
+-- Configured retention periods. `what` is tasks, outputs, events, items, records or objects. `name` is a queue, feed,
+-- store or bucket, or `*` for the default.
 create table retention_terms (
   what text not null,
   name text not null,
@@ -8,8 +8,8 @@ create table retention_terms (
   primary key (what, name)
 ) strict, without rowid;
 
--- How far removal has come: behind `place` it goes on, at `look_at` it looks again, and at `begun_at` it last began with
--- the oldest. `removed` counts what it has removed so far.
+-- The progress of retention. It resumes after `place`, runs next at `look_at`, and last restarted from the oldest
+-- entry at `begun_at`. `removed` is the running total.
 create table retention_progress (
   what text not null,
   name text not null,
@@ -20,9 +20,9 @@ create table retention_progress (
   primary key (what, name)
 ) strict, without rowid;
 
--- What stays of a removed task: a row for each result, or for its end if that was none. `leaf` is the row's place in the
--- signed tree. `task` is the id: 16 bytes of an id that the store has made, else its text. `removed_on` counts days since
--- 1970. `has_own_key` is 0 if the result was handed in under the key TASK_ID:FENCING_TOKEN.
+-- The remains of removed tasks: one row per result, or one for the task's end if it had none. `leaf` is the row's
+-- position in the signed tree. `task` is the id, as 16 bytes if the store generated it and otherwise as text.
+-- `removed_on` is in days since the Unix epoch. `has_own_key` is 0 if the idempotency key was TASK_ID:FENCING_TOKEN.
 create table removed_tasks (
   leaf integer primary key,
   fencing_token integer not null,
@@ -36,13 +36,13 @@ create table removed_tasks (
 ) strict;
 create index removed_tasks_by_id on removed_tasks (task);
 
--- The other idempotency keys of those results: the first 16 bytes of the SHA-256 of each.
+-- The custom idempotency keys of removed results, each as the first 16 bytes of its SHA-256.
 create table removed_keys (
   key blob primary key,
   leaf integer not null references removed_tasks
 ) strict, without rowid;
 
--- What the model jobs of removed tasks have cost. `day` counts days since 1970; an empty worker is unknown.
+-- The model costs of removed tasks. `day` is in days since the Unix epoch. An empty worker means unknown.
 create table removed_costs (
   day integer not null,
   queue integer not null references queues,
@@ -54,8 +54,8 @@ create table removed_costs (
   primary key (day, queue, worker, model)
 ) strict, without rowid;
 
--- The signed tree, in one row: how many leaves it has, the roots of its full subtrees from the largest to the smallest,
--- and the secret that its roots are signed with.
+-- The signed tree of receipts, in one row: its leaf count, the roots of its full subtrees from largest to smallest,
+-- and its signing secret.
 create table receipt_log (
   log integer primary key,
   size integer not null,
@@ -63,7 +63,7 @@ create table receipt_log (
   secret blob not null
 ) strict;
 
--- The roots of its subtrees of 256 leaves (level 1), of 65,536 (level 2) and so on.
+-- The roots of the tree's subtrees of 256 leaves (level 1), 65,536 leaves (level 2) and so on.
 create table receipt_nodes (
   level integer not null,
   place integer not null,
@@ -71,7 +71,7 @@ create table receipt_nodes (
   primary key (level, place)
 ) strict, without rowid;
 
--- Bytes that were stored as a blob of their own outlive the versions of objects that have them.
+-- A blob that was stored directly is kept even after the object versions that use it are removed.
 alter table blobs add column stands_alone integer not null default 1;
 create index objects_by_blob on objects (sha256);
 create index alert_tasks_of_task on alert_tasks (serial);

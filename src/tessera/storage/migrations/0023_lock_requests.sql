@@ -1,14 +1,15 @@
 -- The exclusive locks that ready tasks need. A task does not start before an earlier one that needs a conflicting lock.
 create table lock_requests (
   task_id text not null,
-  marked text not null, -- a resource with its mark, as in `tasks.uses`
+  marked text not null, -- a resource with its mode mark, as in `tasks.uses`
   lane integer not null,
   rank text not null, -- sorts in claim order: priority, age, id
   primary key (task_id, marked)
 ) strict, without rowid;
 create index lock_requests_in_order on lock_requests (lane, marked, rank);
 
--- A group that waits for a lock is held under the resource's name, `*` and a mark, in the order of its first task's rank.
+-- A group that waits for a lock has `held` set to the resource's name, `*` and a mode mark, and is ordered by its
+-- first task's rank.
 alter table task_groups add column rank text;
 create index task_groups_in_line on task_groups (queue, held, rank) where held > '' and rank is not null;
 

@@ -1,1 +1,1 @@
-"""The store on PostgreSQL: any number of processes on one database. (docs/decisions/postgres.md)"""
+"""The PostgreSQL storage engine. Many processes can share one database (docs/decisions/postgres.md)."""

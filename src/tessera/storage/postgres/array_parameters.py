@@ -1,5 +1,6 @@
-"""Rows as a statement for many takes them: a PostgreSQL array for each column, in its text form. The server
-takes it apart in half the time that it needs for the same rows as JSON.
+"""Encodes rows for multi-row statements, as one PostgreSQL array literal per column.
+
+The server parses arrays in half the time that it needs for the same rows as JSON.
 
 Why: docs/decisions/postgres.md#rows-travel-as-arrays
 """
@@ -14,8 +15,9 @@ import psycopg
 
 
 def arrays_of(rows: Sequence[tuple[object, ...]]) -> tuple[str | None, ...]:
-    """The columns of some rows, of which there is at least one. A column of nulls is no array: `unnest` fills
-    it up.
+    """Return one array literal per column of `rows`, which must not be empty.
+
+    An all-null column is sent as NULL, which `unnest` pads with nulls.
     """
     return tuple(map(_array, zip(*rows, strict=True)))
 
@@ -26,7 +28,7 @@ def _array(column: tuple[object, ...]) -> str | None:
         return None
     if kind is str:
         return _texts(cast("Sequence[str | None]", column))
-    assert kind in (int, bool), f"no column: {kind.__name__}"
+    assert kind in (int, bool), f"unsupported column type: {kind.__name__}"
     numbers: Sequence[object] = column
     if kind is bool:
         numbers = [None if value is None else int(bool(value)) for value in column]
@@ -34,8 +36,9 @@ def _array(column: tuple[object, ...]) -> str | None:
 
 
 def _texts(column: Sequence[str | None]) -> str:
-    """Texts between quotes, with a backslash before these and itself: all of them at once, told apart by the
-    one character that no text of PostgreSQL's may hold.
+    """Format strings as a quoted and escaped array literal.
+
+    For speed, they are escaped in one pass, joined by NUL, which PostgreSQL text cannot contain.
     """
     if None in column:
         return "{" + ",".join(["NULL" if text is None else _texts([text])[1:-1] for text in column]) + "}"

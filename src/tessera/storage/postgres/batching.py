@@ -1,5 +1,6 @@
-"""What the verbs of a transaction ask of the database: their reads, which must be of rows that are locked,
-and their writes, which travel with the next thing asked.
+"""Batches a transaction's statements into round trips, and checks that the rows it reads are locked.
+
+Writes are queued and sent with the next round trip.
 """
 
 from __future__ import annotations
@@ -18,28 +19,28 @@ from tessera.storage.postgres.statements import Asked, Link
 
 
 class Batching:
-    """A connection, and what has been asked, seen and locked in its open transaction."""
+    """A connection, with the queued writes, cached reads and locks of its open transaction."""
 
     def __init__(self, database: Database) -> None:
         self.database = database
         self.link: Link | None = None
         self.now = 0
         self.wrote = False
-        self.memory_is_void = False  # everybody's, with the commit
-        self.passed_over = False  # whether a claim has found nothing but what others hold
-        self.writes: list[Asked] = []  # to be looked at
-        self.locked: set[int] = set()  # tasks, by serial
-        self.locks: set[LockKey] = set()  # what else: by statement and parameters
-        self.missing = MissingLocks(stop_early=True)  # of the current run
-        self.seen: dict[Read, list[Any]] = {}  # since the last write
+        self.memory_is_void = False  # the commit must invalidate every node's cache
+        self.passed_over = False  # a claim found only tasks that others have locked
+        self.writes: list[Asked] = []  # their row counts are checked before the commit
+        self.locked: set[int] = set()  # serials of the locked tasks
+        self.locks: set[LockKey] = set()  # other locks, by statement and parameters
+        self.missing = MissingLocks(stop_early=True)  # for the current run
+        self.seen: dict[Read, list[Any]] = {}  # reads since the last write
         self.memory: dict[str, dict[tuple[object, ...], Any]] = {}
 
     def prepared(self, name: str) -> Prepared:
-        """A statement by its name."""
+        """Return a prepared statement by name."""
         return self.database.prepared[name]
 
     def one(self, name: str, params: dict[str, object]) -> Any:
-        """A statement's only row, or None."""
+        """Run a query and return its only row, or None."""
         statement = self.database.prepared[name]
         if statement.until:
             return self._remembered(statement, params)
@@ -47,11 +48,11 @@ class Batching:
         return rows[0] if rows else None
 
     def all(self, name: str, params: dict[str, object]) -> list[Any]:
-        """Every row of a statement."""
+        """Run a query and return all its rows."""
         return self._rows(self.database.prepared[name], params)
 
     def write(self, name: str, params: dict[str, object]) -> None:
-        """A writing statement, to be looked at before the commit."""
+        """Queue a write. The commit checks that it changed a row."""
         statement = self.database.prepared[name]
         if statement.as_rows:
             self._write_rows(statement, [tuple(params[one] for one in statement.params)])
@@ -60,9 +61,7 @@ class Batching:
         self._forget(name)
 
     def save_all(self, name: str, rows: Sequence[Any], *, looks: bool = True) -> None:
-        """The same for a statement whose parameters are attributes of rows. One that `looks` not may change
-        nothing.
-        """
+        """Queue a write for each of `rows`. If `looks` is False, a write may change nothing."""
         statement = self.database.prepared[name]
         values = attrgetter(*statement.params)
         if statement.as_rows:
@@ -75,24 +74,24 @@ class Batching:
         self._forget(name)
 
     def ask(self, statement: Prepared, params: tuple[object, ...] = ()) -> Asked:
-        """Ask with the next round trip."""
+        """Queue a statement for the next round trip."""
         assert self.link is not None
         return self.link.ask(statement, params)
 
     def flush(self) -> None:
-        """Make a round trip."""
+        """Send the queued statements and wait for their results."""
         assert self.link is not None
         self.link.flush()
 
     def _write_rows(self, statement: Prepared, rows: list[tuple[object, ...]]) -> None:
         assert self.link is not None
-        self.ask(statement, arrays_of(rows))  # fails by itself if it does not change all
+        self.ask(statement, arrays_of(rows))  # the statement fails unless it changes every row
         if len(rows) >= ROWS_SENT_AHEAD:
             self.link.send()
         self._forget(statement.name)
 
     def _rows(self, statement: Prepared, params: dict[str, object]) -> list[Any]:
-        """What a statement answers with; the same as before, until something is written or locked."""
+        """Return a query's rows, cached until the next write or lock."""
         hints = self.database.hints
         key = Read(statement.name, statement.bind(params))
         rows = self.seen.get(key)
@@ -132,7 +131,7 @@ class Batching:
         self.seen.clear()
         for forgotten in self.database.forgets.get(name, ()):
             self.memory.pop(forgotten, None)
-            self.memory_is_void = True  # and with the commit everybody else's memory
+            self.memory_is_void = True  # the commit invalidates other connections' caches too
 
     def _require_lock(self, statement: Prepared, params: dict[str, object]) -> None:
         if statement.lock is None:
@@ -142,7 +141,9 @@ class Batching:
             self.missing.add_statement((statement.name, bound), statement.lock)
 
     def _check(self, name: str, rows: Sequence[Any]) -> None:
-        """A verb may go on only with tasks that are locked, and not before the last change of any of them."""
+        """Record the tasks in `rows` that are not locked, or that changed after the transaction's
+        timestamp.
+        """
         if name in self.database.hints.skip_locked:
             self.locked.update(row.serial for row in rows)
         unlocked = [row.serial for row in rows if row.serial not in self.locked]
@@ -155,5 +156,5 @@ class Batching:
         return Read(name, self.prepared(name).bind(params))
 
     def recall(self, name: str, /, **params: object) -> Any:
-        """What is remembered of a statement, or None."""
+        """Return the cached row of a statement, or None."""
         return self.memory.get(name, {}).get(self.prepared(name).bind(params))

@@ -1,4 +1,4 @@
-"""Whether a transaction was committed whose answer got lost with its connection.
+"""Finds out whether a transaction committed, after the connection was lost during its commit.
 
 Why: docs/decisions/postgres.md#a-lost-commit-is-looked-up
 """
@@ -19,9 +19,10 @@ _PAUSE_SECONDS = 0.2
 
 
 def committed(database: Database, writer: str, number: int) -> bool:
-    """Whether a writer's transaction of that number was committed, and is on disk; if not, it never will be.
-    Each leaves its number in a mark, so that the mark tells, also after a restart of the database or on a
-    standby that took over. Raises `UnknownOutcome` if the database does not say in time.
+    """Return True if a writer's transaction is committed and on disk. If not, it can never commit.
+
+    Each transaction stores its number in the `marks` table, so this also works after a restart or failover.
+    Raises `UnknownOutcome` if the database does not respond in time.
     """
     until = database.runtime.elapsed_us() + PATIENCE_SECONDS_MAX * SECOND_US
     while True:
@@ -34,8 +35,10 @@ def committed(database: Database, writer: str, number: int) -> bool:
             if not connection.warnings:
                 return bool(found.value >= 0)
         except (TesseraError, psycopg.Error) as error:
-            log.info("a commit's outcome is not known yet: %s", type(error).__name__)
+            log.info("could not check the outcome of a commit yet: %s", type(error).__name__)
         if database.closing.is_set() or database.runtime.elapsed_us() > until:
-            says = "the database went away while it committed, and nobody knows whether it did: ask again"
+            says = (
+                "lost the database connection during a commit, so its outcome is unknown: retry the request"
+            )
             raise UnknownOutcome(says, definite=False)
         database.closing.wait(_PAUSE_SECONDS)

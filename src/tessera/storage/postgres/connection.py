@@ -1,4 +1,4 @@
-"""A connection to PostgreSQL: how it is made and set up, and what its errors are called outside."""
+"""Opens and configures PostgreSQL connections, and maps database errors to Tessera errors."""
 
 from __future__ import annotations
 
@@ -36,26 +36,25 @@ from tessera.storage.sqlite.migrate import UPGRADED
 log = logging.getLogger("tessera.storage")
 
 VERSION_LEAST: Final = 150_000
-ENCODING: Final = "UTF8"  # of the database: any other lacks characters that a document may hold
+ENCODING: Final = "UTF8"  # other database encodings cannot store every character
 ENGINE: Final = catalogue.load(("storage/postgres",), catalogue.POSTGRES)
 
-# Every connection, and how long each thing may take, in milliseconds.
-_ASKED_AGAIN: Final = 5  # times, whether a pooler still gives the same connection
-_LOOK_SECONDS: Final = 0.1  # how often whoever waits for an answer looks whether it is time to give up
+_ASKED_AGAIN: Final = 5  # extra queries to detect a transaction-mode pooler
+_LOOK_SECONDS: Final = 0.1  # how often a waiting thread checks for a timeout
 _ALWAYS: Final = {
     "lock_timeout": f"{LOCK_SECONDS_MAX * 1_000}",
     "default_transaction_isolation": "read committed",
     "jit": "off",
 }
-# One that runs verbs, whose plans do not change with statistics.
+# Settings for write connections, whose query plans must not depend on statistics. Timeouts are in ms.
 SESSION: Final = {
     **_ALWAYS,
     **PLANS,
     "statement_timeout": f"{STATEMENT_SECONDS_MAX * 1_000}",
-    # A process that stops while it holds what everybody needs is not waited for.
+    # Limit how long a stalled process can hold locks.
     "idle_in_transaction_session_timeout": f"{IDLE_VERB_SECONDS_MAX * 1_000}",
 }
-# One that looks, perhaps for long and at everything.
+# Settings for read connections, whose queries may be long and scan whole tables.
 LOOKING: Final = {
     **_ALWAYS,
     "statement_timeout": f"{LOOK_STATEMENT_SECONDS_MAX * 1_000}",
@@ -64,15 +63,14 @@ LOOKING: Final = {
 
 
 class Connection(psycopg.Connection[tuple[Any, ...]]):
-    """A connection that keeps what the server has warned of, and never waits for an answer without bound."""
+    """A connection that collects server warnings and detects an unresponsive server."""
 
     def __init__(self, *given: Any, **settings: Any) -> None:
         super().__init__(*given, **settings)
         self.warnings: list[str] = []
-        # While the server says nothing, this is called again and again with the seconds that the silence has
-        # lasted. It raises when that is too long.
+        # Called repeatedly while the server is silent, with the seconds elapsed. Raises an error to give up.
         self.when_silent: Callable[[float], None] = _refuse_silence
-        self.process = 0  # of the server's, that this connection talks to
+        self.process = 0  # the server's backend process id
         self._took_writes = False
         self._place = ""
         self.add_notice_handler(self._note)
@@ -81,7 +79,7 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         return super().wait(_watched(gen, interval, self), interval, timeout)
 
     def is_set_up(self, dsn: Dsn, process: int) -> None:
-        """From now on a long answer is waited for while the server is there. Remember whether it takes
+        """Finish setup: allow slow queries while the server is alive, and record whether it accepts
         writes.
         """
         self.process = process
@@ -96,22 +94,24 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         )
 
     def refuse_dead(self, seconds: float) -> None:
-        """Every ten seconds, raise if the server does not greet a new connection either: then it stands
-        still, or is cut off. A server that is only slow does greet.
+        """Every ten seconds, raise an error if the server does not respond to a new connection either.
+
+        A server that is merely slow still responds. One that does not is frozen or unreachable.
         """
         if round(seconds / _LOOK_SECONDS) % round(PATIENCE_SECONDS_MAX / _LOOK_SECONDS):
             return
         try:
             psycopg.connect(self._place).close()
         except errors.ConnectionTimeout:
-            raise psycopg.OperationalError(f"the server has been silent for {seconds:.0f} s") from None
+            raise psycopg.OperationalError(f"the server has not responded for {seconds:.0f} s") from None
         except psycopg.OperationalError:
-            return  # it refuses, so it is there
+            return  # a rejection shows that the server is alive
 
     @property
     def has_turned(self) -> bool:
-        """Whether the server took writes when the connection was made, and takes none now: another server may
-        be the primary. The server tells its clients so with its next answer.
+        """True if the server has become read-only since the connection was opened, as after a failover.
+
+        The server reports this with its next response.
         """
         return self._took_writes and self._refuses_writes()
 
@@ -125,7 +125,7 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
 
 
 def _watched(gen: PQGen[RV], interval: float, connection: Connection) -> PQGen[RV]:
-    """The same, with every silence told to the connection."""
+    """Wrap a psycopg wait generator so that it calls `when_silent` while the server sends nothing."""
     silent, ready = 0.0, None
     while True:
         try:
@@ -141,45 +141,43 @@ def _watched(gen: PQGen[RV], interval: float, connection: Connection) -> PQGen[R
 
 
 def _refuse_silence(seconds: float) -> None:
-    """Give a new connection up: a pooler that has none left to the database takes what is asked, and lets it
-    wait.
-    """
+    """Time out a new connection. An exhausted pooler accepts clients but makes their queries wait."""
     if seconds > CONNECT_SECONDS_MAX:
         raise psycopg.OperationalError(
-            f"it took the connection and then was silent for {CONNECT_SECONDS_MAX} s, as a pooler does "
-            "that has none left"
+            f"the server accepted the connection but did not respond for {CONNECT_SECONDS_MAX} s; "
+            "a connection pooler may have no connections left"
         )
 
 
 class FlagDumper(Int8Dumper):
-    """A truth value as the store keeps it: 0 or 1."""
+    """Encodes booleans as 0 or 1, as the schema stores them."""
 
     def dump(self, obj: object) -> bytes:
         return b"1" if obj else b"0"
 
 
 class Lost(Exception):
-    """The connection is gone, and with it the transaction that was open on it."""
+    """The connection was lost, and its open transaction with it."""
 
 
 class UnknownOutcome(Unavailable):
-    """The verbs of a transaction were carried out, or were not."""
+    """A transaction may or may not have been committed."""
 
 
 class Unreachable(Unavailable):
-    """No connection to the database could be made."""
+    """Could not connect to the database."""
 
 
 class Dsn:
-    """Where a store is: a libpq URL, one host or several. Shown without its password."""
+    """A libpq URL with one or more hosts. `shown` is the URL without its password."""
 
     def __init__(self, url: str) -> None:
         try:
             given = conninfo_to_dict(url)
         except psycopg.Error:
             given = None
-        if given is None:  # libpq's own words may repeat a piece of a password
-            raise InvalidRequest("the PostgreSQL URL cannot be read: postgresql://user@host:port/database")
+        if given is None:  # libpq's error message may contain part of the password
+            raise InvalidRequest("invalid PostgreSQL URL: expected postgresql://user@host:port/database")
         self._secrets = [str(given[name]) for name in ("password", "sslpassword") if given.get(name)]
         self.shown = shown(url)
         settings: dict[str, Any] = (
@@ -190,7 +188,7 @@ class Dsn:
                 "keepalives_interval": 5,
                 "keepalives_count": 3,
                 "tcp_user_timeout": 20_000,
-                "target_session_attrs": "read-write",  # with several hosts: the one that is primary now
+                "target_session_attrs": "read-write",  # with several hosts, choose the primary
             }
             | given
             | {"client_encoding": "utf8"}
@@ -198,15 +196,16 @@ class Dsn:
         self.conninfo = make_conninfo("", **settings)
 
     def cleaned(self, text: str) -> str:
-        """A text without the URL's secrets."""
+        """Return `text` with the URL's passwords redacted."""
         for secret in self._secrets:
             text = text.replace(secret, "***")
         return text
 
 
 def connect(dsn: Dsn, settings: Mapping[str, str] = SESSION) -> tuple[Connection, Session]:
-    """A connection that is set up, and who it is. Refuses with `unavailable`, in words that hold no
-    secret.
+    """Open and configure a connection, and return it with its session details.
+
+    Raises `Unavailable`, with a message that contains no password.
     """
     try:
         connection = Connection.connect(
@@ -216,20 +215,21 @@ def connect(dsn: Dsn, settings: Mapping[str, str] = SESSION) -> tuple[Connection
         raise _unreachable(dsn, error) from None
     try:
         connection.prepared_max = None
-        connection.adapters.register_dumper(int, Int8Dumper)  # one type, so one plan, for every number
+        connection.adapters.register_dumper(int, Int8Dumper)  # one type, and so one plan, for all integers
         connection.adapters.register_dumper(bool, FlagDumper)
         who = _session_of(connection)
         if who.version < VERSION_LEAST:
             raise Unavailable(
-                f"PostgreSQL 15 or newer is needed, this is {who.version // 10_000}", definite=True
+                f"PostgreSQL 15 or newer is required, but the server is version {who.version // 10_000}",
+                definite=True,
             )
         if who.encoding != ENCODING:
             raise Unavailable(
-                f"the database's encoding is {who.encoding}, and a store needs {ENCODING}: make another one "
+                f"the database's encoding is {who.encoding}, but a store needs {ENCODING}: create a database "
                 "with createdb -E UTF8 -T template0",
                 definite=True,
             )
-        if who.commits == "off":  # then an answer would not survive a power cut
+        if who.commits == "off":  # results would not survive a power cut
             settings = {"synchronous_commit": "on", **settings}
         connection.execute(ENGINE["configure"].text, [msgspec.json.encode(settings).decode()], prepare=False)
         connection.execute(ENGINE["attend"].text, prepare=False)
@@ -246,10 +246,11 @@ def connect(dsn: Dsn, settings: Mapping[str, str] = SESSION) -> tuple[Connection
 
 
 def _session_of(connection: Connection) -> Session:
-    """Who a new connection is. Refuses a pooler that lends the server's connections by the transaction: the
-    settings, prepared statements and locks of one client would end up with another. Such a pooler answers
-    with one server connection now and with another one the next time; where it has only one to lend, see
-    `Database`. A pooler is known by its own word for the connection's process.
+    """Return a new connection's session details, rejecting a pooler in transaction mode.
+
+    Such a pooler would mix up the settings, prepared statements and locks of its clients. A pooler reports a
+    process id that differs from the server's, and in transaction mode repeated queries reach different
+    sessions. `Database` handles a pool with only one server connection.
     """
     asked = ENGINE["session"].text
     rows = [connection.execute(asked, prepare=False).fetchone()]
@@ -262,15 +263,16 @@ def _session_of(connection: Connection) -> Session:
 
 
 def _unreachable(dsn: Dsn, error: psycopg.Error) -> Unreachable:
-    """Where the database is, and what it said, is the business of whoever runs the store."""
+    """Build an `Unreachable` error. The host and cause go in `inside`, which only the operator sees."""
     says = " ".join(dsn.cleaned(str(error)).split())
     return Unreachable("the database cannot be reached; try again", definite=True, inside=says)
 
 
 def may_come(dsn: Dsn) -> bool:
-    """Whether a database that could not be reached may be there soon: nothing answers, or it starts, or it
-    takes no writes yet. One that refuses this user or knows no such database will go on to do so. Holds up
-    every thread meanwhile, so it is for a process that only starts.
+    """Return True if an unreachable database may be available soon.
+
+    That is the case if it does not respond, is starting, or does not accept writes yet. A rejected user or an
+    unknown database is permanent. This blocks all threads, so call it only at startup.
     """
     if pq.PGconn.ping(dsn.conninfo.encode()) != pq.Ping.OK:
         return True
@@ -282,11 +284,11 @@ def may_come(dsn: Dsn) -> bool:
 
 
 def is_lost(connection: Connection, error: BaseException) -> bool:
-    """Whether an error means that the connection is of no use any more."""
+    """Return True if an error means that the connection is no longer usable."""
     return connection.closed or (isinstance(error, psycopg.OperationalError) and not error.sqlstate)
 
 
-# The last one says that a statement for many rows has not changed them all.
+# A multi-row statement raises `DivisionByZero` if it did not change every row.
 _CONFLICTS = (
     errors.SerializationFailure,
     errors.DeadlockDetected,
@@ -294,49 +296,43 @@ _CONFLICTS = (
     errors.DivisionByZero,
 )
 LENT: Final = (
-    "a pooler lends the database's connections by the transaction: set pool_mode = session, or name the "
-    "database itself"
+    "a connection pooler in transaction mode is not supported: set pool_mode = session, or connect to the "
+    "database directly"
 )
 _SAID_OF: dict[type[Exception], str] = {
     errors.DuplicatePreparedStatement: LENT,
     errors.InvalidSqlStatementName: LENT,
-    errors.LockNotAvailable: f"others have held the rows for {LOCK_SECONDS_MAX} seconds; try again",
+    errors.LockNotAvailable: f"timed out on a row lock after {LOCK_SECONDS_MAX} seconds; try again",
     errors.QueryCanceled: "the database took too long; try again",
-    errors.FeatureNotSupported: UPGRADED,  # by a prepared statement whose rows have grown
-    errors.DiskFull: "the database's disk is full: make room and try again",
-    errors.InsufficientPrivilege: "the database user may not do this: it must own the store's tables",
-    errors.TooManyConnections: "the database takes no more connections; try again",
-    errors.ReadOnlySqlTransaction: "the database takes no writes now; try again",
+    errors.FeatureNotSupported: UPGRADED,  # a prepared statement's result columns changed
+    errors.DiskFull: "the database's disk is full: free some space and try again",
+    errors.InsufficientPrivilege: "permission denied: the database user must own the store's tables",
+    errors.TooManyConnections: "the database has too many connections; try again",
+    errors.ReadOnlySqlTransaction: "the database is currently read-only; try again",
 }
 
 
 def conflict_of(error: Exception) -> Exception:
-    """What a database error means for a verb: a lost race, if the same verb may well go through when it is
-    run again; else the error.
-    """
+    """Return `LostRace` if retrying the operation may succeed, otherwise the error itself."""
     return LostRace(type(error).__name__) if isinstance(error, _CONFLICTS) else error
 
 
 def refusal_of(error: Exception) -> TesseraError:
-    """What the caller is told of an exception that no verb raises on purpose. Nothing was changed."""
+    """Convert an unexpected exception to the error that the caller sees. Nothing was changed."""
     if isinstance(error, psycopg.DataError) and _is_of_nul(error):
-        return InvalidRequest(
-            "a text holds the character U+0000, which PostgreSQL does not keep: leave it out"
-        )
+        return InvalidRequest("a string contains U+0000, which PostgreSQL cannot store: remove it")
     if isinstance(error, errors.UntranslatableCharacter | errors.CharacterNotInRepertoire):
-        return InvalidRequest("a text holds a character that the database does not keep: leave it out")
+        return InvalidRequest("a string contains a character that the database cannot store: remove it")
     for kind, detail in _SAID_OF.items():
         if isinstance(error, kind):
             return Unavailable(detail, definite=True)
     if isinstance(error, psycopg.OperationalError | psycopg.InterfaceError | Lost):
-        return Unavailable("the database does not answer; try again", definite=True)
+        return Unavailable("the database is not responding; try again", definite=True)
     return TesseraError()
 
 
 def _is_of_nul(error: psycopg.DataError) -> bool:
-    """Whether U+0000 is what was refused: here, in a text, or in a JSON text; a server says so in any of its
-    languages.
-    """
+    """Return True if the client or the server, in any locale, rejected U+0000 in text or JSON."""
     primary, detail = error.diag.message_primary or "", error.diag.message_detail or ""
     return "NUL" in str(error) or "\\u0000" in detail or primary.endswith(": 0x00")
 
@@ -345,9 +341,7 @@ Execute = Callable[[str, Any], "psycopg.Cursor[tuple[Any, ...]]"]
 
 
 class Prepared:
-    """A statement as verbs name it: how it binds and what it answers with. It runs on whatever connection its
-    user has at that moment.
-    """
+    """A statement with its parameter binding and row type. It is not tied to a connection."""
 
     __slots__ = ("as_rows", "bind", "columns", "lock", "make", "name", "params", "row", "text", "until")
 

@@ -1,4 +1,4 @@
-"""What all connections of one engine share."""
+"""The state shared by all connections of one PostgreSQL engine."""
 
 from __future__ import annotations
 
@@ -23,30 +23,30 @@ from tessera.storage.remote_clock import Clock
 
 @cache
 def _statements() -> Mapping[str, Statement]:
-    """The store's statements, read once by a process however often it opens a store."""
+    """Return the store's PostgreSQL statements, loaded once per process."""
     return catalogue.load(dialect=catalogue.POSTGRES)
 
 
 class Counted:
-    """What the engine's threads count of their work, one at a time."""
+    """A thread-safe wrapper for `EngineMetrics`."""
 
     def __init__(self, meter: EngineMetrics) -> None:
         self._meter = meter
         self._lock = threading.Lock()
 
     def committed(self, verbs: int) -> None:
-        """So many verbs have shared a commit."""
+        """Record the number of operations that shared a commit."""
         with self._lock:
             self._meter.batches.add(verbs)
 
     def synced(self, took_us: int) -> None:
-        """So long has somebody waited for the disk."""
+        """Record the duration of a wait for the disk."""
         with self._lock:
             self._meter.synced(took_us)
 
 
 class Database:
-    """One store, as one process has it open."""
+    """One process's handle on a PostgreSQL store."""
 
     def __init__(self, dsn: Dsn, runtime: Runtime) -> None:
         self.dsn = dsn
@@ -55,7 +55,7 @@ class Database:
         self.hints = hints.load("POSTGRES")
         statements = _statements()
         self.prepared = {name: Prepared(one) for name, one in {**statements, **ENGINE}.items()}
-        self.forgets: dict[str, list[str]] = {}  # statement -> what is remembered until it has run
+        self.forgets: dict[str, list[str]] = {}  # statement -> the cached statements that it invalidates
         for name, statement in statements.items():
             for writer in statement.remembered_until:
                 self.forgets.setdefault(writer, []).append(name)
@@ -65,14 +65,14 @@ class Database:
         self.counted = Counted(self.meter)
         self.watch: Callable[[News], None] | None = None
         self._spare: list[tuple[Connection, Session]] = [connect(dsn)]
-        self.node = self._spare[0][1].name  # which of the notifications are our own
+        self.node = self._spare[0][1].name  # identifies this process's own notifications
         self._refuse_lent()
 
     def _refuse_lent(self) -> None:
-        """Refuse a pooler that lends a connection by the transaction: settings, prepared statements and what
-        is listened to would be those of whoever had it before. Where it has one connection to lend, one that
-        is made now is the same as the one that is idle; where it has several, `connect` has refused it. A
-        pooler is known by its own word for the connection's process.
+        """Reject a transaction-mode pooler that has only one server connection.
+
+        Its clients would share settings, prepared statements and subscriptions. Behind such a pooler, a
+        second connection gets the same session as the idle first one. `connect` detects larger pools.
         """
         connection, session = self._spare[0]
         if connection.info.backend_pid == session.process:
@@ -81,7 +81,8 @@ class Database:
             other, its_session = connect(self.dsn)
             other.close()
             if its_session.name == session.name:
-                connection.execute("select pg_advisory_unlock_all()")  # it outlives us
+                # the server session outlives this client
+                connection.execute("select pg_advisory_unlock_all()")
                 raise Unavailable(LENT, definite=True)
         except Unavailable:
             self.close()
@@ -89,28 +90,29 @@ class Database:
 
     @contextmanager
     def plain(self) -> Iterator[Connection]:
-        """The connection that the store was opened with, for statements in psycopg's own form."""
+        """Yield the initial connection, set up for psycopg's `%s` placeholders."""
         connection = self._spare[0][0]
         connection.cursor_factory, connection.prepare_threshold = psycopg.Cursor, None
         yield connection
         connection.cursor_factory, connection.prepare_threshold = psycopg.RawCursor, 0
 
     def read_clock(self) -> None:
-        """Read the database's clock: the time of this process goes on from there even if it asks nothing.
-        (What the log has seen counts in every transaction anyway.)
+        """Initialize this process's clock from the database's, so that it advances even without queries.
+
+        Each transaction still accounts for the latest stored timestamp.
         """
         scripted: dict[str, object] = {"scripted": self.clock.scripted()}
         opening = self.prepared["opening"].one(self._spare[0][0].execute, scripted)
         self.clock.instant(opening.now, 0)
 
     def connect(self) -> tuple[Connection, Session]:
-        """A connection to run verbs on."""
+        """Return a connection for write transactions."""
         try:
-            return self._spare.pop()  # whoever comes first gets the one that is there
+            return self._spare.pop()  # the first caller gets the initial connection
         except IndexError:
             return connect(self.dsn)
 
     def close(self) -> None:
-        """Let go of what nobody took."""
+        """Close the initial connection if no writer has taken it."""
         while self._spare:
             self._spare.pop()[0].close()

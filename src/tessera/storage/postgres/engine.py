@@ -1,4 +1,4 @@
-"""The engines for a store on PostgreSQL: one for threads (library, command line), one for an event loop."""
+"""The PostgreSQL engines: one for threads (library, CLI) and one for an event loop (service)."""
 
 from __future__ import annotations
 

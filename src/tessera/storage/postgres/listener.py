@@ -1,4 +1,4 @@
-"""A connection that listens: what other processes have committed is news here too.
+"""Receives notifications of other processes' commits through PostgreSQL's LISTEN.
 
 Why: docs/decisions/postgres.md#a-silent-node-is-cut-off
 """
@@ -24,9 +24,10 @@ log = logging.getLogger("tessera.storage")
 
 
 class Listener:
-    """A thread that tells of notifications; whenever it may have missed some, and every few seconds in any
-    case, it says that everything may have changed. The connection must be one to the database itself: a
-    pooler that lends connections by the transaction hears nothing, and then only the seconds are left.
+    """A thread that passes commit notifications to a callback.
+
+    It reports that anything may have changed whenever it may have missed a notification, and after a few idle
+    seconds. A transaction-mode pooler delivers no notifications, so behind one only that timer would remain.
     """
 
     def __init__(self, database: Database, tell: Callable[[News], None]) -> None:
@@ -38,14 +39,14 @@ class Listener:
         self._thread.start()
 
     def close(self) -> None:
-        """End the thread and its connection."""
+        """Stop the thread and close its connection."""
         os.write(self._end, b"\0")
         self._thread.join()
         os.close(self._end)
         os.close(self._ends)
 
     def _listen_forever(self) -> None:
-        said = False  # that it does not listen, and why: once, however long that lasts
+        said = False  # log each outage only once
         while not self._ended(0):
             try:
                 connection, _ = connect(self._database.dsn)
@@ -58,7 +59,7 @@ class Listener:
                     while self._wait(connection):
                         self._look_round(connection)
                         if connection.has_turned:
-                            raise psycopg.OperationalError("the server takes no writes any more")
+                            raise psycopg.OperationalError("the server no longer accepts writes")
             except Exception as error:
                 if not said:
                     said = True
@@ -70,7 +71,7 @@ class Listener:
                     return
 
     def _wait(self, connection: Connection) -> bool:
-        """Tell of what comes next; False when it is time to end."""
+        """Wait for notifications and pass them on. Return False when the listener is closing."""
         ready = _readable([connection.fileno(), self._ends], LISTEN_SECONDS)
         if self._ends in ready:
             return False
@@ -83,7 +84,7 @@ class Listener:
         return True
 
     def _look_round(self, connection: Connection) -> None:
-        """Every few seconds: does the connection work, and is any other node silent in a transaction?"""
+        """Every few seconds, terminate other nodes' stalled transactions. This also tests the connection."""
         now = self._database.runtime.elapsed_us()
         if now < self._looks_next:
             return
@@ -91,14 +92,14 @@ class Listener:
         silent: dict[str, object] = {"seconds": IDLE_VERB_SECONDS_MAX}
         ended = self._database.prepared["end_silent"].one(connection.execute, silent).value
         if ended:
-            log.warning("ended %d transactions whose nodes had fallen silent", ended)
+            log.warning("terminated %d transactions of unresponsive nodes", ended)
 
     def _ended(self, seconds: float) -> bool:
         return bool(_readable([self._ends], seconds))
 
 
 def _readable(files: list[int], seconds: float) -> set[int]:
-    """Which files have something to read, as soon as one has. (`select` knows no file above the 1,024th.)"""
+    """Wait for readable descriptors and return them. Unlike `select`, this works above descriptor 1023."""
     with selectors.DefaultSelector() as selector:
         for file in files:
             selector.register(file, selectors.EVENT_READ)

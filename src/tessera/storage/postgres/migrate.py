@@ -1,9 +1,11 @@
-"""How a PostgreSQL database becomes a store of this version, however many nodes start on it at once.
+"""Creates and upgrades the schema of a PostgreSQL store. Safe when several nodes start concurrently.
 
-A new database gets `schema_postgres.sql` and the migrations after the version that its first line names; an
-older store gets the migrations it lacks. All of it is one transaction under an advisory lock, so that whoever
-comes second finds nothing left to do. Versions are those of SQLite: the first one here is the whole schema as
-it was when PostgreSQL began. Migrations only add.
+A new database gets `schema_postgres.sql` plus the migrations after the version on its first line. An older
+store gets its missing migrations. Everything runs in one transaction under an advisory lock, so a second node
+finds nothing to do.
+
+Migrations are additive and share SQLite's version numbers. The first one contains the whole schema at the
+time PostgreSQL support was added.
 """
 
 from __future__ import annotations
@@ -20,11 +22,11 @@ from tessera.storage.sqlite.migrate import Migration
 
 SCHEMA = migrate_files.SCHEMA.with_name("schema_postgres.sql")
 MIGRATIONS = migrate_files.MIGRATIONS / "postgres"
-ADVISORY_CLASS: Final = 0x54455353  # "TESS": of every advisory lock that a store takes
-MIGRATING: Final = 1  # the lock in that class under which a schema changes
-MOVING: Final = 3  # and the one of whoever moves a store to or from here; 2 is the log's, 4 the topics'
-# On a connection that runs verbs. Plans are those that the statements were written for, whatever the
-# statistics say: tables are joined in the order of the text, through indexes, and a plan is made once.
+ADVISORY_CLASS: Final = 0x54455353  # "TESS": the class of the store's advisory locks
+MIGRATING: Final = 1  # the lock for schema changes
+MOVING: Final = 3  # the lock for moving a store; 2 is for the event log, 4 for topics
+# Planner settings for write connections. They keep the plans that the statements were written for, whatever
+# the statistics say: joins in written order, index scans, and one generic plan per statement.
 PLANS: Final[dict[str, str]] = {
     "join_collapse_limit": "1",
     "from_collapse_limit": "1",
@@ -36,17 +38,18 @@ PLANS: Final[dict[str, str]] = {
     "jit": "off",
 }
 PART: Final = "a store is being moved to this database"
-MOVE_ON: Final = "run `tessera migrate-store` to its end"
-_BEGUN_WITH = 4  # the version of the first migration here
-_EARLIER = ("queue", "blobs", "feeds", "parks")  # the versions that it stands for
+MOVE_ON: Final = "run `tessera migrate-store` again to finish the move"
+_BEGUN_WITH = 4  # the version of the first PostgreSQL migration
+_EARLIER = ("queue", "blobs", "feeds", "parks")  # the SQLite migrations that it includes
 
 
 def migrate(
     connection: psycopg.Connection[Any], runtime: Runtime, folder: Path = MIGRATIONS, *, whole: bool = True
 ) -> None:
-    """Bring the database to the schema of this version, or refuse it with `unavailable`. The connection is
-    in no transaction, and is in none afterwards. Unless `whole` is false, a database to which a store is
-    being moved is refused: what is there is part of one.
+    """Create or upgrade the schema, or raise `Unavailable` if the database is not a compatible store.
+
+    The connection must not be in a transaction. Unless `whole` is False, an incomplete copy from a store move
+    is rejected too.
     """
     known = migrations(folder)
     with connection.transaction():
@@ -55,18 +58,16 @@ def migrate(
                 raise Unavailable(f"{PART}: {MOVE_ON}", definite=True)
             return
         connection.execute("select pg_advisory_xact_lock(%s::int4, %s::int4)", (ADVISORY_CLASS, MIGRATING))
-        # Whoever is answered later waits until this is safe too.
+        # Later results wait for a synchronous commit, which covers this one too.
         connection.execute("set local synchronous_commit = local")
-        version = version_of(connection)  # as whoever held the lock has left it
+        version = version_of(connection)  # another node may have migrated while we waited
         if version is None:
             _refuse_anothers(connection)
         _bring_up(connection, runtime, known, version)
 
 
 def migrations(folder: Path = MIGRATIONS) -> list[Migration]:
-    """Every migration by version, without gaps. One that this folder lacks stands in the folder above: both
-    engines read its words.
-    """
+    """Return all migrations in version order. Those without a PostgreSQL version come from SQLite's."""
     own = migrate_files.files_in(folder)
     apart = {version for version, *_ in own}
     common = [
@@ -76,7 +77,7 @@ def migrations(folder: Path = MIGRATIONS) -> list[Migration]:
 
 
 def version_of(connection: psycopg.Connection[Any]) -> int | None:
-    """The version of the schema; None if the database holds no store."""
+    """Return the schema version, or None if the database contains no store."""
     if not {"meta", "count_slots", "migrations"} <= _tables(connection):
         return None
     version: int = _ask(connection, "select max(version) from migrations")
@@ -84,24 +85,25 @@ def version_of(connection: psycopg.Connection[Any]) -> int | None:
 
 
 def is_part(connection: psycopg.Connection[Any]) -> bool:
-    """Whether a database with a schema holds part of a store that is being moved to it."""
+    """Return True if the store is an incomplete copy from a store move."""
     return bool(_ask(connection, "select count(*) from meta where name = 'moving'"))
 
 
 def _refuse_anothers(connection: psycopg.Connection[Any]) -> None:
-    """Refuse a database in which another program keeps something."""
+    """Raise `Unavailable` if the current schema is missing or contains another program's tables."""
     if _ask(connection, "select current_schema()") is None:
-        raise Unavailable("the schema that the database's role looks in does not exist", definite=True)
+        raise Unavailable("no schema in the database role's search_path exists", definite=True)
     if _tables(connection):
         raise Unavailable(
-            "this database holds other tables, but no Tessera store: make a database for the store alone",
+            "this database contains other tables and no Tessera store: create a dedicated database",
             definite=True,
         )
 
 
 def _tables(connection: psycopg.Connection[Any]) -> set[str]:
-    """What there is by name. Read as rows: the server's own look-up of a name may still be that of before a
-    lock was waited for.
+    """Return the names of the relations in the current schema.
+
+    This queries `pg_class`, because the server's name cache may be stale after waiting for a lock.
     """
     rows = connection.execute(
         "select c.relname from pg_class c join pg_namespace n on n.oid = c.relnamespace "
@@ -122,8 +124,8 @@ def _bring_up(
         return
     if version > newest:
         raise Unavailable(
-            f"this store was written by a newer Tessera (schema {version}, this one knows {newest}): "
-            "upgrade this node, or restore a backup made before",
+            f"this store was written by a newer Tessera (schema {version}, this version supports {newest}): "
+            "upgrade this node, or restore an older backup",
             definite=True,
         )
     missing = [one for one in known if one[0] > version]

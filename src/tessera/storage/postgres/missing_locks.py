@@ -1,6 +1,6 @@
-"""The locks that an operation turned out to need while it was reading.
+"""Collects the locks that an operation turns out to need while it reads.
 
-An operation may only act on rows that were locked before it started to read. If it reads any other row, the
+An operation may act only on rows that were locked before it started to read. If it reads any other row, the
 run is discarded, the row is locked and the operation runs again. Stopping at every such row would cost one
 run per row. So only the first run stops early, because most operations need a single lock. A later run
 continues until it tries to write, return or raise, and all the locks it missed are then taken together.
@@ -22,7 +22,7 @@ class Unlocked(Exception):
 
 
 class MissingLocks:
-    """What one run of an operation has read without a lock. False if the run is valid so far."""
+    """The locks that one run of an operation needed but did not hold. Falsy while the run is valid."""
 
     __slots__ = ("_stop_early", "not_before", "serials", "statements")
 

@@ -1,4 +1,4 @@
-"""What a commit is told as, to those who listen in other processes.
+"""Encodes commit summaries as NOTIFY payloads for other processes.
 
 Why: docs/decisions/postgres.md#the-event-log-has-no-gaps
 """
@@ -12,20 +12,20 @@ from tessera.core.limits import NEWS_BYTES_MAX
 from tessera.core.names import ENDING_EVENTS
 from tessera.storage.port import News
 
-EVERYTHING = News(foreign=True)  # look anew: something may have changed
+EVERYTHING = News(foreign=True)  # anything may have changed
 
 
 class Notice(Struct, frozen=True, omit_defaults=True):
-    """A notification between processes."""
+    """The payload of a commit notification."""
 
-    node: str  # whose it is
+    node: str  # the sender
     ready: list[str] = []
-    events: list[tuple[str, str | None]] = []  # types, each once; of those that may end a task, with the task
-    everything: bool = False  # too much to tell
+    events: list[tuple[str, str | None]] = []  # distinct types, with task ids for events that may end a task
+    everything: bool = False  # the details did not fit
 
 
 def encoded(news: News, node: str) -> str | None:
-    """The notification, if there is anything to tell; small enough for PostgreSQL."""
+    """Return a payload within PostgreSQL's size limit, or None if there is nothing to report."""
     if not (news.ready or news.events):
         return None
     told = {(type_, task_id if type_ in ENDING_EVENTS else None) for type_, task_id in news.events}
@@ -37,11 +37,11 @@ def encoded(news: News, node: str) -> str | None:
 
 
 def decoded(text: str, node: str) -> News | None:
-    """The news of a notification; None of one's own."""
+    """Decode a payload. Return None if `node` sent it itself."""
     try:
         notice = msgspec.json.decode(text, type=Notice)
     except msgspec.MsgspecError:
-        return EVERYTHING  # of another version
+        return EVERYTHING  # sent by another version
     if notice.node == node:
         return None
     return EVERYTHING if notice.everything else News(ready=frozenset(notice.ready), events=notice.events)

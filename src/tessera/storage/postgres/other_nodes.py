@@ -1,4 +1,4 @@
-"""Whether anybody else has a store's database open."""
+"""Checks whether other processes are connected to a store's database."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from tessera.core.errors import Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.storage.postgres.connection import ENGINE, Dsn, Prepared, connect
 
-_GONE_SECONDS = 2  # how long the server may take to end the connections of a process that has ended
+_GONE_SECONDS = 2  # time allowed for the server to close an exited process's connections
 _LOOK_SECONDS = 0.05
 
 
 def alone(url: str, runtime: Runtime) -> None:
-    """Refuse, as `unavailable`, while another process uses the store."""
+    """Raise `Unavailable` if another process is using the store."""
     asked = Prepared(ENGINE["others_here"])
     until = runtime.elapsed_us() + _GONE_SECONDS * SECOND_US
     connection, _ = connect(Dsn(url))

@@ -1,4 +1,4 @@
-"""Facts about a database that need no store that opens: for a diagnosis. Nothing is changed."""
+"""Inspects a database for `tessera doctor`, without changing it or requiring that the store opens."""
 
 from __future__ import annotations
 
@@ -17,20 +17,20 @@ from tessera.storage.postgres.rows import Server
 
 
 class Facts(Struct, frozen=True):
-    """What was found. None: not looked at, because something before it stands in the way."""
+    """The findings about a database. A field is None if an earlier check prevented its own."""
 
-    shown: str  # where the database is, without a password
-    refusal: str | None = None  # why it cannot be used
+    shown: str  # the URL, without its password
+    refusal: str | None = None  # why the database cannot be used
     server: Server | None = None
-    schema: int | None = None  # None in a database that holds nothing
+    schema: int | None = None  # None if the database has no store
     schema_known: int = 0
-    is_part: bool = False  # of a store that is being moved there
-    times: Any = None  # what looks at a store of this version have answered
+    is_part: bool = False  # the store is an incomplete copy from a move
+    times: Any = None  # this and `nouns` are the results of the queries passed to `probe`
     nouns: Any = ()
 
 
 def probe(url: str, runtime: Runtime, times: Verb, nouns: Verb) -> Facts:
-    """The facts about a database; of a store of this version also what two looks say."""
+    """Inspect a database. If it contains an up-to-date store, also run the queries `times` and `nouns`."""
     dsn, known = Dsn(url), migrations()[-1][0]
     facts: dict[str, Any] = {"shown": dsn.shown, "schema_known": known}
     try:

@@ -1,4 +1,4 @@
-"""Connections that look: one state of the store each time, nothing to write, nobody held up."""
+"""Read-only connections. Each query sees one snapshot and takes no row locks."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _PAUSE_SECONDS = 0.1
 
 
 class PostgresSnapshot(ReadOnly):
-    """A look's view: one instant, one state of the store, nothing to write."""
+    """A read-only view of the store: one snapshot and one timestamp."""
 
     __slots__ = ("_link", "_prepared", "looked", "now", "opening", "settled", "writable")
 
@@ -54,30 +54,28 @@ class PostgresSnapshot(ReadOnly):
 
 
 class Readers:
-    """A few connections, made when first needed, lent to one thread at a time."""
+    """A small pool of read connections, opened on demand. Each is used by one thread at a time."""
 
     def __init__(self, database: Database, *, provisional: bool = False) -> None:
-        """If they are provisional, they tell what may not be on disk yet."""
+        """Create the pool. With `provisional`, queries may return data that is not on disk yet."""
         self._database = database
         self._provisional = provisional
-        self._open: list[Link] = []  # that nobody uses now
-        self._places = READERS_MAX  # for more
+        self._open: list[Link] = []  # idle connections
+        self._places = READERS_MAX  # how many more may be opened
         self._changed = threading.Condition()
-        self._gone: Unavailable | None = None  # what stood in the way of the last connection
+        self._gone: Unavailable | None = None  # the error from the last connection attempt
         self._closed = False
 
     def until(self) -> int:
-        """When a look that is asked for now stops waiting for a database that does not answer."""
+        """Return the deadline for a query that starts now, if the database is unreachable."""
         return self._database.runtime.elapsed_us() + PATIENCE_SECONDS_MAX * SECOND_US
 
     def read(self, look: Verb, *args: Any) -> Any:
-        """Run a look; `unavailable` if the database does not answer, and at the latest when nobody should
-        wait any longer. One that a lost connection has cut off is looked at again.
-        """
+        """Run a query, retrying after a lost connection. Raises `Unavailable` at the deadline."""
         return self.read_until(self.until(), look, *args)
 
     def read_until(self, until: int, look: Verb, *args: Any) -> Any:
-        """The same for a look that was asked for before."""
+        """Run a query like `read`, with a deadline obtained earlier from `until`."""
         if (gone := self._gone) and not self._open and self._database.runtime.elapsed_us() >= until:
             raise Unavailable(gone.detail, definite=True, inside=gone.inside)
         losses = 0
@@ -88,22 +86,22 @@ class Readers:
                 return self._look(link, look, args)
             except psycopg.Error as error:
                 lost = link is not None and is_lost(link.connection, error)
-                losses += lost  # one is no reason to give up, however long the look took
+                losses += lost  # always retry the first loss, even after the deadline
                 if not lost or not self._patient(until, losses == 1):
-                    log.log(logging.WARNING, "a look failed: %s", type(error).__name__)
+                    log.log(logging.WARNING, "query failed: %s", type(error).__name__)
                     raise refusal_of(error) from error
             except Unavailable as refusal:
                 if link is not None or not self._patient(until):
-                    log.log(logging.WARNING, "a look failed: %s", refusal)
+                    log.log(logging.WARNING, "query failed: %s", refusal)
                     raise
             finally:
                 self._give_back(link)
 
     def close(self) -> None:
-        """Close every connection; waits for looks under way."""
+        """Wait for running queries, then close all connections."""
         with self._changed:
             self._closed = True
-            self._changed.notify_all()  # else whoever still waits for one would wait for ever
+            self._changed.notify_all()  # wake threads that are waiting for a connection
             self._changed.wait_for(
                 lambda: self._places + len(self._open) == READERS_MAX, timeout=LOOK_SECONDS_MAX
             )
@@ -112,8 +110,9 @@ class Readers:
                 self._places += 1
 
     def _take(self) -> Link | None:
-        """A connection; None if there is only the place for one. An open one comes first, so that a server
-        which takes no more holds up nobody who could have gone on.
+        """Return an idle connection, or None after reserving a slot for a new one.
+
+        Idle connections come first, so that queries still run when the server accepts no more connections.
         """
         with self._changed:
             free = self._changed.wait_for(
@@ -122,7 +121,7 @@ class Readers:
             if self._closed:
                 raise Unavailable("the store is closed", definite=True)
             if not free:
-                raise Unavailable("others look at the store, for long; try again", definite=True)
+                raise Unavailable("all read connections are busy with long queries; try again", definite=True)
             if self._open:
                 return self._open.pop()
             self._places -= 1
@@ -146,7 +145,7 @@ class Readers:
         return link
 
     def _look(self, link: Link, look: Verb, args: tuple[Any, ...]) -> Any:
-        """Run a look; come back once all that it may have seen is on disk."""
+        """Run a query, and return once everything it may have seen is durable."""
         database, refusal = self._database, None
         try:
             tx = PostgresSnapshot(database, link)
@@ -166,8 +165,9 @@ class Readers:
         return answer
 
     def _await(self, tx: PostgresSnapshot, link: Link) -> None:
-        """Wait until what a look has seen is on disk. While standbys do not confirm anything, there is less
-        patience: whoever looks loses nothing by a refusal.
+        """Wait until the data that a query saw is durable.
+
+        The timeout is shorter while no standby is confirming commits, since a query is safe to retry.
         """
         disk = self._database.disk
         try:
@@ -186,6 +186,6 @@ class Readers:
             link.connection.close()
 
     def _patient(self, until: int, in_any_case: bool = False) -> bool:
-        """Wait a little; whether there is still time."""
+        """Pause before a retry. Return False if the deadline has passed or the store is closing."""
         closing = self._database.closing.wait(_PAUSE_SECONDS)
         return not closing and (in_any_case or self._database.runtime.elapsed_us() < until)

@@ -1,4 +1,4 @@
-"""Where a database is, as anybody may read it."""
+"""Formats a database URL for display."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from urllib.parse import unquote, urlsplit
 
 
 def shown(url: str) -> str:
-    """A libpq URL as it was given, without the passwords in it."""
+    """Return a libpq URL without its passwords."""
     parts = urlsplit(url)
     user, _, hosts = parts.netloc.rpartition("@")
     user = user.partition(":")[0]

@@ -1,4 +1,4 @@
-"""What the engine's own statements answer with."""
+"""Row types for the PostgreSQL engine's own statements."""
 
 from __future__ import annotations
 
@@ -8,42 +8,42 @@ __all__ = ["Opening", "Reached", "Scalar", "Server", "Session", "Text"]
 
 
 class Session(Row, frozen=True):
-    """A connection, as the server knows it."""
+    """The server's details for one connection."""
 
-    name: str  # never the same for two connections
+    name: str  # unique per connection
     version: int
-    commits: str  # what `synchronous_commit` is
-    encoding: str  # of the database
+    commits: str  # the `synchronous_commit` setting
+    encoding: str  # the database's encoding
 
     @property
     def process(self) -> int:
-        """The server's process that the connection talks to."""
+        """The id of the server's backend process."""
         return int(self.name.partition(":")[0])
 
 
 class Reached(Row, frozen=True):
-    """How far the database's own log has come, in bytes."""
+    """The written and flushed positions of PostgreSQL's write-ahead log, in bytes."""
 
     written: int
     flushed: int
-    marks: int | None  # a hash of those of the store's last writes, where they count
+    marks: int | None  # hash of the store's commit markers; None if not needed
 
 
 class Server(Row, frozen=True):
-    """A server, and how busy it is."""
+    """A server's version, settings and load."""
 
     version: str
     syncs: int
     connections_max: int
     connections: int
-    oldest_seconds: int  # of the transaction in this database that has been open longest
-    awaited: str | None  # the standbys that commits wait for, if none of them is connected
+    oldest_seconds: int  # age of the oldest open transaction in this database
+    awaited: str | None  # the synchronous standby names, if none of them is connected
 
 
 class Opening(Row, frozen=True):
-    """What a transaction begins with."""
+    """The clock, cache generation and replication status, read at the start of a transaction."""
 
     now: int
     last: int
     generation: int
-    unseen: int  # 1: commits wait for a standby, and none is connected
+    unseen: int  # 1 if a synchronous standby is configured but none is connected

@@ -1,9 +1,8 @@
-"""A connection as verbs use it: named statements, prepared once, any number of them to a round trip.
+"""Pipelines prepared statements, so that any number of them share a round trip.
 
-This is psycopg's pipeline mode without its cursors: a statement costs a few microseconds here rather than a
-hundred, which threads that share one interpreter feel. Each round trip ends with a synchronisation point, so
-that the server knows a transaction whose client has fallen silent for an idle one, and ends it in time. What
-is long to carry out may be sent ahead of its round trip: the server is then at work while the client is.
+This uses psycopg's pipeline mode without its cursors, which cuts the cost of a statement from about 100 µs to
+a few. Each round trip ends with a sync point, so the server sees a stalled client's transaction as idle and
+times it out. Slow statements can be sent early, so that the server works while the client does.
 """
 
 from __future__ import annotations
@@ -30,23 +29,23 @@ _GOOD = (ExecStatus.TUPLES_OK, ExecStatus.COMMAND_OK)
 
 
 class Asked:
-    """A statement under way; its rows are there after the next `flush`."""
+    """A queued statement. Its result is available after the next `flush`."""
 
     __slots__ = ("changed", "rows", "statement")
 
     def __init__(self, statement: Prepared) -> None:
         self.statement = statement
         self.rows: list[Any] = []
-        self.changed = 0  # how many rows of a table
+        self.changed = 0  # the number of rows affected
 
     def only(self) -> Any:
-        """The only row."""
+        """Return the only row."""
         (row,) = self.rows
         return row
 
 
 class Link:
-    """One thread at a time."""
+    """A connection in pipeline mode. Not thread-safe."""
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
@@ -55,11 +54,11 @@ class Link:
         self._transformer = Transformer.from_context(connection)
         self._prepared: set[str] = set()
         self._commands: deque[Callable[[], None]] = deque()
-        self._expected: list[Asked | str] = []  # answers, and names of statements that are being prepared
-        self._sent = 0  # how many of these the server was asked for already
+        self._expected: list[Asked | str] = []  # pending results, and names of statements being prepared
+        self._sent = 0  # how many of these have been sent
 
     def ask(self, statement: Prepared, params: tuple[object, ...] = ()) -> Asked:
-        """Ask with the next round trip."""
+        """Queue a statement for the next round trip."""
         name = statement.name.encode()
         if statement.name not in self._prepared:
             self._prepared.add(statement.name)
@@ -72,27 +71,25 @@ class Link:
         return asked
 
     def send(self) -> None:
-        """Let the server begin with what was asked; the answers come with the next `flush`."""
+        """Send the queued statements without waiting. Their results arrive with the next `flush`."""
         try:
             while self._commands:
                 self._commands.popleft()()
             self._sent = len(self._expected)
-            self._pg.flush()  # what the socket does not take now goes with the rest
+            self._pg.flush()  # whatever does not fit in the socket is sent later
         except BaseException:
             self.connection.close()
             raise
 
     def flush(self) -> None:
-        """One round trip: everything asked is answered, or the first error raised and nothing after it
-        done.
-        """
+        """Complete a round trip. On an error, raise it; the server skips the statements after it."""
         if not self._expected:
             return
         expected, self._expected, self._sent = self._expected, [], 0
         self._commands.append(self._pg.pipeline_sync)
         try:
             found = self.connection.wait(self._results(len(expected)))
-        except BaseException:  # answers may be left on their way, to be taken for those of other questions
+        except BaseException:  # unread results could be mistaken for those of later statements
             self.connection.close()
             raise
         finally:
@@ -101,13 +98,13 @@ class Link:
         for one, results in zip(expected, found, strict=False):
             error = self._take(one, results[-1], error)
         if self.connection.has_turned or isinstance(error, psycopg.errors.ReadOnlySqlTransaction):
-            self.connection.close()  # a new one looks for the server that takes writes
-            error = error or psycopg.OperationalError("the server takes no writes any more")
+            self.connection.close()  # a new connection finds the primary
+            error = error or psycopg.OperationalError("the server no longer accepts writes")
         if error is not None:
             raise error
 
     def forget(self) -> None:
-        """Ask nothing of what was not sent yet, and pass over the answers to what was."""
+        """Drop the unsent statements, and discard the results of those already sent."""
         self._prepared -= {one for one in self._expected[self._sent :] if isinstance(one, str)}
         del self._expected[self._sent :]
         self._commands.clear()
@@ -116,15 +113,15 @@ class Link:
                 self.flush()
 
     def run(self, statement: Prepared, params: tuple[object, ...] = ()) -> Asked:
-        """Ask and get the answer."""
+        """Run a statement, after any queued ones, and return its result."""
         asked = self.ask(statement, params)
         self.flush()
         return asked
 
     def _results(self, expected: int) -> PQGen[list[list[PGresult]]]:
-        """Send the commands; what came of each, and of the synchronisation last."""
+        """Send the commands, and return their results followed by that of the sync point."""
         found: list[list[PGresult]] = yield from generators.pipeline_communicate(self._pg, self._commands)
-        yield from generators.send(self._pg)  # the rest of what a full socket did not take
+        yield from generators.send(self._pg)  # send what did not fit in the socket
         while len(found) <= expected:
             found.append((yield from generators.fetch_many(self._pg)))
         return found
@@ -145,7 +142,7 @@ class Link:
 
 
 def _encoded(params: tuple[object, ...]) -> tuple[list[bytes | None], list[int] | None]:
-    """Parameters as libpq takes them: texts, whose types the server infers; bytes as they are."""
+    """Encode parameters for libpq: bytes in binary, and other values as text with inferred types."""
     values: list[bytes | None] = []
     formats: list[int] | None = None
     for place, param in enumerate(params):
@@ -161,6 +158,6 @@ def _encoded(params: tuple[object, ...]) -> tuple[list[bytes | None], list[int] 
                 raise psycopg.DataError("PostgreSQL text fields cannot contain NUL (0x00) bytes")
             values.append(text)
         else:
-            assert isinstance(param, int | float), f"no parameter: {type(param).__name__}"
+            assert isinstance(param, int | float), f"unsupported parameter type: {type(param).__name__}"
             values.append(str(int(param) if isinstance(param, bool) else param).encode())
     return values, formats

@@ -1,4 +1,4 @@
-"""One verb's view of an open transaction on PostgreSQL."""
+"""The `Transaction` implementation for PostgreSQL."""
 
 from __future__ import annotations
 
@@ -10,8 +10,10 @@ from tessera.storage.postgres.batching import Batching
 
 
 class PostgresTransaction(PendingTransaction):
-    """Reads are answered at once; writes travel with what comes after them, and are looked at before the
-    commit. A run that has read unlocked rows is aborted before it has any effect.
+    """One operation's view of a PostgreSQL transaction.
+
+    Reads return immediately. Writes are sent with the next round trip and checked before the commit. A run
+    that has read unlocked rows is aborted before it has any effect.
     """
 
     __slots__ = ("_writer", "now")
@@ -24,7 +26,7 @@ class PostgresTransaction(PendingTransaction):
         self.renew(0)
 
     def renew(self, settled: int) -> None:
-        """Stand for the next verb, or for the same one again: at the instant of now, nothing written yet."""
+        """Reset for the next operation or retry, with the writer's current timestamp."""
         self.now = self._writer.now
         self.settled = settled
         self.wrote = False
@@ -81,11 +83,11 @@ class PostgresTransaction(PendingTransaction):
         super().after_commit(tell)
 
     def alarm(self, queue: int, at: int) -> None:
-        """Another node may make something fall due, so nobody here keeps a timer."""
+        """Do nothing. Due times are not cached, because other nodes can change them."""
 
     def quiet(self, queue: int) -> bool:
-        """Nobody here keeps a timer; but what others are about to settle need not be waited for."""
+        """Return True only if the queue's overdue work was skipped, since due times are not cached."""
         return queue in self.passed_over
 
     def quiet_until(self, queue: int, at: int) -> None:
-        """Nobody here keeps a timer."""
+        """Do nothing, since due times are not cached."""

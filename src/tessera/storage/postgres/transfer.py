@@ -1,6 +1,6 @@
-"""A PostgreSQL database, as the one end or the other of a move.
+"""A PostgreSQL database as the source or target of a store move.
 
-Where a store goes to has a mark until all is in it, and no node opens a database with that mark.
+The target carries a marker until the copy is complete, and nodes do not open a database with that marker.
 """
 
 from __future__ import annotations
@@ -29,14 +29,14 @@ _SESSION: Final = {
     "idle_in_transaction_session_timeout": "0",
     "lock_timeout": "5s",
 }
-_ROWS_AT_ONCE, _HEAVY_AT_ONCE = 2_000, 16  # that a cursor fetches: a document has up to a MiB
+_ROWS_AT_ONCE, _HEAVY_AT_ONCE = 2_000, 16  # rows per fetch; a document can be up to 1 MiB
 _NUMBERED: Final = (
     "select table_name, column_name from information_schema.columns "
     "where table_schema = current_schema() and is_identity = 'YES' order by 1"
 )
 
 
-_DIGITS: Final = "\ufdd0\\x"  # begins a text that is kept as the digits of its bytes: see `results_of`
+_DIGITS: Final = "\ufdd0\\x"  # prefix of hex-encoded text; see `results_of`
 
 
 def _without_nul(text: str, *, in_full: bool) -> str:
@@ -51,7 +51,7 @@ def _as_it_was(value: Any) -> Any:
 
 @contextmanager
 def told() -> Iterator[None]:
-    """What the database refuses is told in our words; it changed nothing."""
+    """Convert database errors to Tessera errors."""
     try:
         yield
     except psycopg.errors.LockNotAvailable as error:
@@ -61,11 +61,11 @@ def told() -> Iterator[None]:
 
 
 def _in_use() -> Unavailable:
-    return Unavailable("the database is in use: stop every node that serves it, then move", definite=True)
+    return Unavailable("the database is in use: stop every node that serves it first", definite=True)
 
 
 class _End:
-    """A connection to a database that no node serves."""
+    """A connection to a database that no node is using."""
 
     def __init__(self, url: str, runtime: Runtime) -> None:
         self._runtime = runtime
@@ -76,7 +76,7 @@ class _End:
         try:
             with told():
                 if not self._ask("select pg_try_advisory_lock(%s::int4, %s::int4)", ADVISORY_CLASS, MOVING):
-                    raise Unavailable("another process moves a store there: wait for it", definite=True)
+                    raise Unavailable("another process is moving this store: wait for it", definite=True)
                 others = Prepared(ENGINE["others_here"])
                 if others.one(psycopg.RawCursor(self.connection).execute, {"but": _WHO}).value:
                     raise _in_use()
@@ -101,7 +101,7 @@ class _End:
         self.connection.close()
 
     def _identity(self) -> str:
-        """Which store is here, and how far it has come."""
+        """Return a string that identifies the store and its current state."""
         return json_text(
             [
                 self._ask("select words from meta where name = 'store_id'"),
@@ -116,7 +116,7 @@ class _End:
 
 
 class PostgresSource(_End):
-    """The database that a store is in, of one instant; its tables take no write until this is closed."""
+    """The database that a store is moved from. Its tables are locked against writes until `close`."""
 
     def __init__(self, url: str, runtime: Runtime) -> None:
         super().__init__(url, runtime)
@@ -124,7 +124,7 @@ class PostgresSource(_End):
             with told():
                 if self._ask("select words from meta where name = %s", MARK) is not None:
                     raise Unavailable(
-                        "there is only part of a store: a move to here was cut off", definite=True
+                        "the store is incomplete: a move to this database was interrupted", definite=True
                     )
                 self.connection.execute("begin isolation level repeatable read")
                 for table in tables():
@@ -136,7 +136,7 @@ class PostgresSource(_End):
             raise
 
     def rows(self, table: Table, start: Row | None = None) -> Iterator[Row]:
-        """The same, with texts that are kept as the digits of their bytes as they were."""
+        """Yield a table's rows after key `start`, decoding any hex-encoded text."""
         for row in super().rows(table, start):
             yield tuple(map(_as_it_was, row)) if table.name == "results" else row
 
@@ -147,7 +147,7 @@ class PostgresSource(_End):
 
 
 class PostgresTarget(_End):
-    """The database that a store will be in."""
+    """The database that a store is moved to."""
 
     def begin(self, identity: str) -> bool:
         with told():
@@ -165,17 +165,19 @@ class PostgresTarget(_End):
         return bool(found == identity)
 
     def _refuse_filled(self, identity: str) -> None:
-        """Refuse a store in which something was done; one that a node has just made is as good as none."""
+        """Raise `InvalidRequest` if the target has data. A store that was only initialized counts as
+        empty.
+        """
         for table in tables():
             if table.name not in WHOLE:
                 new = " where created_at is not null" if table.name == "buckets" else ""
                 if self._ask(f"select exists (select from {table.name}{new})"):
                     raise InvalidRequest(
-                        "the database holds a store already: "
+                        "the database already contains a store: "
                         + (
-                            "this one, whole; the move is complete"
+                            "it is this store, so the move is complete"
                             if identity == self._identity()
-                            else "name an empty database"
+                            else "use an empty database"
                         )
                     )
 
@@ -210,8 +212,9 @@ class PostgresTarget(_End):
                     copy.write_row(row if table.name == "meta" else self.kept(table, row))
 
     def kept(self, table: Table, row: Row) -> Row:
-        """PostgreSQL keeps no text with U+0000. It is left out, as in a request. The error of a result has a
-        receipt, and is kept as the digits of its bytes.
+        """Return a row as PostgreSQL would store it, with U+0000 removed as it is from requests.
+
+        A result's error is covered by its receipt, so it is hex-encoded instead.
         """
         if not any(isinstance(value, str) and "\0" in value for value in row):
             return row
@@ -236,7 +239,9 @@ class PostgresTarget(_End):
             database.close()
 
     def finish(self) -> None:
-        """Numbers go on behind the last, results also behind the epoch. Then it is a store, in one commit."""
+        """Advance the sequences past the copied rows and the epoch, and mark the copy complete, in one
+        commit.
+        """
         with told():
             with self.connection.transaction():
                 for table, column in self.connection.execute(_NUMBERED.encode()).fetchall():
@@ -244,7 +249,7 @@ class PostgresTarget(_End):
                 self.connection.execute("update generation set generation = generation + 1")
                 self.connection.execute("delete from meta where name = %s", (MARK,))
             self._runtime.reach("move.placing")
-            self.connection.execute("analyze")  # else the server knows nothing of the rows for a minute
+            self.connection.execute("analyze")  # otherwise there are no statistics for up to a minute
 
     def _go_on(self, table: str, column: str) -> None:
         epoch = "(select value from meta where name = 'epoch')" if table == "results" else "null"
@@ -256,5 +261,5 @@ class PostgresTarget(_End):
 
 
 def _kept_in(table: Table) -> str:
-    """The table that a view's rows are kept in, or the table itself."""
+    """Return the name of the table that stores the rows, which differs for a view."""
     return "count_slots" if table.name == "counts" else table.name

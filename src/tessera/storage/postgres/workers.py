@@ -1,7 +1,8 @@
-"""Pools of threads that run verbs, each on connections of its own: what the holder of a lease does never
-stands behind claims, nor claims behind the rest. Verbs that wait for a pool share its next transaction, and
-the more they are, the less each costs. So a second thread begins beside the first only when that pays: when
-verbs have waited for a while, because the database or its disk is slow, or when they have become many.
+"""Thread pools that run write operations, with one connection per thread.
+
+Lease holders, claims and all other operations have separate pools, so that they never wait for each other.
+Queued operations share their pool's next transaction, and larger batches cost less per operation. A second
+thread therefore starts work only when operations have waited a while or the queue is long.
 
 Why: docs/decisions/postgres.md#threads-in-three-groups
 """
@@ -34,29 +35,29 @@ from tessera.storage.verb_jobs import AGAIN, Job, name_of
 
 log = logging.getLogger("tessera.storage")
 
-_PAUSE_SECONDS = 0.1  # before a lost connection is made anew
-_FULL_SECONDS = 1  # before a thread is started again that got no connection
+_PAUSE_SECONDS = 0.1  # delay before reconnecting
+_FULL_SECONDS = 1  # delay before starting another thread after one could not connect
 
 
 class WorkerPools:
-    """Every pool of one engine."""
+    """The thread pools of one engine."""
 
     def __init__(self, database: Database, deliver: Deliver) -> None:
         self._routes = database.hints.pools
         self._pools = {name: WorkerPool(database, name, deliver) for name in ("holding", "claiming", "other")}
 
     def add(self, job: Job) -> None:
-        """Hand a verb to its pool."""
+        """Queue a job in its operation's pool."""
         self._pools[self._routes.get(name_of(job.verb), "other")].add(job)
 
     def close(self) -> None:
-        """Run and answer what was asked before, then let go of all connections."""
+        """Finish the queued jobs, then close all connections."""
         for pool in self._pools.values():
             pool.close()
 
 
 class WorkerPool:
-    """A line of verbs, and the threads that run them."""
+    """A job queue and the threads that serve it."""
 
     def __init__(self, database: Database, name: str, deliver: Deliver) -> None:
         self._database = database
@@ -64,19 +65,19 @@ class WorkerPool:
         self._deliver = deliver
         self._line: deque[Job] = deque()
         lock = threading.Lock()
-        self._changed = threading.Condition(lock)  # for threads that have nothing to do
-        self._many = threading.Condition(lock)  # for the one that stands by
+        self._changed = threading.Condition(lock)  # wakes idle threads
+        self._many = threading.Condition(lock)  # wakes the standby thread
         self._threads: list[threading.Thread] = []
-        self._runners: list[Runner] = []  # theirs
-        self._full_until = 0  # before then no thread beside the others is worth a try
-        self._looks_again = threading.Lock()  # held by the thread that does
+        self._runners: list[Runner] = []  # one per thread
+        self._full_until = 0  # start no additional thread before this time
+        self._looks_again = threading.Lock()  # held by the thread that is retrying empty claims
         self._working = self._idle = 0
         self._stands_by = False
-        self._turn = 0  # how often verbs were taken out of the line
+        self._turn = 0  # the number of batches taken so far
         self._closed = False
 
     def add(self, job: Job) -> None:
-        """Let a verb stand in line. A thread is started when it is first needed."""
+        """Queue a job, and start a thread if one is needed."""
         with self._changed:
             if self._closed:
                 raise Unavailable("the store is closed", definite=True)
@@ -94,7 +95,7 @@ class WorkerPool:
                 self._threads[-1].start()
 
     def close(self) -> None:
-        """Run what stands in line, then end the threads."""
+        """Finish the queued jobs, then stop the threads."""
         with self._changed:
             self._closed = True
             self._changed.notify_all()
@@ -119,7 +120,7 @@ class WorkerPool:
             runner.close()
 
     def _leave(self, runner: Runner) -> None:
-        """The thread ends: what is in line is for those that are left."""
+        """Remove the exiting thread from the pool, and wake another to take over its queue."""
         self._runners.remove(runner)
         self._threads.remove(threading.current_thread())
         if not runner.is_connected:
@@ -127,9 +128,11 @@ class WorkerPool:
         self._changed.notify()
 
     def _run(self, runner: Runner, jobs: list[Job]) -> None:
-        """Run verbs and answer them. Claims that found nothing but what others hold look again, a few times:
-        most transactions are over in a moment, and leave some of what they hold as it was. One thread of a
-        pool does so at a time, for the others have the rest to do.
+        """Run jobs and deliver their outcomes.
+
+        A claim that found only locked tasks is retried a few times, because most locks are released quickly
+        and often leave the task ready. Only one thread per pool retries at a time, so the others keep serving
+        the queue.
         """
         self._carry_out(runner, jobs)
         held_up = runner.held_up(jobs)
@@ -162,8 +165,10 @@ class WorkerPool:
             self._deliver(now)
 
     def _next(self, runner: Runner) -> list[Job] | None:
-        """What stands in line, up to a bound, when it is time to run it; None once all is over. Nothing, if
-        the thread has no connection and others have one: it takes no verb before it has one too.
+        """Wait for the next batch of jobs. Return None once the pool is closed and empty.
+
+        Returns an empty list if this thread should connect first, because other threads already have
+        connections.
         """
         with self._changed:
             while not (self._line and (self._working == 0 or self._is_late())):
@@ -174,14 +179,16 @@ class WorkerPool:
                     self._changed.wait()
                     self._idle -= 1
             if not runner.is_connected and any(other.is_connected for other in self._runners):
-                self._changed.notify()  # one of these may be idle
+                self._changed.notify()  # a connected thread may be idle
                 return []
             self._working += 1
             self._turn += 1
             return [self._line.popleft() for _ in range(min(len(self._line), CREW_VERBS_MAX))]
 
     def _is_late(self) -> bool:
-        """Stand by beside the threads that work: whether they leave verbs waiting, or many have come."""
+        """Wait briefly as the standby thread. Return True if the queue is stalled or long enough to need
+        it.
+        """
         if self._stands_by:
             return False
         turn = self._turn
@@ -193,40 +200,40 @@ class WorkerPool:
 
 
 def _cause_of(loss: Exception) -> Exception:
-    """What a connection was lost for: a server that takes no writes says so."""
+    """Return the read-only error that caused a lost connection, or else the loss itself."""
     return loss.__cause__ if isinstance(loss.__cause__, psycopg.errors.ReadOnlySqlTransaction) else loss
 
 
 class Runner:
-    """Runs verbs together; whatever goes wrong with them together, each alone. Every verb gets an outcome."""
+    """Runs jobs in a shared transaction, or one by one if that fails. Every job gets an outcome."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
         self._writer = Writer(database)
-        self._gone: Unavailable | None = None  # what stood in the way of the last connection
+        self._gone: Unavailable | None = None  # the error from the last connection attempt
         self.close = self._writer.close
 
     @property
     def is_connected(self) -> bool:
-        """Whether there is a connection, as far as is known."""
+        """True if there is a connection that is not known to be closed."""
         link = self._writer.link
         return link is not None and not link.connection.closed
 
     def connects(self) -> bool:
-        """Whether there is a connection, or one can be made."""
+        """Connect if necessary. Return True on success."""
         try:
             self._writer.connect()
         except TesseraError as gone:
-            log.warning("one connection less: %s", gone)
+            log.warning("could not open another connection: %s", gone)
         return self.is_connected
 
     def held_up(self, jobs: list[Job]) -> list[Job]:
-        """The claims among verbs that were just run that have found nothing, if what is ready is held."""
+        """Return the claims in the last batch that found nothing, if that batch skipped locked tasks."""
         empty = self._database.hints.empty_results
         return [job for job in jobs if isinstance(job.outcome, empty)] if self._writer.passed_over else []
 
     def run(self, jobs: list[Job]) -> None:
-        """Their outcomes are durable when this returns."""
+        """Run jobs and set their outcomes, which are durable on return."""
         self._writer.passed_over = False
         left = jobs
         if len(jobs) > 1:
@@ -239,14 +246,14 @@ class Runner:
                 for job in jobs:
                     job.outcome = unknown
             except Exception:
-                log.debug("a shared transaction was undone", exc_info=True)
+                log.debug("a shared transaction was rolled back", exc_info=True)
                 for job in jobs:
                     job.outcome = None
         for job in left:
             self._run_alone(job)
 
     def _run_alone(self, job: Job) -> None:
-        """One verb, a transaction of its own, run again if it loses a race or its connection."""
+        """Run one job in its own transaction, retrying after a lost race or a lost connection."""
         settled = job.settled if job.outcome is AGAIN else 0
         runtime = self._database.runtime
         if job.until is None:
@@ -268,8 +275,10 @@ class Runner:
                 return
             except LostRace as race:
                 races += 1
-                job.outcome = Unavailable("the rows kept changing under the verb; try again", definite=True)
-                log.debug("a verb lost a race: %s", race)
+                job.outcome = Unavailable(
+                    "the operation kept conflicting with other writes; try again", definite=True
+                )
+                log.debug("an operation lost a race: %s", race)
                 if races >= LOST_RACES_MAX:
                     return
             except UnknownOutcome as unknown:
@@ -279,10 +288,10 @@ class Runner:
                 self._gone = gone if isinstance(gone, Unavailable) else None
                 job.outcome = self._gone or refusal_of(_cause_of(gone))
                 losses += isinstance(gone, Lost)
-                first_loss = isinstance(gone, Lost) and losses == 1  # no reason to give up, however late
+                first_loss = isinstance(gone, Lost) and losses == 1  # always retried, even after the deadline
                 late = runtime.elapsed_us() >= job.until and not first_loss
                 if late or self._database.closing.wait(_PAUSE_SECONDS):
-                    log.warning("verb %s: %s", name_of(job.verb), job.outcome)
+                    log.warning("operation %s failed: %s", name_of(job.verb), job.outcome)
                     return
             except TesseraError as refusal:
                 job.outcome = refusal
@@ -290,5 +299,5 @@ class Runner:
             except Exception as error:
                 job.outcome = refusal_of(error)
                 level = logging.ERROR if type(job.outcome) is TesseraError else logging.WARNING
-                log.log(level, "verb %s failed", name_of(job.verb), exc_info=error)
+                log.log(level, "operation %s failed", name_of(job.verb), exc_info=error)
                 return

@@ -1,10 +1,11 @@
-"""A connection that runs verbs, and the transactions it runs them in.
+"""Runs write transactions on one PostgreSQL connection.
 
-A transaction takes its locks before its instant is read: those of the tasks its verbs name with `begin`,
-those of rows that a verb reads besides when it reads them; the verb then starts over. Its writes travel with
-the next thing asked, and are looked at together: one that changed no row has lost a race, and all is undone.
-Counts, the proof of the commit and the lines of the log come last, so that what everybody touches is held for
-a moment only.
+A transaction takes its locks before it reads the clock. Tasks named in requests are locked together with
+`begin`. Other rows are locked when an operation reads them, and the operation then restarts.
+
+Writes are sent with the next round trip and checked together. If one changed no row, it lost a race and the
+transaction rolls back. Counts, the commit marker and events are written last, so that contended locks are
+held only briefly.
 
 Why: docs/decisions/postgres.md#a-verb-decides-only-by-rows-that-it-has-locked
 """
@@ -42,22 +43,23 @@ log = logging.getLogger("tessera.storage")
 
 
 class Writer(Batching):
-    """One connection, and the transactions of verbs on it. One thread at a time."""
+    """A connection that runs write transactions. Not thread-safe."""
 
     def __init__(self, database: Database) -> None:
         super().__init__(database)
         self.runtime = database.runtime
         self.gathered = Pending()
-        self._name = ""  # of the connection, in its marks
-        self._number = 0  # of the last transaction that left a mark
+        self._name = ""  # identifies this connection in commit markers
+        self._number = 0  # the number of the last commit marker
         self._generation = -1
-        self._opening = Opening(0, 0, 0, 0)  # of the open transaction
+        self._opening = Opening(0, 0, 0, 0)  # read at the start of the open transaction
         self._transaction = PostgresTransaction(self, self.gathered)
 
     def run(self, jobs: list[Job]) -> None:
-        """Run verbs in one transaction; their outcomes are there, and durable, when this returns. Raises
-        `LostRace` or `Lost` when nothing has come of it and the verbs may be run again, `UnknownOutcome` when
-        nobody knows, or what went wrong.
+        """Run jobs in one transaction and set their outcomes, which are durable on return.
+
+        Raises `LostRace` or `Lost` if nothing was committed and the jobs can be retried, and `UnknownOutcome`
+        if the commit may have succeeded.
         """
         try:
             self._carry_out(jobs)
@@ -80,29 +82,29 @@ class Writer(Batching):
         for call in self.gathered.to_call():
             try:
                 call()
-            except Exception:  # the verbs are committed: nobody may run them again for this
-                log.exception("somebody could not be told of a commit")
+            except Exception:  # already committed, so this must not cause a retry
+                log.exception("an after-commit callback failed")
 
     def connect(self) -> None:
-        """Make the connection, if there is none. Refuses with `unavailable`."""
+        """Connect if necessary. Raises `Unavailable` on failure."""
         if self.link is None:
             connection, session = self.database.connect()
             self.link = Link(connection)
             self._name, self._number, self._generation = session.name, 0, -1
 
     def close(self) -> None:
-        """Let go of the connection."""
+        """Remove this connection's commit markers and close it."""
         link, self.link = self.link, None
         if link is not None:
             try:
                 if self._number and not link.connection.closed and not self.database.disk.is_waiting:
                     link.run(self.prepared("remove_marks"), (self._name,))
             except psycopg.Error:
-                log.debug("a mark was left behind", exc_info=True)
+                log.debug("could not remove a commit marker", exc_info=True)
             link.connection.close()
 
     def _carry_out(self, jobs: list[Job]) -> None:
-        """Run verbs in a transaction that stays open."""
+        """Begin a transaction and run the jobs in it, without committing."""
         self._begin(jobs)
         run_grouped(jobs, self._settling)
 
@@ -110,13 +112,13 @@ class Writer(Batching):
         return self.wrote or bool(self.gathered.events)
 
     def _linked(self) -> Link:
-        """The connection; raises if it was lost meanwhile."""
+        """Return the connection, or raise `OperationalError` if it was lost."""
         if self.link is None:
-            raise psycopg.OperationalError("the connection is lost")
+            raise psycopg.OperationalError("the connection was lost")
         return self.link
 
     def _begin(self, jobs: list[Job]) -> None:
-        """Open a transaction, lock the tasks that its verbs name, read the clock: one round trip."""
+        """Begin a transaction, take the declared locks, read the clock and prefetch, in one round trip."""
         self.connect()
         self.ask(self.prepared("begin"))
         hints, locks = self.database.hints, Locks()
@@ -135,7 +137,7 @@ class Writer(Batching):
         self._read_clock(locking, reads=list(hints.reads_of_jobs(self, jobs)))
 
     def _patience(self, jobs: list[Job]) -> float:
-        """For how many seconds the first of some verbs still waits for a database that does not answer."""
+        """Return the seconds until the earliest of the jobs' deadlines."""
         now = self.runtime.elapsed_us()
         until = min((job.until for job in jobs if job.until is not None), default=now)
         return max(0, until - now) / SECOND_US
@@ -160,7 +162,7 @@ class Writer(Batching):
         return self.ask(statement, statement.bind(params))
 
     def _read_clock(self, locking: Sequence[Asked], not_before: int = 0, reads: Sequence[Read] = ()) -> None:
-        """Read the clock once the locks are held, and with it what verbs are about to read."""
+        """Read the clock after the queued locks are taken, and prefetch `reads` in the same round trip."""
         asked = self._ask("opening", scripted=self.database.clock.scripted())
         prefetched = [(read, self.ask(self.prepared(read.name), read.values)) for read in reads]
         self.flush()
@@ -175,7 +177,7 @@ class Writer(Batching):
             self.memory.clear()
 
     def _settling(self, job: Job, verb: Callable[..., Any], args: tuple[Any, ...]) -> Any:
-        """Run a verb, settling first what it finds overdue."""
+        """Run an operation, first processing any overdue work that it reports."""
         tx = self._transaction
         backlog, job.backlog = job.backlog, None
         tx.passed_over = set() if backlog is None else backlog.passed_over
@@ -184,10 +186,10 @@ class Writer(Batching):
                 try:
                     return self._locking(job, lambda: verb(tx, self.runtime, *args))
                 except Overdue as overdue:
-                    assert not tx.wrote, "a verb may not find something overdue after its first write"
+                    assert not tx.wrote, "an operation must not raise Overdue after its first write"
                     backlog = Backlog(overdue)
                 except TesseraError as refusal:
-                    assert not tx.wrote, "a verb may not refuse after its first write"
+                    assert not tx.wrote, "an operation must not raise an error after its first write"
                     return refusal
             job.settled += self._locking(job, partial(backlog.steps.popleft(), tx, self.runtime))
         assert backlog is not None
@@ -195,7 +197,7 @@ class Writer(Batching):
         return AGAIN
 
     def _locking(self, job: Job, step: Callable[[], Any]) -> Any:
-        """Run an operation or a settle step until it reads only locked rows.
+        """Run an operation or an overdue step until it reads only locked rows.
 
         Three runs are enough for any number of rows. More are needed only if other transactions change which
         rows it reads.
@@ -214,12 +216,12 @@ class Writer(Batching):
                 # Unlocked rows may be inconsistent with each other, so an error based on them is discarded.
                 if not missing:
                     raise
-            assert not tx.wrote, "a verb may not meet something unlocked after its first write"
+            assert not tx.wrote, "an operation must not read unlocked rows after its first write"
             self._relock(missing)
         raise LostRace("locks")
 
     def _commit(self) -> None:
-        """Write counts and the proof, look at what all writes have changed, append to the log, commit."""
+        """Write the counts and commit marker, check all writes, append the events and commit."""
         events = self.gathered.events
         wrote = self._has_written()
         if wrote:
@@ -260,7 +262,7 @@ class Writer(Batching):
                 raise LostRace(write.statement.name)
 
     def _end(self, wrote: bool) -> None:
-        """Commit, and wait until all that these verbs have seen and done is on disk."""
+        """Commit, and wait until everything that the transaction read or wrote is durable."""
         assert self.link is not None
         disk = self.database.disk
         looked = None if wrote else disk.look(self.link)
@@ -283,9 +285,7 @@ class Writer(Batching):
                 raise LostRace("commit") from error
 
     def _undo(self) -> bool:
-        """Undo the open transaction, and with it what memory may have learned inside it. Whether the
-        connection is lost.
-        """
+        """Roll back the open transaction and clear the caches. Return True if the connection was lost."""
         self._clear()
         self.memory.clear()
         link = self.link
@@ -300,7 +300,7 @@ class Writer(Batching):
                 link.run(self.prepared("rollback"))
         except psycopg.Error as error:
             if not is_lost(link.connection, error):
-                log.warning("a transaction could not be undone", exc_info=True)
+                log.warning("could not roll back a transaction", exc_info=True)
             self._drop()
             return True
         if link.connection.closed:
@@ -309,8 +309,9 @@ class Writer(Batching):
         return False
 
     def _end_silent(self) -> bool:
-        """End the transactions of processes that have fallen silent in the middle of one: whether there were
-        any. (Nodes look for them all the time, but a store may be open in libraries only.)
+        """Terminate the transactions of stalled processes. Return True if there were any.
+
+        Service nodes do this periodically, but a store may be used only through the library.
         """
         assert self.link is not None
         try:
@@ -319,7 +320,7 @@ class Writer(Batching):
             self._drop()
             return False
         if ended:
-            log.warning("ended %d transactions whose processes had fallen silent", ended)
+            log.warning("terminated %d transactions of unresponsive processes", ended)
         return bool(ended)
 
     def _drop(self) -> None:

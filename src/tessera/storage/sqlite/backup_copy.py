@@ -1,4 +1,4 @@
-"""Copies of a SQLite store's file: out of one that is in use, and into one that nobody uses."""
+"""Backup and restore of SQLite store files. A backup can run while the store is in use; a restore cannot."""
 
 from __future__ import annotations
 
@@ -20,33 +20,32 @@ from tessera.storage.sqlite.lasting_locks import held, nothing_moves
 from tessera.storage.sqlite.migrate import APPLICATION_ID
 
 Tell = Callable[[str, int, int], None]
-_FOREIGN = "this file is no Tessera store: name another file"
-_USED = "the store is in use: end every process that has it open, then restore{}"
+_FOREIGN = "this file is not a Tessera store: check the path"
+_USED = "the store is in use: stop every process that has it open, then restore{}"
 
 
 @contextmanager
 def refusals() -> Iterator[None]:
-    """What SQLite or the machine refuses here is told as `unavailable`: nothing under a name that counts was
-    changed by half.
-    """
+    """Convert SQLite and OS errors to `Unavailable`. Backup and restore never leave a file half changed."""
     try:
         with store_files.told():
             yield
     except apsw.Error as error:
         refusal = refusal_of(error)
         if not isinstance(refusal, Unavailable):
-            refusal = Unavailable(f"the copy could not be read or written: {error}", definite=True)
+            refusal = Unavailable(f"could not read or write the backup: {error}", definite=True)
         raise refusal from error
 
 
 def copy(source: str, target: str, tell: Tell) -> None:
-    """Copy a store into an existing empty file, as of one instant, while others read and write. What is left
-    is one file without sidecars, which needs a sync.
+    """Copy a consistent snapshot of a live store into an existing empty file.
+
+    The result is a single file without sidecars. The caller must sync it.
     """
     ours, copied = connect_to_look(source), apsw.Connection(target)
     try:
         copied.execute("pragma synchronous = off")
-        with nothing_moves(held(source)), ours:  # one state of the store for all steps
+        with nothing_moves(held(source)), ours:  # one read transaction for all steps
             if not _is_store(ours):
                 raise Unavailable(_FOREIGN, definite=True)
             with copied.backup("main", ours, "main") as backup:
@@ -58,15 +57,15 @@ def copy(source: str, target: str, tell: Tell) -> None:
         copied.close(True)
     settled = apsw.Connection(target)
     try:
-        settled.execute("pragma synchronous = off")  # whoever gives it a name syncs it whole
-        settled.execute("pragma journal_mode = delete").fetchall()  # else whoever looks at it would write
+        settled.execute("pragma synchronous = off")  # the caller syncs the whole file before renaming it
+        settled.execute("pragma journal_mode = delete").fetchall()  # in WAL mode, even readers would write
     finally:
         settled.close(True)
 
 
 @dataclass(frozen=True, slots=True)
 class Outlived:
-    """What a store that is about to be replaced has handed out, as far as it can be read."""
+    """The counters, last timestamp and revoked API keys of a store that a restore is about to replace."""
 
     highest: int = 0
     last_instant: int = 0
@@ -74,7 +73,7 @@ class Outlived:
 
 
 class Target:
-    """Where a store is to stand, and nothing does."""
+    """A restore destination where no file exists yet."""
 
     def __init__(self, path: str) -> None:
         self.path = path
@@ -82,9 +81,9 @@ class Target:
         self.moved_aside: str | None = None
 
     def put(self, made: str, reach: Callable[[str], object]) -> None:
-        """Give a synced file the store's name."""
+        """Move the synced file to the store's path."""
         store_files.refuse_taken(self.path)
-        for end in store_files.SIDECARS:  # of a store that is gone: SQLite would take them for the new one's
+        for end in store_files.SIDECARS:  # SQLite would apply leftover sidecars to the new store
             with suppress(FileNotFoundError):
                 os.unlink(self.path + end)
         reach("restore.placing")
@@ -92,16 +91,16 @@ class Target:
 
 
 class Held(Target):
-    """A store under a lock that no other process or connection can share, until this is over."""
+    """A restore destination that is an existing store, under an exclusive lock."""
 
     def __init__(self, path: str, connection: apsw.Connection) -> None:
         super().__init__(path)
         self._connection = connection
-        with suppress(apsw.SQLError, apsw.CorruptError):  # of an older version, or damaged
+        with suppress(apsw.SQLError, apsw.CorruptError):  # the store is from an older version, or damaged
             self.outlived = _outlived(connection)
 
     def put(self, made: str, reach: Callable[[str], object]) -> None:
-        """Replace what the store holds in one transaction: whatever happens, it is the old or the new."""
+        """Replace the store's contents atomically, in one transaction."""
         fresh = connect_to_look(made)
         try:
             self._connection.execute("pragma synchronous = full")
@@ -115,10 +114,12 @@ class Held(Target):
 
 
 class Damaged(Target):
-    """A file that SQLite cannot read. It is put aside, with what SQLite kept beside it."""
+    """A restore destination that SQLite cannot read. The file and its sidecars are kept under another
+    name.
+    """
 
     def put(self, made: str, reach: Callable[[str], object]) -> None:
-        """Keep the damaged file under another name, then give its name to the new one."""
+        """Move the damaged file aside, then move the new file into its place."""
         number = 1
         while os.path.lexists(aside := f"{self.path}.damaged-{number}"):
             number += 1
@@ -134,14 +135,15 @@ class Damaged(Target):
 
 @contextmanager
 def target(path: str) -> Iterator[Target]:
-    """Where a store is that is to be made or replaced, for as long as that takes. Refuses one that is in
-    use, and another program's database.
+    """Lock the destination of a restore and yield the matching `Target`.
+
+    Raises `Unavailable` if the store is in use, or if the file is another program's database.
     """
     if not os.path.lexists(path):
         yield Target(path)
         return
     connection = apsw.Connection(path, flags=apsw.SQLITE_OPEN_READWRITE)
-    connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)  # what is damaged stays as it is
+    connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)  # leave a damaged file untouched
     try:
         readable = _lock(connection, path)
         if readable:
@@ -153,7 +155,7 @@ def target(path: str) -> Iterator[Target]:
 
 
 def _lock(connection: apsw.Connection, path: str) -> bool:
-    """Lock the file against everybody else; False if SQLite cannot read it."""
+    """Lock the file exclusively. Return False if SQLite cannot read it."""
     try:
         connection.execute("pragma locking_mode = exclusive")
         connection.execute("begin exclusive")
@@ -171,7 +173,7 @@ def _lock(connection: apsw.Connection, path: str) -> bool:
 
 
 def _is_store(connection: apsw.Connection) -> bool:
-    """Whether the file holds a store; an empty one does not."""
+    """Return True if the file is a Tessera store. An empty file is not."""
     found = connection.execute("pragma application_id").get
     return bool(connection.execute("pragma schema_version").get) and found == APPLICATION_ID
 

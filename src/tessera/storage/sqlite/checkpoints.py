@@ -1,10 +1,12 @@
-"""Moves the write-ahead log into the database file: in a service a thread does, on a connection of its own,
-so that no verb waits for it; without one, whoever commits.
+"""Checkpoints the write-ahead log (WAL) into the database file.
 
-A passive checkpoint copies what no reader needs any more and holds up nobody. The log's file is only used
-from its start again once all of it is copied and no reader looks at it; when it has grown long, the thread
-asks for that, and writers stand in line for the few milliseconds it takes. Cut short is the file only when
-readers have let it grow far beyond: that takes ten times as long, and room that it has is room to write over.
+The service uses a background thread with its own connection, so that no operation waits. Elsewhere, the
+committing thread runs the checkpoint.
+
+A passive checkpoint blocks nobody, but SQLite reuses the WAL from its start only when all of it is copied and
+no reader uses it. When the WAL grows long, the thread forces a restart, which blocks writers for a few
+milliseconds. The file is truncated only if readers have let it grow much larger, because truncating takes ten
+times as long and allocated space is cheaper to overwrite.
 
 Why: docs/decisions/sqlite.md#when-the-log-moves
 """
@@ -34,17 +36,17 @@ from tessera.storage.sqlite.wal import die
 from tessera.storage.store_files import StoreFiles
 
 log = logger("tessera.storage")
-# So long are readers waited for, and writers with them; then it is tried again next time.
+# How long a checkpoint waits for readers, blocking writers, before it gives up until a later round.
 _RESTART_WAIT_MS = 10
 _TRUNCATE_WAIT_MS = 100
 _CATCH_UPS = 2
-_RESTS_MAX = 16  # rounds
+_RESTS_MAX = 16  # the longest backoff, in rounds
 
 
 class AfterCommits:
-    """Moves the log after a commit of a connection, when it has grown long, or many small commits have
-    written the same pages to it over and over: a log that is short stays in the caches, and what is written
-    over is synced sooner than what makes a file longer.
+    """Checkpoints after a commit when the WAL has grown long or has collected many small commits.
+
+    A short WAL stays in the caches, and overwriting a file syncs faster than extending it.
     """
 
     def __init__(self, connection: apsw.Connection, moving: Moving) -> None:
@@ -60,8 +62,8 @@ class AfterCommits:
             try:
                 connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
             except apsw.BusyError:
-                pass  # another process is at it
-            except apsw.Error as error:  # the commit stands, and the next time comes
+                pass  # another process is checkpointing
+            except apsw.Error as error:  # the commit succeeded; a later one retries the checkpoint
                 log.warning("the write-ahead log could not be checkpointed: %s", error)
             finally:
                 self._moving.leave()
@@ -69,7 +71,7 @@ class AfterCommits:
 
 
 class Checkpointer:
-    """A thread that keeps the log short, and ends the process when the store's files are taken away."""
+    """A thread that keeps the WAL short, and exits the process if the store's files are removed."""
 
     def __init__(self, path: str) -> None:
         self._path = path
@@ -78,15 +80,15 @@ class Checkpointer:
         self._connection = connect(path)
         self._locks.join()
         self._files = StoreFiles(path)
-        self._rests = 0  # so many rounds are still let go by,
-        self._vain = 0  # of so many after the last try that was in vain
-        self._restarted = 0  # how long the log was when it was last to start again, in pages
+        self._rests = 0  # rounds left to skip
+        self._vain = 0  # rounds skipped after the last failed restart
+        self._restarted = 0  # the WAL's length in pages at the last restart
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, name="tessera-checkpoint", daemon=True)
         self._thread.start()
 
     def close(self) -> None:
-        """Stop after the checkpoint under way."""
+        """Stop the thread after its current checkpoint."""
         self._stop.set()
         self._thread.join()
         let_go(self._locks, self._connection)
@@ -95,7 +97,7 @@ class Checkpointer:
         while not self._stop.wait(CHECKPOINT_SECONDS):
             try:
                 if self._files.are_lost():
-                    die("the store's file, or what is beside it, was removed or replaced while it was served")
+                    die("the store's database, -wal or -shm file was removed or replaced while in use")
                 if self._is_read_only():
                     continue
                 if self._locks.moving.take():
@@ -104,15 +106,17 @@ class Checkpointer:
                     finally:
                         self._locks.moving.leave()
             except apsw.BusyError:
-                continue  # readers or another process: next time
+                continue  # blocked by readers or another process; retry next round
             except (apsw.Error, OSError) as error:
                 if getattr(error, "extendedresult", None) == apsw.SQLITE_IOERR_FSYNC:
                     self._sync_failed()
                 log.warning("the write-ahead log could not be checkpointed: %s", error)
 
     def _is_read_only(self) -> bool:
-        """Whether the disk takes nothing any more. As long as it does the log's end has a reader's mark: then
-        looks can go on when the next one could write none.
+        """Return True if the disk no longer accepts writes.
+
+        While it does, keep a read mark at the end of the WAL. Queries can then continue if the disk becomes
+        read-only, because they need not write a mark of their own.
         """
         assert self._locks.index is not None
         if trouble(self._path, self._locks.index) is not None:
@@ -128,15 +132,17 @@ class Checkpointer:
         if self._rests:
             self._rests -= 1
         elif pages - copied > LAG_PAGES_MAX:
-            return  # somebody looks at what is old: writers would wait for that one in vain
+            return  # a reader holds an old snapshot, so a restart would block writers for nothing
         elif size >= WAL_BYTES_LARGE:
             self._start_again(apsw.SQLITE_CHECKPOINT_TRUNCATE, _TRUNCATE_WAIT_MS)
         elif pages >= RESTART_PAGES and pages != self._restarted:
             self._start_again(apsw.SQLITE_CHECKPOINT_RESTART, _RESTART_WAIT_MS)
 
     def _catch_up(self) -> None:
-        """Leave little to do for the moment in which writers wait. SQLite syncs the file only in a checkpoint
-        that reaches the log's end, and beside a busy writer no passive one does.
+        """Sync and checkpoint in advance, to shorten the time for which a restart blocks writers.
+
+        SQLite syncs the database only in a checkpoint that reaches the end of the WAL, which a passive
+        checkpoint never does next to a busy writer.
         """
         for _ in range(_CATCH_UPS):
             try:
@@ -147,22 +153,24 @@ class Checkpointer:
             self._connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
 
     def _sync_failed(self) -> None:
-        """The kernel may have dropped pages that count as copied, and the next sync would not say so. The log
-        must not start again then. On a disk that has turned read-only it cannot.
+        """Exit after a failed sync, unless the disk is read-only and the WAL therefore cannot restart.
+
+        The kernel may have dropped pages that count as checkpointed, and the next sync would not report it.
+        Restarting the WAL would then lose data.
         """
         assert self._locks.index is not None
         if trouble(self._path, self._locks.index) is None:
-            die("the store's file could not be synced; its write-ahead log has all that was answered")
+            die("could not sync the store's file; all acknowledged writes are in its write-ahead log")
 
     def _start_again(self, mode: int, wait_ms: int) -> None:
-        """Let the log start again. Each time that a reader is in the way twice as many rounds are let go by,
-        for writers have waited as well.
+        """Restart the WAL. Back off exponentially if a reader prevents it, since each attempt blocks
+        writers.
         """
         self._catch_up()
         self._connection.set_busy_timeout(wait_ms)
         try:
             if not self._locks.writing.take(self, wait_ms):
-                raise apsw.BusyError("another process writes")
+                raise apsw.BusyError("another process is writing")
             self._restarted, _ = self._connection.wal_checkpoint(mode=mode)
         except apsw.BusyError:
             self._rests = self._vain = min(2 * self._vain or 1, _RESTS_MAX)

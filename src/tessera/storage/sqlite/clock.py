@@ -1,4 +1,4 @@
-"""The clock of a SQLite store: wall time that never runs backwards. (Contract §2.)
+"""The clock of a SQLite store: wall time that never goes backwards.
 
 Why: docs/decisions/sqlite.md#the-clock-never-runs-backwards
 """
@@ -11,8 +11,10 @@ from tessera.core.clock_and_chance import Runtime
 
 
 class Clock:
-    """`max(wall clock, last instant + elapsed)`: a wall clock that steps back is outlived by the monotonic
-    one, so a lapsed lease never revives. Safe from any thread.
+    """A thread-safe clock that returns `max(wall clock, last timestamp + elapsed time)`.
+
+    If the wall clock steps back, the monotonic clock takes over, so an expired lease never becomes valid
+    again.
     """
 
     def __init__(self, runtime: Runtime) -> None:
@@ -23,7 +25,7 @@ class Clock:
         self._last_elapsed = runtime.elapsed_us()
 
     def instant(self) -> int:
-        """Now, in microseconds since 1970."""
+        """Return the current time in microseconds since the Unix epoch."""
         with self._lock:
             elapsed, now = self._elapsed_us(), self._now_us()
             least = self._last + elapsed - self._last_elapsed
@@ -32,7 +34,7 @@ class Clock:
             return now
 
     def outlive(self, instant: int) -> None:
-        """Never be before this instant: the store has seen it, in an earlier run or another process."""
+        """Advance the clock to at least `instant`, a time stored by an earlier run or another process."""
         with self._lock:
             elapsed = self._elapsed_us()
             self._last = max(instant, self._last + elapsed - self._last_elapsed)

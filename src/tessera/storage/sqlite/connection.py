@@ -1,4 +1,4 @@
-"""A connection to a SQLite store, and what its errors are called outside."""
+"""Opens SQLite connections and maps SQLite errors to Tessera errors."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from tessera.storage.forks import refuse_barred
 HELD = f"another process has held the store's lock for {BUSY_SECONDS_MAX} seconds; try again"
 _SAID_OF: dict[type[Exception], str] = {
     apsw.BusyError: HELD,
-    apsw.CantOpenError: "the store's file cannot be opened or made: look at its path and permissions",
+    apsw.CantOpenError: "cannot open or create the store's file: check its path and permissions",
     apsw.CorruptError: "the store's file is damaged: restore a backup",
-    apsw.FullError: "the disk is full: make room and try again",
-    apsw.NotADBError: "the file is not a SQLite file, so no store",
-    apsw.PermissionsError: "the store's file or folder may not be written",
-    apsw.ReadOnlyError: "the store's file or folder may not be written",
+    apsw.FullError: "the disk is full: free some space and try again",
+    apsw.NotADBError: "the file is not a SQLite database: check the path",
+    apsw.PermissionsError: "the store's file or directory is not writable: check its permissions",
+    apsw.ReadOnlyError: "the store's file or directory is not writable: check its permissions",
 }
 
 
@@ -34,17 +34,17 @@ class Busy(Unavailable):
 
 
 def connect(path: str, *, read_only: bool = False) -> apsw.Connection:
-    """A connection set up as measured in docs/performance.md: WAL, syncs of our own, stable plans."""
+    """Open a connection in WAL mode, with explicit syncs and stable query plans (see docs/performance.md)."""
     refuse_barred(path)
     folder = os.path.dirname(path) or "."
     if not os.path.isdir(folder):
-        raise Unavailable(f"there is no folder {folder} for the store: make it first", definite=True)
+        raise Unavailable(f"the store's directory {folder} does not exist: create it first", definite=True)
     if not read_only:
         store_files.made_private(path)
     flags = apsw.SQLITE_OPEN_READWRITE | (0 if read_only else apsw.SQLITE_OPEN_CREATE)
     connection = apsw.Connection(path, flags=flags, statementcachesize=512)
-    connection.config(apsw.SQLITE_DBCONFIG_ENABLE_QPSG, 1)  # else STAT4 re-prepares at every bind
-    connection.config(apsw.SQLITE_DBCONFIG_DQS_DML, 0)  # a misspelt column is no string
+    connection.config(apsw.SQLITE_DBCONFIG_ENABLE_QPSG, 1)  # otherwise STAT4 re-prepares on every bind
+    connection.config(apsw.SQLITE_DBCONFIG_DQS_DML, 0)  # a misspelled column is an error, not a string
     connection.set_busy_timeout(int(BUSY_SECONDS_MAX * 1_000))
     connection.execute("pragma page_size = 4096")
     _use_wal(connection)
@@ -54,7 +54,7 @@ def connect(path: str, *, read_only: bool = False) -> apsw.Connection:
         f"wal_autocheckpoint = {CHECKPOINT_PAGES}",
         "temp_store = memory",
         "fullfsync = on",  # on macOS an ordinary sync leaves data in the drive's cache
-        "foreign_keys = off",  # what they name is checked by the verbs, once
+        "foreign_keys = off",  # operations check references themselves
         f"query_only = {int(read_only)}",
     ):
         connection.execute(f"pragma {pragma}")
@@ -62,9 +62,10 @@ def connect(path: str, *, read_only: bool = False) -> apsw.Connection:
 
 
 def connect_to_look(path: str) -> apsw.Connection:
-    """A connection that leaves the file as it is, whatever journal it uses, and beside it what was there."""
+    """Open a connection that changes neither the file, its journal mode nor existing sidecar files."""
     logged = os.path.exists(f"{path}-wal")
-    connection = apsw.Connection(path, flags=apsw.SQLITE_OPEN_READWRITE)  # a reader could not tidy up
+    # read-only could not remove sidecars
+    connection = apsw.Connection(path, flags=apsw.SQLITE_OPEN_READWRITE)
     connection.config(apsw.SQLITE_DBCONFIG_ENABLE_QPSG, 1)
     connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, int(logged))
     connection.set_busy_timeout(int(BUSY_SECONDS_MAX * 1_000))
@@ -74,8 +75,9 @@ def connect_to_look(path: str) -> apsw.Connection:
 
 
 def _use_wal(connection: apsw.Connection) -> None:
-    """Of two that turn a new file to WAL at once SQLite refuses one without letting it wait: it waits for the
-    other's lock here, then looks again.
+    """Switch to WAL mode, retrying if another connection is doing the same.
+
+    SQLite fails one of two concurrent switches without honoring the busy timeout, so wait for the lock here.
     """
     for tries_left in reversed(range(LOST_RACES_MAX)):
         try:
@@ -89,7 +91,7 @@ def _use_wal(connection: apsw.Connection) -> None:
 
 
 def refusal_of(error: Exception) -> TesseraError:
-    """What the caller is told of an exception that no verb raises on purpose."""
+    """Convert an unexpected exception to the error that the caller sees."""
     if isinstance(error, apsw.IOError):
         says, definite = disk_state.told_of(error)
         return Unavailable(says, definite=definite)

@@ -1,9 +1,9 @@
-"""Threads that meet: one leads and works for those that stand in line with it; the others sleep.
+"""Group commit for threads: one leader runs the jobs of all waiting threads while they sleep.
 
-Whoever has led hands over to the first that came since, before it waits for the disk: so the next one works
-meanwhile. A thread that sleeps is woken once, to lead or with its work done. Threads that were woken together
-are likely to come back together: a leader lets them, else it would work for itself and the disk once more for
-the others.
+The leader hands over to the next thread before it waits for the disk, so the next batch runs during the sync.
+A sleeping thread is woken once, either to lead or because its job is done. Threads that were woken together
+tend to return together, so a leader waits briefly for them. Otherwise it would commit alone and they would
+need another sync.
 
 Why: docs/decisions/sqlite.md#one-connection-writes-and-callers-share-commits
 """
@@ -17,39 +17,41 @@ from tessera.storage.verb_jobs import Job
 
 
 class Place:
-    """A thread's place in line, with the job to be done. One without a job wants to be alone."""
+    """A thread's entry in the group commit queue. An entry without a job requests exclusive access."""
 
     __slots__ = ("asleep", "job", "others")
 
     def __init__(self, job: Job | None) -> None:
         self.job = job
-        self.asleep: threading.Lock | None = None  # held until the thread shall go on
-        self.others: list[Place] = []  # that it works for
+        self.asleep: threading.Lock | None = None  # held until the thread is woken
+        self.others: list[Place] = []  # the entries whose jobs this leader runs
 
     def wake(self) -> None:
-        """Let the thread go on, if it sleeps."""
+        """Wake the thread if it is sleeping."""
         asleep, self.asleep = self.asleep, None
         if asleep is not None:
             asleep.release()
 
 
 class GroupCommit:
-    """Where threads of one engine meet. Safe from any thread."""
+    """The thread-safe group commit queue of one engine."""
 
     def __init__(self) -> None:
-        self._gate = threading.Lock()  # held for a few instructions only
+        self._gate = threading.Lock()  # held only briefly
         self._leader: Place | None = None
         self._waiting: deque[Place] = deque()
-        self._met = 0  # how many the last leader took
-        self._complete: threading.Lock | None = None  # held until so many wait for this one
+        self._met = 0  # the number of followers in the last batch
+        self._complete: threading.Lock | None = None  # held until that many threads are waiting
 
     def __len__(self) -> int:
-        """How many threads wait for the one that leads."""
+        """Return the number of threads waiting for the leader."""
         return len(self._waiting)
 
     def join(self, place: Place, seconds: float = -1) -> bool:
-        """Return True when the calling thread leads: it may `take`, and has to `leave`. Return False when
-        another one has done its job; or, without a job, when so many seconds (-1: no limit) were not enough.
+        """Wait in the queue. Return True if the thread is now the leader, which may `take` and must `leave`.
+
+        Returns False if another thread ran the job, or if an entry without a job timed out after `seconds`
+        (-1 for no limit).
         """
         with self._gate:
             if self._leader is None:
@@ -67,23 +69,25 @@ class GroupCommit:
         return self._leader is place
 
     def take(self, leader: Place, seconds: float) -> list[Place]:
-        """All that stand in line, up to the first that wants to be alone, are the leader's `others` to work
-        for: it wakes them once it is done. Those that were here last time are waited for, until so many
-        seconds have brought none of them.
+        """Assign the waiting entries, up to the first exclusive one, to the leader, which must wake them
+        later.
+
+        First waits for as many threads as the last batch had, until `seconds` pass without a new arrival.
         """
         if len(self._waiting) < self._met:
             self._wait(seconds)
         if self._waiting:
             with self._gate:
                 while self._waiting and self._waiting[0].job is not None:
-                    leader.others.append(self._waiting[0])  # first there, then gone from here: see `leave`
+                    leader.others.append(self._waiting[0])  # add before removing; see `leave`
                     self._waiting.popleft()
         self._met = len(leader.others)
         return leader.others
 
     def leave(self, place: Place) -> None:
-        """Stand in line no more. If the place leads, the first in line leads from here on. An interrupt may
-        have cut off any of this before: leaving again does the rest.
+        """Leave the queue. If the entry is the leader, promote the next waiting thread.
+
+        Safe to call again after an interrupt, to finish what the first call left undone.
         """
         with self._gate:
             if self._leader is place:

@@ -1,19 +1,17 @@
-"""Locks on a store's files that stay when other code of this process closes those files.
+"""Locks on a store's files that survive when other code in this process closes those files.
 
-SQLite locks with POSIX locks. A process loses all of its POSIX locks on a file as soon as anything in it
-closes that file: Python's `sqlite3` after a query, or a plain `open(path).read()`. Other processes then take
-the store for one that nobody has open. They delete its log, or write at the same time, and answered work is
-lost.
+SQLite uses POSIX locks. A process loses all of its POSIX locks on a file as soon as any code in it closes
+that file, such as Python's `sqlite3` or a plain `open(path).read()`. Other processes then assume that the
+store is unused. They delete its write-ahead log (WAL) or write concurrently, and acknowledged work is lost.
 
 So each process also holds open file description locks, which last until their own descriptor is closed:
 
-- a shared lock on what SQLite locks before it deletes the log, and before it makes the `-shm` file anew;
-- an exclusive lock while it writes, and one while it moves the log into the store's file. SQLite does not
-  know these two; every Tessera process takes them.
-- a shared lock on a byte that stands for the `-shm` file. A store that is open under two names has two of
-  those.
+- shared locks on the bytes that SQLite locks before it deletes the WAL or recreates the `-shm` file;
+- one exclusive lock for writing and one for checkpointing, which every Tessera process takes and SQLite
+  ignores;
+- a shared lock on a byte that identifies the `-shm` file, to detect a store opened under two names.
 
-A reader's mark in the log can be lost as well. `LogPlace` tells a look whether that has done harm.
+A reader's mark in the WAL can be lost too. `LogPlace` lets a query detect whether that affected its result.
 
 Why: docs/decisions/sqlite.md#locks-that-survive-a-closed-file
 """
@@ -42,36 +40,37 @@ OPEN_ELSEWHERE: Final = (
     "the store is open under another name: a hard link, its file mounted alone into a container, or its "
     "-shm file was replaced"
 )
-MOVES: Final = "another process moves the store's log into its file: try again"
-_SET: Final[int | None] = getattr(fcntl, "F_OFD_SETLK", None)  # macOS has none
+MOVES: Final = "another process is checkpointing the store; try again"
+_SET: Final[int | None] = getattr(fcntl, "F_OFD_SETLK", None)  # not available on macOS
 _GET: Final[int | None] = getattr(fcntl, "F_OFD_GETLK", None)
-# Where SQLite's own locks are (its file format, "locking").
-_OPEN: Final = (0x4000_0002, 510)  # of the store's file: shared by whoever has it open
-_INDEX: Final = (128, 1)  # of the -shm file: the same
-# Ours are on the store's file, far beyond any byte that SQLite locks or writes.
+# The (start, length) of SQLite's own locks, as defined by its file format.
+_OPEN: Final = (0x4000_0002, 510)  # in the database file: shared by every open connection
+_INDEX: Final = (128, 1)  # in the -shm file: shared by every open connection
+# Tessera's locks are on the database file, far beyond any byte that SQLite locks or writes.
 _WRITING: Final = (1 << 62, 1)
 _MOVING: Final = ((1 << 62) + 1, 1)
-NAMES: Final = range(1 << 61, (1 << 61) + (1 << 32))  # a byte for each -shm file that there may be
-_FLOCK: Final = struct.Struct("hhqqi0q")  # type, whence, start, length, process
+NAMES: Final = range(1 << 61, (1 << 61) + (1 << 32))  # one byte per possible -shm file
+_FLOCK: Final = struct.Struct("hhqqi0q")  # type, whence, start, length, pid
 _TAKE: Final = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, *_WRITING, 0)
 _LEAVE: Final = _FLOCK.pack(fcntl.F_UNLCK, os.SEEK_SET, *_WRITING, 0)
-_HEADER: Final = struct.Struct("16xI12x4s60xI28xI4x")  # of the -shm file
-_MARKS: Final = struct.Struct("4I")  # of readers, in the same header
-_IS_LOGGED: Final = b"\x02\x02"  # at byte 18 of a SQLite file that has a write-ahead log
+_HEADER: Final = struct.Struct("16xI12x4s60xI28xI4x")  # the -shm file's header
+_MARKS: Final = struct.Struct("4I")  # the read marks in that header
+_IS_LOGGED: Final = b"\x02\x02"  # bytes 18 and 19 of a database in WAL mode
 
 
 class LogPlace(Struct, frozen=True):
-    """How far the write-ahead log is, as the header of the -shm file tells it."""
+    """The position of the write-ahead log, read from the header of the -shm file."""
 
-    frames: int  # committed
-    beginnings: int  # rises by one each time that the log starts again
-    moved: int  # frames that are in the store's file
-    moving: int  # frames that are there, or may be: a checkpoint is at it
+    frames: int  # committed frames
+    beginnings: int  # incremented each time the WAL restarts
+    moved: int  # frames checkpointed into the database file
+    moving: int  # frames that a checkpoint has copied or is copying
 
     def holds(self, later: LogPlace) -> bool:
-        """Whether a look that began here has seen one state of the store, if the log is `later` at its end.
-        Nothing committed after its beginning may have been moved into the file. The log may have started
-        again only if the look needed none of it.
+        """Return True if a query that started at this position and ended at `later` saw one snapshot.
+
+        No frame committed after the start may have been checkpointed. The WAL may have restarted only if the
+        query needed none of its frames.
         """
         if later.beginnings == self.beginnings:
             return later.moving <= self.frames
@@ -80,21 +79,19 @@ class LogPlace(Struct, frozen=True):
 
 
 def is_marked(header: bytes) -> bool:
-    """Whether the next reader finds a mark for the log's end, and so writes nothing to the -shm file."""
+    """Return True if the next reader can start without writing a read mark to the -shm file."""
     frames, _, moved, _ = _HEADER.unpack(header)
     return moved == frames or frames in _MARKS.unpack_from(header, 104)
 
 
 def place(header: bytes) -> LogPlace:
-    """What the header of a -shm file says."""
+    """Parse the header of a -shm file."""
     frames, beginnings, moved, moving = _HEADER.unpack(header)
     return LogPlace(frames, int.from_bytes(beginnings, "big"), moved, moving)
 
 
 class Writing:
-    """The right to write, for one process at a time. SQLite itself keeps this process's connections apart, so
-    any of them may hold it together.
-    """
+    """The cross-process write lock. Connections in one process share it, since SQLite serializes them."""
 
     def __init__(self, file: int) -> None:
         self._file = file
@@ -102,7 +99,7 @@ class Writing:
         self._holders: set[object] = set()
 
     def take(self, holder: object, patience_ms: int) -> bool:
-        """Take it for a connection; False if another process has kept it for so long."""
+        """Acquire the lock for a connection. Return False if another process holds it until the timeout."""
         while True:
             with self._gate:
                 if self._holders or _ask(_SET, self._file, _TAKE):
@@ -110,11 +107,11 @@ class Writing:
                     return True
             if patience_ms <= 0:
                 return False
-            apsw.sleep(1)  # as SQLite waits for its own
+            apsw.sleep(1)  # poll, like SQLite's busy handler
             patience_ms -= 1
 
     def leave(self, holder: object) -> None:
-        """Give it back. Doing so again does no harm: an interrupt may have cut it off."""
+        """Release the lock. Safe to call again after an interrupt."""
         with self._gate:
             self._holders.discard(holder)
             if not self._holders:
@@ -122,14 +119,14 @@ class Writing:
 
 
 class Moving:
-    """The right to move the log into the file, for one thread of one process at a time."""
+    """The checkpoint lock, held by one thread of one process at a time."""
 
     def __init__(self, file: int) -> None:
         self._file = file
         self._gate = threading.Lock()
 
     def take(self, patience_ms: int = 0) -> bool:
-        """Take it; False if somebody else has kept it for so long."""
+        """Acquire the lock. Return False on timeout."""
         while True:
             if self._gate.acquire(blocking=False):
                 if _lock(self._file, fcntl.F_WRLCK, _MOVING):
@@ -141,20 +138,20 @@ class Moving:
             patience_ms -= 1
 
     def leave(self) -> None:
-        """Give it back."""
+        """Release the lock."""
         _lock(self._file, fcntl.F_UNLCK, _MOVING)
         self._gate.release()
 
 
 class LastingLocks:
-    """What this process holds on the files of one store, for all of its connections."""
+    """This process's locks on one store, shared by all its connections."""
 
     def __init__(self, path: str) -> None:
-        """To be made before a connection is: from here on nobody deletes the log."""
+        """Lock the store so that no process deletes its WAL. Call this before opening a connection."""
         self.users = 0
         self.path = path
         self.index: int | None = None
-        self.writes_index = True  # SQLite does: it may
+        self.writes_index = True  # False if the -shm file is read-only
         self._header: mmap.mmap | None = None
         self._store = opened(path)
         self.writing, self.moving = Writing(self._store), Moving(self._store)
@@ -166,7 +163,7 @@ class LastingLocks:
             raise
 
     def join(self) -> None:
-        """Once a connection is open, and the -shm file there."""
+        """Lock the -shm file. Call this after opening a connection, which creates that file."""
         with _gate:
             if self.index is None:
                 self.index = opened(f"{self.path}-shm")
@@ -177,19 +174,20 @@ class LastingLocks:
             self._refuse_other_names()
 
     def fileno(self) -> int:
-        """A descriptor of the store's file. To open and close another one would drop SQLite's locks."""
+        """Return a descriptor of the database file. Opening and closing another would drop SQLite's locks."""
         return self._store
 
     def header(self) -> bytes:
-        """The header of the -shm file, of which `place` makes sense."""
+        """Return the header of the -shm file, for `place` to parse."""
         assert self._header is not None
         return self._header[:]
 
     def close(self, last: apsw.Connection | None = None) -> None:
-        """Close the last connection, then the files, which drops SQLite's own locks as well. SQLite tidies up
-        what nobody else has open, and takes our locks for somebody else's. So its own are made good, if they
-        were lost, and ours dropped first. They are dropped one by one, for a child that is just being started
-        may still have the descriptors.
+        """Release the locks, close the last connection, then close the files.
+
+        SQLite cleans up only if no other process has the store open, and it would mistake our locks for
+        another process's. So first restore its POSIX locks, in case they were lost, and release ours. They
+        are released explicitly because a child process that is just starting may still hold the descriptors.
         """
         for file, span in ((self._store, _OPEN), (self.index, _INDEX)):
             if file is not None:
@@ -201,7 +199,7 @@ class LastingLocks:
         self.forget()
 
     def forget(self) -> None:
-        """Close the files and leave the locks to whoever else has them."""
+        """Close the descriptors without unlocking, so that a process that shares them keeps the locks."""
         if self._header is not None:
             self._header.close()
         if self.index is not None:
@@ -214,7 +212,7 @@ class LastingLocks:
             others = (NAMES.start, own - NAMES.start), (own + 1, NAMES.stop - own - 1)
             if all(not size or _is_free(self._store, (start, size)) for start, size in others):
                 return
-            if name_byte(self.path) == own:  # else another process has just made the -shm file
+            if name_byte(self.path) == own:  # otherwise another process just created the -shm file
                 raise OpenElsewhere
 
 
@@ -225,13 +223,15 @@ class OpenElsewhere(Unavailable):
         super().__init__(f"{OPEN_ELSEWHERE}; use one name everywhere", definite=True)
 
 
-_held: dict[tuple[int, int] | None, LastingLocks] = {}  # by the identity of the store's file
+_held: dict[tuple[int, int] | None, LastingLocks] = {}  # by (device, inode) of the database file
 _gate = threading.Lock()
 
 
 def hold(path: str, make: Callable[[], None]) -> LastingLocks:
-    """This process's locks on a store, for one more engine, until `let_go`. A file that has no log yet is
-    first made one that has: under these locks SQLite could not do so.
+    """Return this process's locks on a store, and count one more user until `let_go`.
+
+    If the file is not in WAL mode yet, `make` is called first, because SQLite could not switch modes under
+    these locks.
     """
     with _gate:
         locks = held(path)
@@ -246,7 +246,7 @@ def hold(path: str, make: Callable[[], None]) -> LastingLocks:
 
 
 def let_go(locks: LastingLocks, last: apsw.Connection | None) -> None:
-    """Close the last connection of an engine, and the locks after it if no other engine needs them."""
+    """Close an engine's last connection, and release the locks unless another engine uses them."""
     with _gate:
         locks.users -= 1
         if locks.users:
@@ -259,12 +259,12 @@ def let_go(locks: LastingLocks, last: apsw.Connection | None) -> None:
 
 
 def held(path: str) -> LastingLocks | None:
-    """What this process holds on a store, if an engine here has it open."""
+    """Return this process's locks on a store, or None if no engine has it open."""
     return _held.get(identity(path))
 
 
 def _has_log(path: str) -> bool:
-    """Whether a file is a SQLite file with a write-ahead log, which is so from its first opening on."""
+    """Return True if the file is a SQLite database in WAL mode, as every store is after its first use."""
     try:
         with open(path, "rb", buffering=0) as file:
             file.seek(18)
@@ -275,8 +275,9 @@ def _has_log(path: str) -> bool:
 
 @contextmanager
 def nothing_moves(locks: LastingLocks | None) -> Iterator[None]:
-    """Meanwhile nobody moves the log into the file. For whoever reads the file though its own mark in the log
-    may get lost; without locks no other connection of this process is there to lose it.
+    """Block checkpoints, to protect a reader whose read mark may be lost.
+
+    Does nothing if `locks` is None, since this process then has no other connection that could drop the mark.
     """
     if locks is None:
         yield
@@ -290,13 +291,15 @@ def nothing_moves(locks: LastingLocks | None) -> Iterator[None]:
 
 
 def name_byte(path: str) -> int:
-    """The byte of the store's file that stands for the -shm file beside this name of it."""
+    """Return the offset of the lock byte that identifies the -shm file next to `path`."""
     index = identity(f"{path}-shm")
     return NAMES.start + (0 if index is None else zlib.crc32(str(index[1]).encode()))
 
 
 def opened(path: str) -> int:
-    """A file's descriptor, for reading if it may not be written: looks go on then."""
+    """Open a file descriptor. Fall back to read-only, so that queries work on a store that is not
+    writable.
+    """
     with told():
         try:
             return os.open(path, os.O_RDWR)
@@ -307,30 +310,30 @@ def opened(path: str) -> int:
 
 
 def _lock(file: int, kind: int, span: tuple[int, int]) -> bool:
-    """Set or drop a lock; False if somebody else's is in the way."""
+    """Set or release a lock. Return False if another process holds a conflicting one."""
     return _ask(_SET, file, _FLOCK.pack(kind, os.SEEK_SET, *span, 0)) is not None
 
 
 def _is_free(file: int, span: tuple[int, int]) -> bool:
-    """Whether no other process has any lock on these bytes."""
+    """Return True if no other process has a lock on these bytes."""
     found = _ask(_GET, file, _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, *span, 0))
     return found is None or _FLOCK.unpack(found)[0] == fcntl.F_UNLCK
 
 
 def _ask(command: int | None, file: int, asked: bytes) -> bytes | None:
-    """What the system answers; None if a lock is in the way. Without such locks all is free."""
+    """Run an `fcntl` lock command. Return None on conflict, and report success if locks are unsupported."""
     try:
         return fcntl.fcntl(file, command, asked) if command else _LEAVE
     except OSError as error:
         if error.errno in (errno.EAGAIN, errno.EACCES):
             return None
         if error.errno in (errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP, errno.EBADF):
-            return _LEAVE  # EBADF: the file may only be read, so SQLite refuses to write
+            return _LEAVE  # EBADF: the file is read-only, so SQLite cannot write either
         raise
 
 
 def _forget() -> None:
-    """In a forked child: the locks stay its parent's."""
+    """Close the inherited descriptors in a forked child. The parent keeps its locks."""
     global _gate
     _gate = threading.Lock()
     while _held:

@@ -1,7 +1,7 @@
-"""Which processes have a store open, and which one writes: read from the kernel's table of locks.
+"""Finds the processes that are using a store, from the kernel's lock table. Linux only.
 
-The table is Linux's; elsewhere nothing is known. The store's own files are not opened for it: a process that
-closes any descriptor of a file loses all its POSIX locks on that file.
+This never opens the store's files, because closing any descriptor of a file drops all of the process's POSIX
+locks on it.
 """
 
 from __future__ import annotations
@@ -18,37 +18,37 @@ TABLE = Path("/proc/locks")
 _LINE = re.compile(
     r"^\d+: (?:POSIX|OFDLCK) +\S+ +(READ|WRITE) (-?\d+) [0-9a-f]+:[0-9a-f]+:(\d+) (\d+) (\d+|EOF)$"
 )
-_WRITER_BYTE = 120  # of the wal-index, locked by whoever writes (SQLite's file format, "WAL locks")
-_READER_BYTES = range(123, 128)  # locked by whoever reads an old state
+_WRITER_BYTE = 120  # in the wal-index, locked by the writer (see "WAL locks" in SQLite's file format)
+_READER_BYTES = range(123, 128)  # locked by readers of a snapshot
 
 
 @dataclass(frozen=True, slots=True)
 class Holders:
-    """Processes by id; empty where nothing is known."""
+    """The ids of the processes that are using a store. Empty if `known` is False."""
 
     known: bool = False
     present: frozenset[int] = frozenset()
     reading: frozenset[int] = frozenset()
     writing: frozenset[int] = frozenset()
-    unnamed: bool = False  # a process that the system does not name has it open
-    other_name: bool = False  # it is open under another name
+    unnamed: bool = False  # the store is open in a process whose id is not visible
+    other_name: bool = False  # the store is open under another name
 
 
 def holders(path: str) -> Holders:
-    """Who has the store at this path open, this process included."""
+    """Return the processes that have the store open, including this one."""
     try:
         lines = TABLE.read_text(encoding="ascii").splitlines()
     except OSError:
         return Holders()
     inodes = {name: _inode(name) for name in (path, f"{path}-shm")}
     present, reading, writing = set(), set(), set()
-    names = set()  # the bytes that stand for the names under which it is open
+    names = set()  # one lock byte per name under which the store is open
     for line in lines:
         found = _LINE.match(line.strip())
         if not found:
             continue
         kind, pid, inode, first = found[1], int(found[2]), int(found[3]), int(found[4])
-        if pid < 0:  # an open file description's lock, which belongs to no process
+        if pid < 0:  # open file description locks have no process id
             if inode == inodes[path] and first in NAMES:
                 names.add(first)
         elif inode == inodes[path]:
@@ -72,13 +72,13 @@ def holders(path: str) -> Holders:
 
 
 def held_by_others(path: str) -> bool:
-    """Whether another process has the file locked, as far as that can be known."""
+    """Return True if another process is known to have the file locked."""
     found = holders(path)
     return found.unnamed or bool(found.present - {os.getpid()})
 
 
 def told_of(path: str) -> str:
-    """The other processes that have the store open, for the end of a sentence; empty if none is known."""
+    """Return a message suffix that lists the other processes using the store, or an empty string."""
     pids = sorted(holders(path).present - {os.getpid()})
     return f" (open in process {', '.join(map(str, pids))})" if pids else ""
 

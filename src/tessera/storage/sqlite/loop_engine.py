@@ -1,19 +1,19 @@
-"""The engine for an event loop: the service.
+"""The SQLite engine for an event loop, used by the service.
 
-Verbs that arrive in one turn of the loop run together at its end, in the open transaction. While another
-process holds the write lock, they stand in line and the loop goes on.
+Operations that arrive in one turn of the loop run together at its end, in the open transaction. While another
+process holds the write lock, they stay queued and the loop keeps running.
 
-On a quick disk the transaction stays open for as long as each turn brings several verbs more. Then the loop
-commits, syncs and answers. That costs less than to share the interpreter with a thread.
+On a fast disk, the transaction stays open as long as each turn brings several more operations. The loop then
+commits, syncs and responds, which is cheaper than sharing the interpreter with a thread.
 
-On a slow disk a thread syncs while the next verbs already run, and these are committed after that sync.
-Callers that were answered together ask together again, so a turn of many verbs commits after half of them:
-else nobody would be left to run while the disk works.
+On a slow disk, a thread syncs while the next operations run, and those are committed after the sync. Callers
+that get their responses together tend to return together, so a large turn commits after half of its
+operations. Otherwise there would be nothing to run during the sync.
 
-Patient verbs, which are claims, run after the others of their turn and are answered after them, and no turn
-runs many: what arrives meanwhile is read before the rest. A verb that presses, as a heartbeat does, runs as
-it arrives and is synced on the spot; one of them between two turns, so that many still share a commit. The
-others are committed with the turn in which they run.
+Low-priority operations (claims) run and respond after the others in their turn. Each turn runs only a few, so
+that new requests are read in between. A high-priority operation (a heartbeat) runs and syncs as soon as it
+arrives. Only one does so between two turns, so that a burst still shares a commit. The rest are committed
+with the turn in which they run.
 
 Why: docs/decisions/sqlite.md#one-connection-writes-and-callers-share-commits
 """
@@ -43,17 +43,17 @@ from tessera.storage.sqlite.writer import Writer
 from tessera.storage.verb_jobs import AGAIN, Job, answer, resolve
 
 BUSY_RETRY_SECONDS = 0.001
-SPOT_SYNC_US_MAX = 2_000  # a slower disk is left to the thread, or the loop would stand still for it
-GATHER_VERBS_MAX = 64  # from here on a transaction waits for no further turn
-CLAIMS_BESIDE_HEARTBEATS_MAX = 6  # of the turn after one: where they come densely, the next is near
-SPLIT_VERBS_MIN = 16  # of a turn; below it a second sync costs more than it hides
-# A thread that wants the interpreter asks for it after so long. The sync thread, which wants it for
-# microseconds to say that the disk is done, would else wait for longer than for the disk.
+SPOT_SYNC_US_MAX = 2_000  # slower syncs run in the thread, so that they do not stall the loop
+GATHER_VERBS_MAX = 64  # a transaction of this size stops waiting for more operations
+CLAIMS_BESIDE_HEARTBEATS_MAX = 6  # in the turn after a heartbeat, because another is likely to follow
+SPLIT_VERBS_MIN = 16  # in a smaller turn, a second sync costs more time than it hides
+# The interpreter's thread switch interval. With the default, the sync thread would wait longer for the GIL
+# than for the disk.
 SWITCH_SECONDS = 0.0002
 
 
 class LoopEngine:
-    """Verbs from one event loop, answered once they are on disk. Call everything from the loop's thread."""
+    """A SQLite `EngineOnLoop`. Call its methods only from the loop's thread."""
 
     def __init__(self, path: str, runtime: Runtime, loop: asyncio.AbstractEventLoop) -> None:
         self._writer = Writer(path, runtime, on_loop=True)
@@ -62,16 +62,16 @@ class LoopEngine:
         self._pool = ThreadPoolExecutor(READERS_MAX, thread_name_prefix="tessera-read")
         self._checkpointer = Checkpointer(path)
         self._loop = loop
-        self._line: deque[Job] = deque()  # to be run
-        self._patient: deque[Job] = deque()  # to be run after those
-        self._batch: list[Job] = []  # ran in the open transaction
-        self._unsynced: list[Job] = []  # committed, to be answered after the next sync
-        self._syncing: list[Job] | None = None  # to be answered after the sync under way,
-        self._is_synced = False  # which has ended: so says its thread
+        self._line: deque[Job] = deque()  # waiting to run
+        self._patient: deque[Job] = deque()  # low priority, run after the others
+        self._batch: list[Job] = []  # already run in the open transaction
+        self._unsynced: list[Job] = []  # committed, waiting for the next sync
+        self._syncing: list[Job] | None = None  # waiting for the sync in progress
+        self._is_synced = False  # set by the sync thread when that sync has finished
         self._turn_planned = False
-        self._pressed = False  # a verb has run on the spot since the last turn
+        self._pressed = False  # a high-priority operation has run since the last turn
         self._closed = False
-        self._refusal = "the store is closed"  # what verbs and looks are told once it is
+        self._refusal = "the store is closed"  # the error message once the engine is closed
         self._path = path
         sys.setswitchinterval(min(SWITCH_SECONDS, sys.getswitchinterval()))
         self._go: SimpleQueue[None] = SimpleQueue()
@@ -80,13 +80,13 @@ class LoopEngine:
         watch(self)
 
     def submit(self, verb: Verb, *args: Any) -> asyncio.Future[Any]:
-        """Run a verb; the future holds its answer or refusal once that is on disk."""
+        """Queue an operation and return a future that resolves once its outcome is on disk."""
         future: asyncio.Future[Any] = self._loop.create_future()
         self.call(partial(resolve, future), verb, *args)
         return future
 
     def call(self, then: Callable[[Any], None], verb: Verb, *args: Any) -> None:
-        """Run a verb; `then` is called with its answer or refusal once that is on disk."""
+        """Queue an operation, and call `then` with its result or error once that is on disk."""
         if self._closed:
             then(Unavailable(self._refusal, definite=True))
             return
@@ -98,11 +98,11 @@ class LoopEngine:
         self._plan_turn()
 
     def read(self, look: Verb, *args: Any) -> asyncio.Future[Any]:
-        """Run a look beside the writer, in a thread."""
+        """Run a read-only operation in a worker thread."""
         return self.compute(partial(self._readers.read, look, *args))
 
     def compute(self, work: Callable[[], Any]) -> asyncio.Future[Any]:
-        """Compute something in a thread."""
+        """Run a function in a worker thread."""
         if self._closed:
             future: asyncio.Future[Any] = self._loop.create_future()
             future.set_exception(Unavailable(self._refusal, definite=True))
@@ -110,13 +110,11 @@ class LoopEngine:
         return self._loop.run_in_executor(self._pool, work)
 
     def watch(self, tell: Callable[[News], None]) -> None:
-        """From now on, call this on the loop after each commit that changed something."""
+        """Register a callback to run on the loop after each commit that changed something."""
         self._writer.watch = tell
 
     def close(self) -> None:
-        """Run, commit, sync and answer what was asked before, as much as one transaction takes; refuse the
-        rest; then let go of the file.
-        """
+        """Finish as many queued operations as fit in one transaction, reject the rest and close the store."""
         if self._closed:
             return
         self._closed = True
@@ -131,7 +129,7 @@ class LoopEngine:
         self._line.clear()
         self._patient.clear()
         for job in left:
-            job.outcome = Unavailable("the store was closed first", definite=True)
+            job.outcome = Unavailable("the store was closed before the operation ran", definite=True)
         self._pool.shutdown()
         self._checkpointer.close()
         self._readers.close()
@@ -139,12 +137,12 @@ class LoopEngine:
         answer(answered + left)
 
     def stand_still(self) -> None:
-        """Before a fork nothing can be done: the loop and its threads go on."""
+        """Do nothing: the loop and its threads cannot be paused for a fork."""
 
-    go_on = stand_still  # nor after it, in the parent
+    go_on = stand_still  # nothing to resume in the parent
 
     def forked(self) -> None:
-        """In a child, which has none of the threads: nothing of the parent's is used or closed."""
+        """Disable the engine in the child, without using or closing the parent's connections."""
         if not self._closed:
             self._closed, self._refusal = True, USED_BY_PARENT
             bar(self._path, self._writer, self._readers, self._checkpointer)
@@ -158,7 +156,7 @@ class LoopEngine:
                 self._loop.call_soon(self._turn)
 
     def _turn(self) -> None:
-        """Run what has arrived; commit it, unless more is likely to join it or a sync is under way."""
+        """Run the queued operations. Commit unless more are likely to join or a sync is in progress."""
         claims_max = CLAIMS_BESIDE_HEARTBEATS_MAX if self._pressed else CLAIMS_PER_TURN_MAX
         self._turn_planned = self._pressed = False
         if self._closed:
@@ -168,16 +166,16 @@ class LoopEngine:
         if self._syncing is None and due >= SPLIT_VERBS_MIN and not self._is_quick:
             self._run_line(due // 2)
             self._flush()
-            self._plan_turn()  # for the other half; in between the loop reads what has come
+            self._plan_turn()  # run the other half after the loop has read new requests
             return
         before = len(self._batch)
         self._run_line(due)
         if self._syncing is None:
             if self._gathers(before):
-                self._plan_turn()  # in between the loop reads what has come
+                self._plan_turn()  # let the loop read new requests first
                 return
             self._flush()
-        elif len(self._batch) >= BATCH_VERBS_MAX:  # but no transaction grows without bound
+        elif len(self._batch) >= BATCH_VERBS_MAX:  # bound the transaction's size
             self._commit()
         self._answer_synced()
         if left := self._line or self._patient:
@@ -188,7 +186,7 @@ class LoopEngine:
         return self.meter.sync_us <= SPOT_SYNC_US_MAX
 
     def _gathers(self, before: int) -> bool:
-        """Whether the transaction, which had so many verbs before this turn, waits for the next turn's."""
+        """Return True if the transaction should wait another turn. `before` is its size before this turn."""
         return (
             self._is_quick
             and before + 1 < len(self._batch) < GATHER_VERBS_MAX
@@ -196,7 +194,7 @@ class LoopEngine:
         )
 
     def _run_on_the_spot(self, job: Job) -> None:
-        """Run a verb where it arrives, and sync it with whatever was committed before it."""
+        """Run, commit and sync a high-priority operation immediately, along with earlier commits."""
         self._pressed = True
         self._line.appendleft(job)
         self._run_line(1)
@@ -209,8 +207,9 @@ class LoopEngine:
         return self._patient if job.patient else self._line
 
     def _run_line(self, number: int) -> None:
-        """Run so many of the verbs that stand in line, but no more than one transaction takes. However many
-        others there are, a fourth of the places is for those that are patient.
+        """Run up to `number` queued operations, at most one transaction's worth.
+
+        A quarter of the slots is reserved for low-priority operations, so that they cannot starve.
         """
         number = min(number, BATCH_VERBS_MAX)
         patient = min(len(self._patient), max(number - len(self._line), number // 4))
@@ -228,12 +227,12 @@ class LoopEngine:
             self._batch = self._run_each(self._batch + jobs)
         else:
             again = [job for job in jobs if job.outcome is AGAIN]
-            for job in again:  # they have more to settle than one turn allows
+            for job in again:  # they found more overdue work than one turn may process
                 self._line_of(job).append(job)
             self._batch += [job for job in jobs if job.outcome is not AGAIN] if again else jobs
 
     def _commit(self) -> None:
-        """Commit the open transaction; its verbs wait for the disk from here on."""
+        """Commit the open transaction. Its operations then wait for a sync."""
         jobs, self._batch = self._batch, []
         if self._writer.open:
             try:
@@ -248,8 +247,9 @@ class LoopEngine:
         self._writer.tell()
 
     def _run_each(self, jobs: list[Job]) -> list[Job]:
-        """Something unforeseen happened: undo the transaction, and give each verb one of its own. Returns
-        those that ran; if another process was quicker to the lock, the others stand in line.
+        """Roll back after an unexpected error, and rerun each job in its own transaction.
+
+        Returns the jobs that ran. Jobs that lost the write lock to another process are queued again.
         """
         self._writer.rollback()
         ran = []
@@ -262,11 +262,11 @@ class LoopEngine:
         return ran
 
     def _flush(self) -> None:
-        """Commit, and sync what the disk does not have yet: here, or by the thread."""
+        """Commit, then sync either inline or in the sync thread."""
         self._commit()
         jobs, self._unsynced = self._unsynced, []
         synced = self._writer.wal.synced
-        if self._is_quick and not any(job.provisional for job in jobs):  # those may have written much
+        if self._is_quick and not any(job.provisional for job in jobs):  # provisional writes may be large
             self._writer.wal.cover(max((job.number for job in jobs), default=0))
             answer(jobs)
         elif any(job.number > synced for job in jobs):
@@ -285,8 +285,10 @@ class LoopEngine:
             self._loop.call_soon_threadsafe(self._answer_synced)
 
     def _answer_synced(self) -> None:
-        """Answer those whose sync has ended. A turn looks for itself, before and after its verbs: the loop
-        may have much to read before it comes to what the thread has told it.
+        """Deliver the outcomes whose sync has finished.
+
+        Each turn also calls this before and after its operations, because the sync thread's callback may be
+        queued behind many socket reads.
         """
         if not self._is_synced:
             return
@@ -294,12 +296,12 @@ class LoopEngine:
         jobs, self._syncing = self._syncing, None
         try:
             if self._batch or self._unsynced:
-                self._flush()  # the next batch goes to disk before time is spent on answers
+                self._flush()  # start the next sync before spending time on responses
         finally:
             answer(jobs or [])
 
     def _stand_in_line(self, jobs: list[Job], busy: Busy) -> None:
-        """Another process writes: try again soon, without holding up the loop; but not for ever."""
+        """Requeue jobs while another process holds the write lock, and fail those that waited too long."""
         now = self._writer.runtime.elapsed_us()
         again = []
         for job in jobs:

@@ -1,9 +1,9 @@
-"""How a file becomes a store of this version.
+"""Creates and upgrades the schema of a SQLite store.
 
-A new file gets `schema.sql` and the migrations after the version that its first line names. An older store
-gets the migrations it lacks, in order, each committed together with its own record, so an interrupted upgrade
-goes on where it stopped. Migrations only add: a test holds that both ways end in the same schema. A file that
-a newer version has written is refused, and so is a database that is no store.
+A new file gets `schema.sql` plus the migrations after the version on its first line. An older store gets its
+missing migrations in order. Each is committed together with its record, so an interrupted upgrade resumes.
+Migrations are additive, and a test checks that both paths produce the same schema. Stores from a newer
+version, and databases that are not stores, are rejected.
 
 Why: docs/decisions/backup-and-moving.md#migrations-only-add
 """
@@ -19,13 +19,10 @@ import apsw
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Unavailable
 
-APPLICATION_ID = 0x54455353  # "TESS": what the file's header says it is
+APPLICATION_ID = 0x54455353  # "TESS", stored in the file header
 SCHEMA = Path(__file__).parents[1] / "schema.sql"
 MIGRATIONS = SCHEMA.with_name("migrations")
-UPGRADED = (
-    "a newer Tessera has upgraded the store while this process had it open: upgrade this one, then start it "
-    "anew"
-)
+UPGRADED = "a newer version of Tessera upgraded the store while this process had it open: upgrade and restart"
 _FILE = re.compile(r"^(\d{4})_(\w+)\.sql$")
 _VERSION = re.compile(r"-- Version (\d+) ")
 
@@ -33,11 +30,12 @@ Migration = tuple[int, str, str]  # version, name, text
 
 
 def migrate(connection: apsw.Connection, runtime: Runtime, folder: Path = MIGRATIONS) -> None:
-    """Bring the connection's file to the schema of this version, or refuse it. Safe when several processes
-    open one file at once: each step takes the write lock and looks again.
+    """Create or upgrade the schema, or raise `Unavailable` if the file is not a compatible store.
+
+    Safe to run from several processes concurrently: each step takes the write lock and rechecks the version.
     """
     if _is_of_this_version(connection, sum(name.endswith(".sql") for name in os.listdir(folder))):
-        return  # without a lock: a store that may only be read is opened, too
+        return  # no lock was needed, so a read-only store opens too
     known = migrations(folder)
     while True:
         connection.execute("begin immediate")
@@ -52,8 +50,9 @@ def migrate(connection: apsw.Connection, runtime: Runtime, folder: Path = MIGRAT
 
 
 def upgraded(connection: apsw.Connection) -> Unavailable | None:
-    """The refusal of a store that a newer version has upgraded while it was open here; None of any other. To
-    be asked when something went wrong that nobody foresaw.
+    """Return an error if a newer version has upgraded the open store, otherwise None.
+
+    Call this to explain an unexpected failure.
     """
     try:
         version = connection.execute("select max(version) from migrations").get
@@ -63,35 +62,35 @@ def upgraded(connection: apsw.Connection) -> Unavailable | None:
 
 
 def migrations(folder: Path = MIGRATIONS) -> list[Migration]:
-    """Every migration of a folder, by version, without gaps."""
+    """Return a directory's migrations in version order, checking that there are no gaps."""
     return in_order(files_in(folder))
 
 
 def schema(known: list[Migration], file: Path = SCHEMA) -> str:
-    """What a new store is made of: the schema, and the migrations after the version that it names."""
+    """Return the SQL for a new store: the schema plus the migrations after the version that it names."""
     text = file.read_text(encoding="utf-8")
     named = _VERSION.match(text)
     if named is None:
-        raise ValueError(f"{file.name} does not begin with its version: -- Version 1 of the store")
+        raise ValueError(f"{file.name} must start with its version, for example: -- Version 1 of the store")
     return "\n".join([text, *(later for version, _, later in known if version > int(named[1]))])
 
 
 def files_in(folder: Path) -> list[Migration]:
-    """The migrations of a folder."""
+    """Read the migration files in a directory."""
     found = []
     for path in sorted(folder.glob("*.sql")):
         named = _FILE.match(path.name)
         if named is None:
-            raise ValueError(f"{path.name} is not named like a migration: 0001_what_it_adds.sql")
+            raise ValueError(f"{path.name} is not a valid migration name, such as 0001_add_topics.sql")
         found.append((int(named[1]), named[2], path.read_text(encoding="utf-8")))
     return found
 
 
 def in_order(found: list[Migration], first: int = 1) -> list[Migration]:
-    """Migrations by version. Refuses them unless each number from the first on is there once."""
+    """Sort migrations by version. Raises `ValueError` unless they are numbered consecutively from `first`."""
     found = sorted(found)
     if [version for version, *_ in found] != list(range(first, first + len(found))):
-        raise ValueError(f"migrations are not numbered {first}, {first + 1} and so on")
+        raise ValueError(f"migrations must be numbered consecutively from {first}")
     return found
 
 
@@ -105,7 +104,7 @@ def _is_of_this_version(connection: apsw.Connection, version: int) -> bool:
 
 
 def _step(connection: apsw.Connection, runtime: Runtime, known: list[Migration]) -> bool:
-    """Make the new store, or apply the next migration. Returns whether nothing is left to do."""
+    """Create the schema or apply the next migration. Return True if the store is up to date."""
     if not connection.execute("select count(*) from sqlite_schema").get:
         connection.execute(f"pragma application_id = {APPLICATION_ID}")
         connection.execute(schema(known))
@@ -113,12 +112,12 @@ def _step(connection: apsw.Connection, runtime: Runtime, known: list[Migration])
         connection.execute("insert into meta (name, value) values ('store_id', ?)", (runtime.new_id("st_"),))
         return True
     if connection.execute("pragma application_id").get != APPLICATION_ID:
-        raise Unavailable("this file is a database, but no Tessera store: name another file", definite=True)
+        raise Unavailable("this file is a database, but not a Tessera store: check the path", definite=True)
     version = connection.execute("select max(version) from migrations").get
     if version > len(known):
         raise Unavailable(
-            f"this store was written by a newer Tessera (schema {version}, this one knows {len(known)}): "
-            "upgrade, or open a backup made before",
+            f"this store was written by a newer Tessera (schema {version}, "
+            f"this version supports {len(known)}): upgrade Tessera, or open an older backup",
             definite=True,
         )
     missing = known[version : version + 1]

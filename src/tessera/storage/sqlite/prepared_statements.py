@@ -1,4 +1,4 @@
-"""The catalogue, compiled for one SQLite connection."""
+"""Catalogue statements prepared for one SQLite connection."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tessera.storage.catalogue import Statement
 
 
 class Prepared:
-    """A statement compiled for one connection: how it binds, runs and names its columns."""
+    """A statement prepared for one connection, with its parameter binding and row type."""
 
     __slots__ = ("bind", "bind_row", "connection", "execute", "executemany", "forgets", "name", "params",
                  "row", "text", "until")  # fmt: skip
@@ -75,13 +75,15 @@ class Prepared:
         return changed
 
     def text_for(self, *params: str) -> str:
-        """The statement's text, for whoever binds its parameters by position, in this order."""
+        """Return the SQL for positional binding, after checking that its parameters are `params`, in
+        order.
+        """
         assert self.params == params, f"{self.name} takes {self.params}"
         return self.text
 
 
 class Remembered(Prepared):
-    """A statement answered from memory until one that changes its answer has run."""
+    """A statement whose results are cached until a statement that invalidates them runs."""
 
     __slots__ = ("rows",)
 
@@ -112,8 +114,9 @@ class Remembered(Prepared):
 
 
 class PreparedStatements(dict[str, Prepared]):
-    """A catalogue's statements, compiled for one connection, each when it is first asked for. All run on one
-    cursor: each use resets the last, at half the cost of a new one.
+    """One connection's statements by name, each prepared on first use.
+
+    They share a cursor, because resetting a cursor costs half as much as creating one.
     """
 
     def __init__(
@@ -147,8 +150,10 @@ def prepare(
     remember: bool,
     statements: Mapping[str, Statement] | None = None,
 ) -> PreparedStatements:
-    """The statements of a catalogue, by default the store's, for a connection. One that does not see every
-    write must not remember. Tests hold that each statement fits the schema and its row.
+    """Prepare a catalogue, by default the store's, for a connection.
+
+    `remember` enables result caching, which is safe only for a connection that sees every write. Tests check
+    each statement against the schema and its row type.
     """
     catalogued = catalogue.stores() if statements is None else statements
     return PreparedStatements(connection, cursor, catalogued, remember=remember)

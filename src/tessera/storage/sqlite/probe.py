@@ -1,4 +1,4 @@
-"""Facts about a store's file that need no store that opens: for a diagnosis. Nothing is changed."""
+"""Inspects a store's file for `tessera doctor`, without changing it or requiring that it opens."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tessera.storage.sqlite.connection import connect_to_look, refusal_of
 from tessera.storage.sqlite.lock_holders import Holders
 from tessera.storage.sqlite.migrate import APPLICATION_ID, migrations
 
-_DAMAGE_MAX = 5  # lines of SQLite's own about damage
+_DAMAGE_MAX = 5  # the most integrity errors to report
 MOUNTS = Path("/proc/self/mountinfo")
 _NETWORKS = frozenset(
     {
@@ -38,7 +38,7 @@ _NETWORKS = frozenset(
 
 
 class Facts(Struct, frozen=True):
-    """What was found. None or empty: not looked at, because something before it stands in the way."""
+    """The findings about a store's file. A field keeps its default if an earlier check prevented its own."""
 
     exists: bool
     is_file: bool = False
@@ -46,22 +46,22 @@ class Facts(Struct, frozen=True):
     writable: bool = False
     folder_exists: bool = True
     folder_writable: bool = False
-    left_behind: list[str] = []  # of copies that were cut off
-    unwritable: str | None = None  # why nobody, or not this user, can write its files
-    refusal: str | None = None  # why SQLite does not open it
-    is_unreadable: bool = False  # because of what is in it
+    left_behind: list[str] = []  # temporary files from interrupted copies
+    unwritable: str | None = None  # why this user cannot write the files
+    refusal: str | None = None  # why SQLite cannot open the file
+    is_unreadable: bool = False  # the contents are corrupt or not SQLite
     is_store: bool | None = None
     schema: int | None = None
     schema_known: int = 0
     damage: list[str] = []
-    locked: bool = False  # another process has held the write lock all the while
+    locked: bool = False  # another process held the write lock for the whole wait
     holders: Holders = Holders()
-    sqlite: str = ""  # its version
-    network: str | None = None  # the kind of a network's file system that the file is on
+    sqlite: str = ""  # the SQLite version
+    network: str | None = None  # the file system type, if it is a network file system
 
 
 def probe(path: str, patience_ms: int) -> Facts:
-    """The facts about a path. Whether the write lock is held is tried for `patience_ms` milliseconds."""
+    """Inspect the store at `path`, waiting up to `patience_ms` milliseconds for its write lock."""
     folder = store_files.folder_of(path)
     facts: dict[str, Any] = {
         "exists": os.path.lexists(path),
@@ -86,7 +86,7 @@ def probe(path: str, patience_ms: int) -> Facts:
 
 
 def _inside(path: str, patience_ms: int | None) -> dict[str, object]:
-    """What SQLite says of the file."""
+    """Return the findings that require opening the file with SQLite."""
     found: dict[str, object] = {}
     try:
         connection = connect_to_look(path)
@@ -122,13 +122,13 @@ def _locked(path: str, patience_ms: int) -> bool:
 
 
 def network_of(folder: Path, table: Path = MOUNTS) -> str | None:
-    """The kind of file system that a folder is on, if it is a network's; only Linux tells it."""
+    """Return the type of the network file system that a directory is on, or None. Linux only."""
     try:
         device = os.stat(folder).st_dev
         lines = table.read_text(encoding="utf-8", errors="replace").splitlines()
     except OSError:
         return None
-    for line in lines:  # number, parent, device, root, mount point, options … - kind, source, options
+    for line in lines:  # id, parent, device, root, mount point, options … - type, source, options
         before, _, after = line.partition(" - ")
         if before.split()[2] == f"{os.major(device)}:{os.minor(device)}":
             kind = after.split()[0]
@@ -137,7 +137,7 @@ def network_of(folder: Path, table: Path = MOUNTS) -> str | None:
 
 
 def free_bytes(path: str) -> int | None:
-    """How many bytes the disk of a store has left for us; None if nobody can tell."""
+    """Return the bytes available on the store's disk, or None if that is unknown."""
     try:
         room = os.statvfs(store_files.folder_of(path))
     except OSError:
@@ -146,7 +146,7 @@ def free_bytes(path: str) -> int | None:
 
 
 def wal_bytes(path: str) -> int:
-    """How many bytes a store's write-ahead log has."""
+    """Return the size of a store's write-ahead log in bytes."""
     try:
         return os.stat(f"{path}-wal").st_size
     except OSError:

@@ -1,6 +1,6 @@
-"""Connections that read beside the writer: long looks (lists, the log, a recount) hold up no verb.
+"""Read-only connections, so that long queries do not block the writer.
 
-A look is answered only once what it saw would survive a power cut, whoever wrote it.
+A query returns only once everything it saw would survive a power cut, whichever process wrote it.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ log = logger("tessera.storage")
 
 
 class SqliteSnapshot(ReadOnly):
-    """A look's view: one instant, one state of the store, nothing to write."""
+    """A read-only view of the store: one snapshot and one timestamp."""
 
     __slots__ = ("_prepared", "now", "settled", "writable")
 
@@ -46,11 +46,11 @@ class SqliteSnapshot(ReadOnly):
 
 
 class _Moved(Exception):
-    """What a look saw was written over meanwhile: another SQLite in this process has undone its lock."""
+    """A checkpoint overwrote a query's snapshot, because other code in this process dropped its lock."""
 
 
 class Reader:
-    """One connection that only reads, and the state of the store that it last knew to be on disk."""
+    """A read-only connection, and the last database version that it knows to be on disk."""
 
     def __init__(self, path: str, writer: Writer) -> None:
         self._locks, self._disk = writer.locks, writer.disk
@@ -62,9 +62,10 @@ class Reader:
         self.durable_version: int | None = None
 
     def read(self, look: Verb, runtime: Runtime, args: tuple[Any, ...]) -> Any:
-        """Run a look in a transaction of its own, at an instant no earlier than what it sees; return once all
-        that it may have seen is on disk. A look whose state of the store did not last begins again, while
-        nobody moves the log.
+        """Run a query in its own transaction, and return once everything it may have seen is on disk.
+
+        Its timestamp is never earlier than the data it sees. If its snapshot is overwritten, it is retried
+        with checkpoints blocked.
         """
         try:
             answer, version = self._look(look, runtime, args)
@@ -72,14 +73,13 @@ class Reader:
             with nothing_moves(self._locks):
                 answer, version = self._look(look, runtime, args)
         if version != self.durable_version and self._disk.trouble() is None:
-            self._wal.cover(
-                self._wal.commit()
-            )  # perhaps another process's commit, so only a sync from here on counts
+            # The commit may be another process's, so only a sync that starts now is sure to cover it.
+            self._wal.cover(self._wal.commit())
             self.durable_version = version
         return answer
 
     def _look(self, look: Verb, runtime: Runtime, args: tuple[Any, ...]) -> tuple[Any, int]:
-        """The look's answer, and the version of the file that it saw."""
+        """Return the query's result and the database version that it saw."""
         try:
             before, instant = self._begin()
             self._clock.outlive(instant)
@@ -101,13 +101,14 @@ class Reader:
                 self.execute("rollback")
 
     def _begin(self) -> tuple[bytes, int]:
-        """Begin a transaction at a known place in the log; returns its header, and the store's last instant.
-        If somebody commits just then, it begins again: only a place that is too early can come of it.
+        """Begin a transaction at a known WAL position. Return the -shm header and the last stored timestamp.
+
+        Retries if a commit happens in between. At worst the position is too early, which is safe.
         """
         for tries_left in reversed(range(LOST_RACES_MAX)):
             before = self._locks.header()
             if self._locks.writes_index and not is_marked(before) and (why := self._disk.trouble()):
-                raise Unavailable(why, definite=True)  # it would write its mark
+                raise Unavailable(why, definite=True)  # starting a read would write a read mark
             self.execute("begin")
             instant = self.prepared["last_instant"].one({}).value or 0
             after = self._locks.header()
@@ -122,7 +123,7 @@ class Reader:
 
 
 def look_at_file(path: str, runtime: Runtime, look: Verb, *args: Any) -> Any:
-    """Run a look on a file that nobody has open as a store, and leave it as it is."""
+    """Run a query on a store file that no engine has open, without changing the file."""
     try:
         connection = connect_to_look(path)
         try:
@@ -139,20 +140,20 @@ def look_at_file(path: str, runtime: Runtime, look: Verb, *args: Any) -> Any:
 
 
 class Readers:
-    """A few readers, opened when first needed, lent to one thread at a time."""
+    """A small pool of readers, opened on demand. Each is used by one thread at a time."""
 
     def __init__(self, path: str, runtime: Runtime, writer: Writer) -> None:
         self._path = path
         self._writer = writer
         self._runtime = runtime
-        # Each changes in one call that no interrupt can cut off half way.
-        self._places: queue.SimpleQueue[None] = queue.SimpleQueue()  # for threads that read
-        self._idle: list[Reader] = []  # the last used is the next
+        # Both are updated with single calls, so that an interrupt cannot leave them inconsistent.
+        self._places: queue.SimpleQueue[None] = queue.SimpleQueue()  # a semaphore for reading threads
+        self._idle: list[Reader] = []  # a stack: the most recently used comes first
         self._closed = False
         self._offer(READERS_MAX)
 
     def read(self, look: Verb, *args: Any) -> Any:
-        """Run a look on an idle reader, waiting for one if all are busy."""
+        """Run a query on an idle reader, waiting for one if all are busy."""
         self._places.get()
         reader = None
         try:
@@ -160,13 +161,13 @@ class Readers:
                 raise Unavailable("the store is closed", definite=True)
             reader = self._lend()
             return reader.read(look, self._runtime, args)
-        except (apsw.Error, TypeError) as error:  # a row may have grown
+        except (apsw.Error, TypeError) as error:  # TypeError: a newer schema may have added columns
             if reader is not None and (newer := upgraded(reader.connection)):
                 raise newer from error
             if isinstance(error, TypeError):
                 raise
             if isinstance(error, apsw.CorruptError):
-                log.error("a look met a damaged page of the store's file: %s", error)
+                log.error("a query found a damaged page in the store's file: %s", error)
             raise refusal_of(error) from error
         finally:
             if reader is not None:
@@ -174,21 +175,21 @@ class Readers:
             self._places.put(None)
 
     def close(self) -> None:
-        """Close every reader; waits for those that are still reading, unless an interrupt has lost one."""
+        """Close all readers after they finish. The wait is bounded, in case an interrupt leaked one."""
         self._closed = True
         self._take_all()
         while self._idle:
             self._idle.pop().connection.close()
-        self._offer(READERS_MAX)  # else whoever still waits for one would wait for ever
+        self._offer(READERS_MAX)  # wake threads that are still waiting for a reader
 
     def hold(self) -> list[Reader | None]:
-        """Take every reader, waiting for those that are reading; nobody reads until they are put back."""
+        """Take all readers, waiting for busy ones. No query runs until `put_back` is called."""
         places = self._take_all()
         held, self._idle = self._idle, []
         return [*held, *([None] * (places - len(held)))]
 
     def put_back(self, held: list[Reader | None]) -> None:
-        """Lend them again."""
+        """Return the readers taken by `hold` to the pool."""
         self._idle += [reader for reader in held if reader is not None]
         self._offer(len(held))
 
@@ -199,7 +200,7 @@ class Readers:
             return Reader(self._path, self._writer)
 
     def _take_all(self) -> int:
-        """Take every place, as far as they come free in time; how many."""
+        """Acquire all reader slots that become free in time, and return their number."""
         taken = 0
         with suppress(queue.Empty):
             while taken < READERS_MAX:

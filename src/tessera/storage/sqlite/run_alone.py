@@ -1,4 +1,4 @@
-"""What both engines do with a verb that cannot share its transaction."""
+"""The fallback of both SQLite engines for an operation that cannot share a transaction."""
 
 from __future__ import annotations
 
@@ -15,8 +15,9 @@ log = logger("tessera.storage")
 
 
 def run_alone(writer: Writer, job: Job) -> None:
-    """One verb, a transaction of its own, run again if it loses a race; whatever goes wrong becomes its
-    outcome, so one bad verb cannot take its neighbours with it.
+    """Run one job in its own transaction, retrying if it loses a race.
+
+    Any error becomes the job's outcome, so that one failing operation cannot affect others.
     """
     settled = job.settled if job.outcome is AGAIN else 0
     races = 0
@@ -32,7 +33,9 @@ def run_alone(writer: Writer, job: Job) -> None:
         except LostRace:
             races += 1
             writer.rollback()
-            job.outcome = Unavailable("the rows kept changing under the verb; try again", definite=True)
+            job.outcome = Unavailable(
+                "the operation kept conflicting with other writes; try again", definite=True
+            )
         except TesseraError as refusal:
             writer.rollback()
             job.outcome = refusal
@@ -42,9 +45,9 @@ def run_alone(writer: Writer, job: Job) -> None:
             job.outcome = upgraded(writer.connection) or refusal_of(error)
             name = name_of(job.verb)
             if type(job.outcome) is TesseraError:
-                log.exception("verb %s failed", name)
-            else:  # of a kind that may hit every verb for a while: a disk that is full is not to be filled
-                log.warning("verb %s: %s", name, job.outcome)
+                log.exception("operation %s failed", name)
+            else:  # no traceback: this error may repeat for every operation, and the disk may be full
+                log.warning("operation %s failed: %s", name, job.outcome)
             return
         else:
             return

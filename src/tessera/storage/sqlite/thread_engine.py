@@ -1,7 +1,7 @@
-"""The engine for threads: library and command line.
+"""The SQLite engine for threads, used by the library and the CLI.
 
-Threads that meet stand in line. The one that leads runs the verbs of all in one transaction, hands over, and
-waits for the disk for all of them; the next one's transaction runs meanwhile.
+Concurrent callers share commits. The leading thread runs all queued operations in one transaction, hands over
+to the next leader, and then waits for the disk on behalf of its group.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from tessera.storage.store_files import StoreFiles, told
 from tessera.storage.verb_jobs import AGAIN, Job
 
 _LOST = (
-    "the store's file, or what is beside it, was removed or replaced while this process had it open: nobody "
-    "would find what is stored there; open the store anew"
+    "the store's database, -wal or -shm file was removed or replaced while this process had it open, so "
+    "new writes would be lost: reopen the store"
 )
 
 
 class Done:
-    """An answer that has come. (A `Future` would cost more than the verb's lock.)"""
+    """A completed result, cheaper to create than a `Future`."""
 
     __slots__ = ("_outcome",)
 
@@ -35,18 +35,18 @@ class Done:
         self._outcome = outcome
 
     def done(self) -> bool:
-        """Always."""
+        """Return True, since the operation has already finished."""
         return True
 
     def result(self) -> Any:
-        """The answer; raises the refusal."""
+        """Return the operation's result, or raise its error."""
         if isinstance(self._outcome, Exception):
             raise self._outcome
         return self._outcome
 
 
 class DirectEngine:
-    """Verbs from any thread, answered once they are on disk."""
+    """A SQLite `Engine` that runs operations in the calling threads."""
 
     def __init__(self, path: str, runtime: Runtime) -> None:
         self._path = path
@@ -55,15 +55,15 @@ class DirectEngine:
         self._meeting = GroupCommit()
         self._files = StoreFiles(path)
         self._elapsed_us = runtime.elapsed_us
-        self._looked_us = runtime.elapsed_us()  # when the files were last seen to be there
-        self._refusal: str | None = None  # why no verb runs any more
-        self._forking = Place(None)  # while the process forks: our place in line,
-        self._stands = False  # whether it is the first,
-        self._held: list[Reader | None] = []  # and the readers that are ours
+        self._looked_us = runtime.elapsed_us()  # when the files were last checked
+        self._refusal: str | None = None  # set once the engine is closed
+        self._forking = Place(None)  # our entry in the commit queue during a fork
+        self._stands = False  # True if that entry became the leader
+        self._held: list[Reader | None] = []  # the readers held during a fork
         watch(self)
 
     def submit(self, verb: Verb, *args: Any) -> Answer:
-        """Run a verb, here and now. The answer is there when this returns."""
+        """Run an operation and return its completed result."""
         job = Job(verb, args)
         job.outcome = AGAIN
         self._check()
@@ -71,24 +71,24 @@ class DirectEngine:
         try:
             if self._meeting.join(place):
                 self._lead(place, job)
-        except BaseException:  # an interrupt, perhaps in our sleep: the job was done, or never will be
+        except BaseException:  # an interrupt, possibly while waiting: the job has either run or never will
             self._meeting.leave(place)
             _wake(place.others)
             raise
         if job.outcome is AGAIN:
-            raise Unavailable("the thread that should have run this was interrupted", definite=True)
+            raise Unavailable("the thread that was to run this operation was interrupted", definite=True)
         if not job.provisional:
             self._writer.wal.cover(job.number)
         return Done(job.outcome)
 
     def read(self, look: Verb, *args: Any) -> Any:
-        """Run a look beside the writer."""
+        """Run a read-only operation concurrently with the writer."""
         self._check()
         self._refuse_lost()
         return self._readers.read(look, *args)
 
     def close(self) -> None:
-        """Let go of the file. A second call does nothing."""
+        """Close the store. A second call does nothing."""
         alone = Place(None)
         try:
             self._meeting.join(alone)
@@ -100,19 +100,20 @@ class DirectEngine:
             self._meeting.leave(alone)
 
     def stand_still(self) -> None:
-        """Before a fork: from here on no thread of this process is inside SQLite, unless it stays too
-        long or is the one that forks.
+        """Wait until no other thread is inside SQLite, and keep them out during the fork.
+
+        Gives up after a timeout, for example if the forking thread itself is inside SQLite.
         """
         self._stands = self._meeting.join(self._forking, LOOK_SECONDS_MAX)
         self._held = self._readers.hold() if self._refusal is None else []
 
     def go_on(self) -> None:
-        """After it, in the parent."""
+        """Resume the engine in the parent after a fork."""
         self._readers.put_back(self._held)
         self._meeting.leave(self._forking)
 
     def forked(self) -> None:
-        """After it, in the child: the parent's connections are not ours to use."""
+        """Disable the engine in the child, which must not use the parent's connections."""
         if self._refusal is None:
             connections = [one.connection for one in self._held if one]
             if self._stands and len(self._held) == READERS_MAX:
@@ -128,7 +129,9 @@ class DirectEngine:
             raise Unavailable(self._refusal, definite=True)
 
     def _refuse_lost(self) -> None:
-        """Refuse to go on with files that have lost their names. Looked at now and then: it takes 5 us."""
+        """Raise `Unavailable` if the store's files were removed or replaced. Rate-limited, as it takes 5
+        µs.
+        """
         now_us = self._elapsed_us()
         if now_us - self._looked_us >= FILES_LOOK_SECONDS * SECOND_US:
             with told():
@@ -138,8 +141,8 @@ class DirectEngine:
             self._looked_us = now_us
 
     def _lead(self, own: Place, job: Job) -> None:
-        """Run a job and those of all that stand in line. They are woken once theirs are on disk."""
-        patience = self._writer.wal.meter.sync_us / SECOND_US  # who goes alone pays one sync more
+        """Run this job and all waiting jobs, then wake their threads once the commit is on disk."""
+        patience = self._writer.wal.meter.sync_us / SECOND_US  # waiting is worth up to one extra sync
         try:
             others = self._meeting.take(own, patience)
             jobs = [job, *(place.job for place in others if place.job is not None)] if others else [job]
@@ -155,7 +158,7 @@ class DirectEngine:
     def _run_all(self, jobs: list[Job]) -> None:
         try:
             self._run(jobs)
-        except BaseException as error:  # an interrupt: every thread that stands in line learns of it
+        except BaseException as error:  # an interrupt: report it to every thread in the batch
             self._writer.rollback()
             for job in jobs:
                 job.outcome = Unavailable(f"interrupted by {type(error).__name__}")
@@ -165,7 +168,7 @@ class DirectEngine:
 
     def _run(self, jobs: list[Job]) -> None:
         try:
-            self._check()  # it may have been closed while we stood in line
+            self._check()  # the engine may have been closed while we waited
             self._refuse_lost()
             self._writer.begin()
         except TesseraError as refusal:

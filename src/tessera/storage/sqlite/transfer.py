@@ -1,6 +1,6 @@
-"""A SQLite store's file, as the one end or the other of a move.
+"""A SQLite file as the source or target of a store move.
 
-Where a store goes to is a file of another name beside it, until all is in it and on the disk.
+The target is written under a temporary name, and renamed once it is complete and on disk.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from tessera.storage.sqlite.prepared_statements import prepare
 from tessera.storage.sqlite.readers import SqliteSnapshot
 from tessera.storage.transfer_tables import MARK, WHOLE, Row, Table, after
 
-ENDING: Final = ".moving"  # of the file's name until it is whole
+ENDING: Final = ".moving"  # the file name suffix until the copy is complete
 
 
 class _End:
-    """A file that is locked against everybody else as long as it is open here."""
+    """A SQLite file that is locked exclusively while it is open."""
 
     def __init__(self, path: str, flags: int, in_use: str) -> None:
         self.connection = apsw.Connection(path, flags=flags)
@@ -57,7 +57,7 @@ class _End:
                     yield row
         except UnicodeDecodeError as error:
             raise Unavailable(
-                f"a row of {table.name} is damaged: `tessera verify` says which, a backup has it whole",
+                f"a row of {table.name} is damaged: run `tessera verify` to find it, or restore a backup",
                 definite=True,
             ) from error
 
@@ -66,15 +66,15 @@ class _End:
 
 
 class SqliteSource(_End):
-    """The file that a store is in. An older one is brought to this version first."""
+    """The SQLite file that a store is moved from. An older schema is upgraded first."""
 
     def __init__(self, path: str, runtime: Runtime) -> None:
         self.shown = path
-        in_use = "the store is in use: end every process that has it open, then move it{}"
+        in_use = "the store is in use: stop every process that has it open, then move it{}"
         super().__init__(path, apsw.SQLITE_OPEN_READWRITE, in_use)
         try:
             if self.connection.execute("pragma application_id").get != APPLICATION_ID:
-                raise Unavailable("this file is no Tessera store: name another file", definite=True)
+                raise Unavailable("this file is not a Tessera store: check the path", definite=True)
             migrate(self.connection, runtime)
             self.identity = self._identity()
         except BaseException:
@@ -88,20 +88,20 @@ class SqliteSource(_End):
 
 
 class SqliteTarget(_End):
-    """The file that a store will be in."""
+    """The SQLite file that a store is moved to."""
 
     def __init__(self, path: str, runtime: Runtime) -> None:
         self.shown = self._path = path
         self._runtime = runtime
         self._made = path + ENDING
         if os.path.lexists(path):
-            raise InvalidRequest(f"{path} exists: a store is moved to a new file")
+            raise InvalidRequest(f"{path} already exists: a store can only be moved to a new file")
         if not store_files.folder_of(path).is_dir():
-            raise InvalidRequest(f"there is no folder {store_files.folder_of(path)}")
+            raise InvalidRequest(f"directory {store_files.folder_of(path)} does not exist")
         self._open()
 
     def _open(self) -> None:
-        in_use = "another process moves a store there{}: wait for it, or end it"
+        in_use = "another process is moving a store to this path{}: wait for it, or stop it"
         store_files.made_private(self._made)
         super().__init__(self._made, apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE, in_use)
         for pragma in ("page_size = 4096", "journal_mode = wal", "synchronous = normal"):
@@ -135,7 +135,7 @@ class SqliteTarget(_End):
         return found
 
     def kept(self, table: Table, row: Row) -> Row:
-        """Every text is kept as it is."""
+        """Return the row unchanged, since SQLite stores all text as given."""
         return row
 
     def put(self, table: Table, rows: Iterable[Row]) -> None:
@@ -147,7 +147,7 @@ class SqliteTarget(_End):
             self.connection.executemany(f"insert into {table.name} values ({places})", rows)
 
     def exchange(self, table: Table, keys: Iterable[Row], rows: Iterable[Row]) -> None:
-        """Take rows out by their keys, then put others in, each in place of what is in its way."""
+        """Delete the rows with `keys`, then insert `rows`, replacing any that conflict."""
         named = " and ".join(f"{column} = ?" for column in table.key)
         places = ", ".join("?" * len(table.columns))
         with self.connection:
@@ -173,7 +173,7 @@ class SqliteTarget(_End):
         self.close()
         store_files.sync(self._made)
         self._runtime.reach("move.placing")
-        for end in store_files.SIDECARS:  # of a store that is gone: SQLite would take them for the new one's
+        for end in store_files.SIDECARS:  # SQLite would apply leftover sidecars to the new store
             with suppress(FileNotFoundError):
                 os.unlink(self._path + end)
         store_files.put_in_place(self._made, self._path, replace=False)

@@ -1,8 +1,8 @@
-"""How much of the write-ahead log is on disk.
+"""Tracks how much of the write-ahead log is on disk.
 
-Commits are numbered. A commit itself syncs nothing; whoever must not be told before it is durable waits until
-its number is covered by a sync, and one sync covers every commit before it. What another process has
-committed counts like a commit of our own: it is not ours to say that it was synced.
+Commits are numbered and do not sync. A caller that needs durability waits until a sync covers its commit's
+number, and one sync covers all earlier commits. Another process's commit is numbered like our own, because we
+cannot know whether it was synced.
 """
 
 from __future__ import annotations
@@ -20,40 +20,40 @@ from tessera.storage.engine_metrics import EngineMetrics
 from tessera.storage.sqlite.lasting_locks import opened
 
 log = logger("tessera.storage")
-SYNC_FAILED = 74  # the process's exit code (EX_IOERR)
-fdatasync = disk_sync.fdatasync  # by this name, so that a test can stand in for the disk
+SYNC_FAILED = 74  # process exit code (EX_IOERR)
+fdatasync = disk_sync.fdatasync  # a module attribute, so that tests can replace it
 
 
 class Wal:
-    """The log's file, the number of the last commit, and the number up to which all is on disk."""
+    """The write-ahead log file, with the numbers of the last commit and the last synced commit."""
 
     def __init__(self, path: str, runtime: Runtime) -> None:
-        """The store is open, so its log exists. That its name is in its folder must be durable too."""
+        """Open the WAL of an open store, and sync its directory so that the file's name is durable."""
         self._fd: int | None = opened(f"{path}-wal")
         self._reach = runtime.reach
         self._elapsed_us = runtime.elapsed_us
         self.meter = EngineMetrics(path)
         self._lock = threading.Lock()
-        self._numbering = threading.Lock()  # apart, so that nobody waits for a sync to get a number
+        self._numbering = threading.Lock()  # separate, so that numbering never waits for a sync
         self.committed = 0
         self.synced = 0
         folder = os.open(Path(path).parent, os.O_RDONLY)
         try:
             disk_sync.fsync(folder)
         except OSError as error:
-            if error.errno != errno.EROFS:  # there nothing new can be
+            if error.errno != errno.EROFS:  # a read-only file system has nothing to sync
                 raise
         finally:
             os.close(folder)
 
     def commit(self) -> int:
-        """Number a commit, ours or another process's, that is not known to be on disk."""
+        """Assign a number to a commit, by any process, that is not known to be on disk."""
         with self._numbering:
             self.committed += 1
             return self.committed
 
     def cover(self, number: int) -> None:
-        """Return once the commit of this number is on disk. Threads that meet here share a sync."""
+        """Wait until commit `number` is on disk. Concurrent callers share a sync."""
         if self.synced >= number:
             return
         with self._lock:
@@ -65,8 +65,9 @@ class Wal:
                 self.synced = target
 
     def close(self) -> None:
-        """Let go of the file once all that was committed is on disk: threads that wait for it find it there,
-        and none of them syncs a file that is closed, or another one that has got its number since.
+        """Sync all commits, then close the file.
+
+        Waiting threads then find their commits synced, and never sync a closed or reused descriptor.
         """
         self.cover(self.committed)
         with self._lock:
@@ -80,12 +81,12 @@ class Wal:
         try:
             fdatasync(self._fd)
         except OSError:
-            die("the write-ahead log could not be synced; nobody can tell what is on disk")
+            die("could not sync the write-ahead log, so the state on disk is unknown")
         self.meter.synced(self._elapsed_us() - start_us)
         self._reach("commit.synced")
 
 
 def die(reason: str) -> None:
-    """End the process: nobody knows what is kept until the store is opened anew."""
-    log.critical("%s; the process ends", reason)
+    """Exit the process, because the stored state is unknown until the store is reopened."""
+    log.critical("%s; exiting", reason)
     os._exit(SYNC_FAILED)

@@ -1,8 +1,8 @@
-"""The SQLite store: the one connection that writes, and the transactions it runs verbs in.
+"""The single SQLite write connection and its transactions.
 
-Several verbs may share one commit. Counts and events of all are gathered and written once before the commit.
-A verb reads before it writes and never refuses after, so a refusal leaves nothing to undo and no savepoint is
-needed. A commit here syncs nothing: when its verbs may be answered is `wal.py`'s word.
+Several operations may share a commit. Their counts and events are buffered and written once before it. An
+operation reads before it writes and raises no error afterwards, so errors need no savepoint. Commits do not
+sync: `wal.py` decides when a result may be returned.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ from tessera.storage.sqlite.wal import Wal
 from tessera.storage.verb_jobs import AGAIN, Backlog, Job, run_grouped
 
 log = logger("tessera.storage")
-_AT_ONCE: Final = 16  # events in one statement: to look a statement up takes a third of a row's time
+_AT_ONCE: Final = 16  # events per insert; the statement lookup costs a third as much as a row
 
 
 class SqliteTransaction(PendingTransaction):
-    """One verb's view of the open transaction."""
+    """One operation's view of the open transaction."""
 
     __slots__ = ("_changes", "_prepared", "_writer", "now")
 
@@ -50,9 +50,7 @@ class SqliteTransaction(PendingTransaction):
         self.renew(0)
 
     def renew(self, settled: int) -> None:
-        """Stand for the next verb: its own instant, nothing written yet. (Cheaper than a new object per
-        verb.)
-        """
+        """Reset for the next operation, with a new timestamp. This is cheaper than creating an object."""
         self.now = self._writer.clock.instant()
         self.settled = settled
         self.wrote = False
@@ -104,7 +102,7 @@ class SqliteTransaction(PendingTransaction):
 
 
 class Writer:
-    """The connection that writes, and what its open transaction has gathered. One thread at a time."""
+    """The write connection and the state of its open transaction. Not thread-safe."""
 
     def __init__(self, path: str, runtime: Runtime, *, on_loop: bool = False) -> None:
         self.runtime = runtime
@@ -115,7 +113,7 @@ class Writer:
             self.disk = Disk(path, self.locks.index, runtime)
             self.wal = Wal(path, runtime)
             self._patience_ms = 0 if on_loop else int(BUSY_SECONDS_MAX * 1_000)
-            if on_loop:  # then nothing here may wait, and checkpoints have a thread
+            if on_loop:  # never block the loop; a thread runs the checkpoints
                 self.connection.set_busy_timeout(0)
                 self.connection.execute("pragma wal_autocheckpoint = 0")
             else:
@@ -130,17 +128,18 @@ class Writer:
         self._append_events = self._append_event + f",({','.join('?' * len(EVENT_FIELDS))})" * (_AT_ONCE - 1)
         self.gathered = Pending()
         self.watch: Callable[[News], None] | None = None
-        self._foreign = False  # another process has written, and nobody has been told
-        self.alarms: dict[int, int] = {}  # queue -> nothing in it is due before this instant; absent: unknown
+        self._foreign = False  # another process has written since the last notification
+        self.alarms: dict[int, int] = {}  # queue -> nothing is due before this time; absent if unknown
         self.open = False
-        self._seen = 0  # the last commit that a verb here may have seen
-        self._own_version: int | None = None  # of the file, as our last commit left it
+        self._seen = 0  # the last commit that an operation here may have seen
+        self._own_version: int | None = None  # the file's data version after our last commit
         self._changes_before = 0
         self._transaction = SqliteTransaction(self)
 
     def begin(self) -> None:
-        """Take the write lock; if another process has written since, nothing remembered counts. Refuses with
-        `Busy` while another process holds the lock.
+        """Take the write lock, and clear the caches if another process has written.
+
+        Raises `Busy` if another process holds the lock.
         """
         if (why := self.disk.trouble()) is not None:
             raise Unavailable(why, definite=True)
@@ -160,18 +159,19 @@ class Writer:
             raise Busy(HELD, definite=True) from error
         except apsw.Error as error:
             self.rollback()
-            log.warning("no transaction could begin: %s", error)
+            log.warning("could not begin a transaction: %s", error)
             raise refusal_of(error) from error
 
     def attempt(self, jobs: list[Job]) -> None:
-        """Run verbs in the open transaction, one after the other; several of one verb that has a form for
-        many callers run as one. A refusal is an outcome; so is AGAIN, when more is overdue than one turn may
-        settle.
+        """Run jobs in the open transaction and set their outcomes.
+
+        An outcome is a result, a `TesseraError`, or `AGAIN` if more work is overdue than one turn may
+        process.
         """
         run_grouped(jobs, self._settling)
 
     def _settling(self, job: Job, verb: Verb, args: tuple[Any, ...]) -> Any:
-        """Run a verb, settling first what it finds overdue."""
+        """Run an operation, first processing any overdue work that it reports."""
         tx = self._transaction
         tx.passed_over.clear()
         if (backlog := job.backlog) is not None:
@@ -183,10 +183,10 @@ class Writer:
                 try:
                     return verb(tx, self.runtime, *args)
                 except Overdue as overdue:
-                    assert not tx.wrote, "a verb may not find something overdue after its first write"
+                    assert not tx.wrote, "an operation must not raise Overdue after its first write"
                     backlog = Backlog(overdue)
                 except TesseraError as refusal:
-                    assert not tx.wrote, "a verb may not refuse after its first write"
+                    assert not tx.wrote, "an operation must not raise an error after its first write"
                     return refusal
             tx.renew(job.settled)
             job.settled += backlog.steps.popleft()(tx, self.runtime)
@@ -195,8 +195,10 @@ class Writer:
         return AGAIN
 
     def commit(self) -> int:
-        """Write counts, events and the instant; commit. Returns the number of the commit that must be on disk
-        before any verb of this transaction is answered: its own, or the last one that it could see.
+        """Write the counts, events and timestamp, and commit.
+
+        Returns the number of the commit that must be on disk before results are delivered. That is this
+        commit or, if it wrote nothing, the last one that it could see.
         """
         gathered = self.gathered
         if self.watch is not None and (gathered.ready or gathered.events or self._foreign):
@@ -208,7 +210,7 @@ class Writer:
         self.execute("commit")
         if wrote:
             self._seen = self.wal.commit()
-        self._own_version = self.connection.data_version()  # an interrupt before: it counts as another's
+        self._own_version = self.connection.data_version()  # if skipped, the commit counts as foreign
         self.open = False
         self.locks.writing.leave(self)
         gathered.committed()
@@ -216,29 +218,29 @@ class Writer:
         return self._seen
 
     def tell(self) -> None:
-        """Call what waited for the commits. May run the next verb, so an engine calls this last."""
+        """Run the after-commit callbacks. They may start another operation, so call this last."""
         for call in self.gathered.to_call():
             call()
 
     def rollback(self) -> None:
-        """Undo the open transaction, and with it all that memory may have learned inside it."""
+        """Roll back the open transaction, and clear the caches that it may have filled."""
         if self.connection.in_transaction:
             self.execute("rollback")
         self.open = False
         self.locks.writing.leave(self)
         self.gathered.clear()
-        self._foreign = True  # whoever waits looks once too often rather than once too seldom
+        self._foreign = True  # a spurious wake-up is better than a missed one
         self.forget()
 
     def forget(self) -> None:
-        """Drop everything remembered."""
+        """Clear all cached rows and due times."""
         self.alarms.clear()
         for statement in self.prepared.values():
             if isinstance(statement, Remembered):
                 statement.rows.clear()
 
     def close(self) -> None:
-        """Let go of the file."""
+        """Sync and close the store's files."""
         self.wal.close()
         if self.disk.trouble() is not None:
             self.connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
@@ -249,7 +251,7 @@ class Writer:
         return name
 
     def _flush(self) -> bool:
-        """Write what the transaction has gathered, once. Returns whether the transaction changes anything."""
+        """Write the buffered counts and events. Return True if the transaction changed anything."""
         events = self.gathered.events
         if not events and self.connection.total_changes() == self._changes_before:
             return False
@@ -262,13 +264,13 @@ class Writer:
             for first in range(0, rest, _AT_ONCE):
                 self.execute(self._append_events, list(chain.from_iterable(events[first : first + _AT_ONCE])))
             self.execute_all(self._append_event, events[rest:])
-        else:  # an event would tell the instant
+        else:  # events already record the timestamp
             self.prepared["set_meta"].write({"name": "last_instant", "value": self._transaction.now})
         return True
 
 
 def _open(path: str, runtime: Runtime) -> tuple[apsw.Connection, LastingLocks]:
-    """A connection to a store of this version, opened under lasting locks."""
+    """Open a connection under the lasting locks, and upgrade the schema."""
     locks, connection = hold(path, lambda: connect(path).close()), None
     try:
         connection = connect(path)

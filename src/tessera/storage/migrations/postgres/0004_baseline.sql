@@ -1,7 +1,6 @@
--- The store on PostgreSQL 15 or newer, whole: what a new store is made of. An older one reaches the same schema
--- through `storage/migrations/postgres/`. Tables and columns are those of `schema.sql`, in its words, but for what is
--- said here. Texts compare byte by byte, as on SQLite. What a row names is checked by the verbs, once, so there
--- are no foreign keys; `tessera verify` looks.
+-- The initial schema for PostgreSQL 15 or newer. Tables and columns match `schema.sql` except where noted. Text
+-- compares bytewise, as on SQLite. There are no foreign keys: operations check references, and `tessera verify`
+-- audits them.
 
 create table migrations (
   version bigint primary key,
@@ -9,7 +8,7 @@ create table migrations (
   applied_at bigint not null
 );
 
--- A value is a number, or words: the store's id.
+-- Store metadata. Numbers go in `value`, and text such as the store's id in `words`.
 create table meta (
   name text collate "C" primary key,
   value bigint,
@@ -29,8 +28,8 @@ create table queues (
   paused bigint not null
 );
 
--- A queue's counts are the sums of its slots: each transaction adds to one of them, drawn by lot, so that
--- hardly ever two wait for one row, and no row has many versions.
+-- A queue's counts are the sums of its slots. Each transaction updates a random slot, which avoids lock contention
+-- and keeps the number of versions per row low.
 create table count_slots (
   queue bigint not null,
   slot integer not null,
@@ -187,7 +186,7 @@ create table jobs (
 );
 create index jobs_of_task on jobs (serial);
 
--- Numbers follow each other under a lock that is held until the commit, so that lines become visible in their order.
+-- Sequence numbers are assigned under a lock that is held until commit, so events become visible in order.
 create table events (
   seq bigint primary key,
   at bigint not null,
@@ -281,7 +280,7 @@ create table feed_items (
   primary key (feed, cursor)
 );
 
--- Whether a text is JSON: SQLite's word, which PostgreSQL has under another name, and only from its version 16 on.
+-- Emulate SQLite's json_valid. PostgreSQL has an equivalent only from version 16.
 create function json_valid(document text) returns boolean language plpgsql immutable as $$
 begin
   perform document::json;
@@ -290,11 +289,11 @@ exception when others then
   return document is null;
 end $$;
 
--- One row: a number that rises with every write that something remembered depends on.
+-- The cache generation: one row, incremented by every write that invalidates a cached statement.
 create table generation (generation bigint not null) with (fillfactor = 25);
 insert into generation values (0);
 
--- What each connection that runs verbs has committed last, for when the answer of its commit gets lost.
+-- Commit markers: each write connection's last transaction, checked if the response to a commit is lost.
 create table marks (
   writer text collate "C" not null,
   number bigint not null,

@@ -1,4 +1,4 @@
--- Workspaces: queues that only one tenant's keys know of, and whose claims are decided by an ordered log.
+-- Workspaces: queues that are visible only to one tenant's API keys, and whose claims are decided by an ordered log.
 create table workspaces (
   workspace_id text collate "C" primary key,
   name text not null,

@@ -1,5 +1,5 @@
--- What workers tell each other: notes, questions with their answers, how far an attempt is and what the next one can go
--- on from, and the instructions of a queue. A task's title is kept beside its brief.
+-- Handover data: notes, questions and answers, progress and checkpoints, and queue instructions. A task's title is
+-- stored with its brief.
 alter table briefs add column title text;
 
 create table notes (
@@ -64,7 +64,7 @@ create table instructions_shown (
   primary key (queue, worker, kind)
 );
 
--- The question of a task that is parked now; those of earlier parks were not kept.
+-- Backfill the questions of currently parked tasks. Those of earlier parks were not stored.
 insert into questions (question_id, serial, queue, park, fencing_token, key_id, text, answer_schema, asked_at)
   select 'q_' || t.serial || '.' || t.parks, t.serial, t.queue, t.parks, t.fencing_token, t.parked_by,
   coalesce(t.park_reason, ''), p.input_schema, t.updated_at

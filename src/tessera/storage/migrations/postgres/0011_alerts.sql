@@ -1,4 +1,4 @@
--- What people are told of while it lasts, the tasks it is about, and what each channel has been sent.
+-- Alerts, their tasks, and their delivery state per channel.
 create table alerts (
   alert_id text collate "C" primary key,
   about text collate "C" not null,
@@ -29,7 +29,7 @@ create table alert_messages (
 );
 create index alert_messages_going_on on alert_messages (alert_id, channel) where is_over = 0;
 
--- What one of several nodes does for all of them, who that is, and until when.
+-- Leader election: the node that holds each singleton role, and when its term expires.
 create table node_roles (
   role text collate "C" primary key,
   holder text not null,

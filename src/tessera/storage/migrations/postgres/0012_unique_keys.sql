@@ -1,4 +1,4 @@
--- Which task stands for a key that may have one task at a time.
+-- The task that holds each unique key.
 create table unique_keys (
   queue bigint not null,
   unique_key text collate "C" not null,

@@ -1,4 +1,4 @@
--- When tasks are due again and again, by the wall clock.
+-- Recurring schedules, in wall-clock time.
 create table schedules (
   name text collate "C" primary key,
   revision bigint not null,

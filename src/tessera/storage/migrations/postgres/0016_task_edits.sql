@@ -1,5 +1,5 @@
--- A task may end by itself at an instant, and what waits for its turn may be changed. `task_edits` has what each change
--- has taken away, so that it can be undone: the brief and its title only if these were changed.
+-- Adds automatic cancellation at `cancel_at`, and edits of queued tasks. `task_edits` stores the previous values for
+-- undo, with the brief and title only if they changed.
 alter table tasks add column cancel_at bigint;
 create index tasks_expiring on tasks (queue, cancel_at) where cancel_at is not null and state in (0, 2);
 

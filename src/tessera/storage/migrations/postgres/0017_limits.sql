@@ -1,4 +1,4 @@
--- Limits, in PostgreSQL's words. What the columns mean is said in the file of the same name for SQLite.
+-- Concurrency and rate limits. The SQLite migration of the same name explains the columns.
 alter table queues add column limited bigint not null default 0;
 alter table tasks add column uses text collate "C";
 

@@ -1,4 +1,4 @@
--- The tables of retention in PostgreSQL's words: what they hold, the migration of this name for SQLite says.
+-- Retention. The SQLite migration of the same name explains the columns.
 create table retention_terms (
   what text collate "C" not null,
   name text collate "C" not null,
@@ -17,7 +17,7 @@ create table retention_progress (
   primary key (what, name)
 );
 
--- The wide columns come first: then no row has gaps.
+-- Wide columns come first, to avoid alignment padding.
 create table removed_tasks (
   leaf bigint primary key,
   fencing_token bigint not null,

@@ -1,4 +1,4 @@
--- The worker that registered a model job. A lease that lapses or is released leaves no result to read the name from.
+-- The worker that registered a model job. An expired or released lease leaves no result to read the name from.
 alter table jobs add column worker text;
 
 -- Existing jobs take it from the event log, unless retention has removed the event. Type 16 is `job_registered`.
