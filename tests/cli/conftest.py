@@ -20,6 +20,7 @@ import tessera
 from tessera.cli.main import main
 from tessera.core.errors import Unavailable
 from tessera.library import Door, Tessera
+from tests.service.running import serving
 
 PATIENCE_SECONDS = 20  # of a test with a process that says nothing
 
@@ -149,6 +150,17 @@ def store(url: str, empty_store: Path) -> Iterator[Tessera]:
 @pytest.fixture
 def cli(url: str, store: Tessera, default_signals: None) -> Cli:
     return Cli(url)
+
+
+@pytest.fixture(params=["file", "service"])
+def any_cli(request: pytest.FixtureRequest, cli: Cli, tmp_path: Path) -> Iterator[Cli]:
+    """The command line on a file, and on a service for the same file."""
+    if request.param == "file":
+        yield cli
+        return
+    with serving(tmp_path) as service:
+        cli.env |= {"TESSERA_STORE": f"http://127.0.0.1:{service.port}", "TESSERA_KEY": service.admin}
+        yield cli
 
 
 @pytest.fixture

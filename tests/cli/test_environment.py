@@ -24,7 +24,7 @@ def test_a_misspelt_variable_is_told_with_the_one_that_was_meant(cli) -> None:
     """A variable that nothing reads would be passed over in silence."""
     cli.env["TESSERA_STROE"] = "other.db"
 
-    assert cli("counts").stderr == "warning: TESSERA_STROE is no setting: did you mean TESSERA_STORE?\n"
+    assert cli("counts").stderr == "warning: TESSERA_STROE is not a setting: did you mean TESSERA_STORE?\n"
     assert cli("wake", "hook", "claude", input="{}").stderr == ""
 
 

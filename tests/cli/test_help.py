@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -11,7 +12,7 @@ import click
 import pytest
 
 from tessera.cli.command_table import Table
-from tessera.cli.main import COMMANDS, main
+from tessera.cli.main import COMMANDS, SYNONYMS, main
 from tessera.core.limits import PAGE_DEFAULT
 from tessera.surface import SURFACE
 
@@ -100,20 +101,15 @@ assert "websockets" not in sys.modules
     subprocess.run([sys.executable, "-c", code], check=True)
 
 
-def test_table_says_what_the_commands_say() -> None:
-    """A line of a table is the first sentence of that command's own help."""
+def test_the_table_sets_each_summary() -> None:
+    """A command's short help, which shell completion shows, is its row in the table."""
     tables = [main, *(command for _, command in commands() if isinstance(command, Table))]
     assert len(tables) > 1
-    lines = [
-        (table, name, line)
-        for table in tables
-        for rows in table.headings.values()
-        for name, (_, line) in rows.items()
-    ]
-    for table, name, line in lines:
-        command = table.get_command(click.Context(table), name)
-        assert command is not None
-        assert command.get_short_help_str(limit=200).startswith(line.removesuffix(".")), name
+    for table in tables:
+        for name, (location, summary) in table.rows.items():
+            command = table.get_command(click.Context(table), name)
+            assert command is not None
+            assert ":" in location or command.get_short_help_str(limit=200) == summary, name
 
 
 def test_every_verb_has_its_command() -> None:
@@ -176,9 +172,9 @@ def test_commands_share_their_options(path: str, command: click.Command) -> None
     assert ("--json" in names) == (path not in WITHOUT_JSON)
 
 
-def test_main_help_lists_every_command(cli) -> None:
-    """The first page names each command once, under its heading."""
-    text = cli("--help").stdout
+def test_help_all_lists_every_command(cli) -> None:
+    """`tessera help --all` lists every command under its heading."""
+    text = cli("help", "--all").stdout
 
     for heading, rows in COMMANDS.items():
         assert f"{heading}:" in text
@@ -199,3 +195,44 @@ def test_unknown_command_is_wrong_usage(cli) -> None:
 def test_missing_argument_is_wrong_usage(cli) -> None:
     """A missing argument is wrong usage."""
     assert "Missing argument 'TASK'" in cli("heartbeat", code=2).stderr
+
+
+def test_the_front_page_fits_one_screen() -> None:
+    """`python -m tessera --help` fits 80 by 24, lists ten commands and points to the rest."""
+    command = [sys.executable, "-m", "tessera", "--help"]
+    env = {**os.environ, "COLUMNS": "80"}
+    text = subprocess.run(command, check=True, capture_output=True, text=True, env=env).stdout
+
+    assert text.startswith("Usage: tessera ")
+    assert len(text.splitlines()) <= 24
+    assert max(map(len, text.splitlines())) <= 80
+    assert len(text.split("Common commands:\n")[1].split("\n\n")[0].splitlines()) == 10
+    assert "tessera help --all" in text
+
+
+@pytest.mark.parametrize("words", ["", "retry", "tasks find", "lite workspace define"])
+def test_the_help_command_equals_the_flag(cli, words: str) -> None:
+    """`tessera help WORDS` prints the same as `tessera WORDS --help`."""
+    assert cli("help", *words.split()).stdout == cli(*words.split(), "--help").stdout
+
+
+@pytest.mark.parametrize(
+    ("words", "hint"),
+    [
+        ("show x", "'tasks show'"),
+        ("undo x", "'tasks undo'"),
+        ("help backlog", "'queues backlog'"),
+        ("dlq", "'failures'"),
+        ("resume q", "tessera unpause QUEUE"),
+    ],
+)
+def test_hints_reach_subcommands(cli, words: str, hint: str) -> None:
+    """A subcommand, or a word from another tool, gets the command that was meant."""
+    assert hint in cli(*words.split(), code=2).stderr
+
+
+def test_every_synonym_names_a_command() -> None:
+    """Suggestions exist, and no synonym is itself a command."""
+    known = {path.removeprefix("tessera ") for path, _ in commands()}
+    assert set(SYNONYMS.values()) <= known
+    assert not SYNONYMS.keys() & known

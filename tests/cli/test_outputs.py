@@ -36,5 +36,5 @@ def test_a_disk_that_is_full(tmp_path: Path) -> None:
             env=BUFFERED,
             preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (100, 100)),
         )
-    said = "error: internal: this machine refused: File too large\n"
+    said = "error: internal: operating system error: File too large\n"
     assert (process.returncode, process.stderr) == (1, said)

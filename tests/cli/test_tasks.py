@@ -72,7 +72,7 @@ def test_list_for_people(cli, enqueue) -> None:
     assert second not in said.stdout
     assert said.stderr == f"More: --after {first}\n"
     assert "\x1b" not in said.output
-    assert cli("tasks", "list", "--state", "dead").stdout == "No such tasks.\n"
+    assert cli("tasks", "list", "--state", "dead").stdout == "No matching tasks.\n"
 
 
 def test_a_task_for_people_counts_in_words(cli, store, enqueue) -> None:
@@ -157,7 +157,7 @@ def test_requeue_makes_a_new_task(cli, store) -> None:
     dead = store.enqueue(queue="once", kind="k", brief={})
     store.claim("once", "w")
     store.submit(dead, 1, None, "key", ok=False, error="boom")
-    assert f"tessera requeue {dead}" in cli("tasks", "show", dead).stdout
+    assert f"tessera retry {dead}" in cli("tasks", "show", dead).stdout
 
     fresh = cli("requeue", dead).stdout.strip()
 

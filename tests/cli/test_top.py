@@ -113,7 +113,7 @@ def test_a_pipe_gets_one_picture(cli, swarm: Tessera) -> None:
     """Without a terminal, what waits, who works and the queues are printed once, with ids to go on with."""
     lines = [" ".join(line.split()) for line in cli("top").stdout.splitlines()]
 
-    assert "1 working, 0 ready, 2 for you, 1.25 USD in 24 h" in lines[0]
+    assert "1 running, 0 ready, 1 failed, 1 to answer, 1.25 USD in 24 h" in lines[0]
     assert "asks Which port? 0 s claude-1 code good" in lines
     assert "dead Mend the build: ImportError: no module named yaml 0 s claude-2 code bad" in lines
     assert "claude-1 Write the server 0 s 40% running tests 1.25 code good" in lines
@@ -187,4 +187,35 @@ def test_a_signal_ends_it(swarm: Tessera, url: str, look, end: Callable[[Termina
     end(top)
     assert top.process.wait(PATIENCE_SECONDS) == 0
     assert termios.tcgetattr(top._slave) == top.settings
-    top.until(without="Waits for you")
+    top.until(without="Needs attention")
+
+
+def test_one_row_and_one_key_for_a_cause(store: Tessera, enqueue, url: str, look) -> None:
+    """Tasks with the same error share a row, `r` requeues them all, and the queue stops counting them."""
+    store.define_queue("q", max_attempts=1)
+    for number in range(9):
+        task_id = enqueue()
+        store.submit(
+            task_id, store.claim("q", "ann").fencing_token, None, task_id, ok=False, error=f"E {number}"
+        )
+    top = look(url)
+    top.until("> dead", "9 tasks: E 8", "r requeue all")
+    top.press("r")
+    lines = top.until("Requeued 9 tasks", "9 ready, 0 failed")
+    assert ["q", "0", "9", "0", "0", "0"] in [line.removeprefix(">").split() for line in lines]
+
+
+@pytest.mark.parametrize(
+    ("schema", "typed", "answer"), [("boolean", "Yes", True), ("boolean", "n", False), ("string", "no", "no")]
+)
+def test_yes_and_no(store: Tessera, enqueue, url: str, look, schema: str, typed: str, answer: object) -> None:
+    """Yes and no are booleans only if the question asks for one."""
+    store.define_queue("q", heartbeat_seconds=60)
+    store.ask(enqueue(), store.claim("q", "ann").fencing_token, "Publish?", answer_schema={"type": schema})
+    top = look(url)
+    top.until("> asks")
+    top.press("a")
+    top.until("Your answer")
+    top.press(f"{typed}\r")
+    top.until("Answered")
+    assert store.questions().questions[0].answer == answer

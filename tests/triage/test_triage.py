@@ -344,3 +344,26 @@ def test_what_jobs_cost(town: StoreHarness) -> None:
     assert [one.name for one in costs.days] == [town.now()[:10]]
     assert town.store.costs("other").total_usd == 0.25
     assert town.store.costs(since=town.after(1)).looked == 0
+
+
+def test_finds_tasks_by_id_prefix(town: StoreHarness) -> None:
+    """Matches come in id order, combine with other filters and pages, and respect the key's queues."""
+    for task_id, queue in (
+        ("a_2", "q"),
+        ("a_1", "other"),
+        ("a_3", "q"),
+        ("ab", "q"),
+        ("A_4", "q"),
+        ("a", "q"),
+    ):
+        town.enqueue(queue, task_id=task_id)
+    find = town.store.find_tasks
+
+    first = find(id_prefix="a_", limit=2)
+    assert ids(first) == ["a_1", "a_2"]
+    assert ids(find(id_prefix="a_", after=first.next)) == ["a_3"]
+    assert ids(find(id_prefix="a_", queue="other")) == ["a_1"]
+    assert ids(find(id_prefix="a_", state="dead")) == []
+    assert town.store.count_tasks(id_prefix="a") == 5
+    limited = town.store.as_key(town.store.issue_key(name="reader", queues=["q"]).key)
+    assert ids(limited.find_tasks(id_prefix="a_")) == ["a_2", "a_3"]

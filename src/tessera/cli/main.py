@@ -1,6 +1,6 @@
-"""`tessera`: the table of commands, and the one place where a refusal becomes a line and an exit code.
+"""The `tessera` command: the command table, top-level help and error reporting.
 
-A command's module is imported when that command runs, so `tessera --help` costs no more than click itself.
+A command's module is imported only when it runs, so `tessera --help` costs no more than importing click.
 """
 
 from __future__ import annotations
@@ -13,128 +13,144 @@ from typing import Any, Final
 
 import click
 
-from tessera.cli.command_table import Table
+from tessera.cli.command_table import Headings, Table
 from tessera.cli.common import environment
 from tessera.core.errors import TesseraError
 
-# heading -> command -> (module of this package that holds it under the same name, what it does)
-COMMANDS: Final[dict[str, dict[str, tuple[str, str]]]] = {
-    "Agents on a repository": {
-        "init": ("workers.swarm", "Write `swarm.toml`, which says which agents work on this repository."),
-        "up": ("workers.swarm", "Start the agents that `swarm.toml` names, and keep them running."),
-        "down": ("workers.swarm", "End the agents of this repository."),
-        "open": ("workers.swarm", "Sit down at a live session, or open the conversation of a task's agent."),
+COMMANDS: Final[Headings] = {
+    "Monitoring": {
+        "status": ("monitoring.status", "Show what needs attention and what is running."),
+        "top": ("monitoring.top", "Watch workers, queues and failures live."),
+        "logs": ("tasks.logs", "Show a task's attempts, errors and result."),
+        "failures": ("tasks.search", "Show why tasks failed, grouped by error."),
+        "costs": ("monitoring.commands", "Show LLM costs by queue, model and day."),
+        "workers": ("monitoring.commands", "Show busy and unresponsive workers."),
+        "counts": ("monitoring.commands", "Count each queue's tasks by state."),
+        "health": ("monitoring.commands", "Check the database and show overdue work."),
+        "events": ("monitoring.commands", "Read or follow the event log."),
+        "alerts": ("monitoring.alerts", "Get notified of questions, failures and stalled queues."),
     },
-    "Queues and tasks": {
-        "queues": ("queues.commands", "Define, list, pause and resume queues."),
-        "limits": ("queues.limits", "Say how many tasks may run at once, and pause what must wait."),
-        "enqueue": ("tasks.commands", "Put a task on a queue."),
-        "enqueue-batch": ("tasks.batches", "Put the tasks of a file on queues."),
-        "tasks": ("tasks.commands", "List and find tasks, show one, requeue or cancel many."),
-        "results": ("tasks.results", "List or export what became of all tasks of a queue."),
-        "schedules": (
-            "queues.schedules",
-            "Enqueue tasks by the clock: define, list, pause, run and remove schedules.",
-        ),
-        "notes": ("handover.commands", "Leave notes on tasks and queues, and read them."),
-        "questions": (
-            "handover.commands",
-            "Ask about a task while you work on it; list questions and answer them.",
-        ),
-        "instructions": ("handover.commands", "Say what whoever works on a queue has to know."),
-        "cancel": ("tasks.commands", "End a task and its unfinished descendants."),
-        "requeue": ("tasks.commands", "Run a dead task again."),
+    "Tasks": {
+        "enqueue": ("tasks.commands", "Add a task to a queue."),
+        "enqueue-batch": ("tasks.batches", "Add tasks from JSON or CSV files."),
+        "tasks": ("tasks.commands", "List, show, edit and cancel tasks."),
+        "search": ("tasks.search:find", "Find tasks by text, state, error or worker."),
+        "retry": ("tasks.bulk:requeue_many", "Run failed tasks again."),
+        "requeue": ("tasks.commands", "Run one failed task again and print the new task's id."),
+        "cancel": ("tasks.commands", "Cancel a task and its unfinished descendants."),
+        "results": ("tasks.results", "List or export the results of a queue."),
+        "questions": ("handover.commands", "Ask, list and answer questions about tasks."),
+        "notes": ("handover.commands", "Add and read notes on tasks and queues."),
     },
-    "Working": {
-        "work": ("workers.work", "Run a command, or an agent, for each task of a queue."),
-        "land": ("workers.land", "Merge the branches that agents have finished, one at a time."),
-        "claim": ("leases.commands", "Take the next task of one or more queues."),
-        "heartbeat": ("leases.commands", "Keep a lease alive."),
-        "read-lease": ("leases.commands", "Read what came with a lease, piece by piece."),
-        "submit": ("leases.commands", "Hand in what came of a lease."),
-        "submit-batch": ("tasks.batches", "Hand in what came of many leases, each standing alone."),
-        "split": ("leases.commands", "Turn a task into children and let it wait for them."),
-        "park": ("leases.commands", "Give a lease back until somebody supplies what is missing."),
-        "resume": ("leases.commands", "Supply what a parked task waits for."),
-        "release": ("leases.commands", "Give a lease back unharmed."),
-        "guide": ("leases.guide", "Print what a worker has to know, on one page."),
-        "jobs": ("leases.jobs", "Note the model jobs of a lease, update and list them."),
+    "Queues": {
+        "queues": ("queues.commands", "Create, list, pause and resume queues."),
+        "pause": ("queues.commands:pause", "Pause a queue (undo with `unpause`)."),
+        "unpause": ("queues.commands:resume", "Resume a paused queue."),
+        "limits": ("queues.limits", "Set concurrency limits and rate limits."),
+        "schedules": ("queues.schedules", "Schedule recurring tasks by cron or interval."),
+        "instructions": ("handover.commands", "Set instructions for the workers of a queue."),
+    },
+    "Coding agents": {
+        "init": ("workers.swarm", "Create `swarm.toml` to configure this repository's agents."),
+        "up": ("workers.swarm", "Start and supervise the agents in `swarm.toml`."),
+        "down": ("workers.swarm", "Stop this repository's agents."),
+        "open": ("workers.swarm", "Attach to a live session or open a task's conversation."),
+        "land": ("workers.land", "Merge the agents' finished branches, one at a time."),
+    },
+    "Workers": {
+        "work": ("workers.work", "Run a command or an agent for each task."),
+        "claim": ("leases.commands", "Lease the next task from one or more queues."),
+        "heartbeat": ("leases.commands", "Extend a lease and report progress."),
+        "read-lease": ("leases.commands", "Read a leased task's input in chunks."),
+        "submit": ("leases.commands", "Submit a task's result."),
+        "submit-batch": ("tasks.batches", "Submit the results of many tasks."),
+        "split": ("leases.commands", "Split a task into child tasks and wait for them."),
+        "park": ("leases.commands", "Suspend a task until it receives input."),
+        "resume": ("leases.commands", "Give a parked task its input (for a queue, see `unpause`)."),
+        "release": ("leases.commands", "Return a task to its queue without counting a failure."),
+        "jobs": ("leases.jobs", "Record and list LLM usage and costs."),
+        "guide": ("leases.guide", "Print a one-page guide for workers."),
     },
     "Documents and files": {
-        "records": ("data.records", "Keep JSON documents under a key of a store, every version of them."),
-        "feeds": ("data.feeds", "Publish documents to feeds, and follow them."),
-        "blobs": ("data.blobs", "Store bytes under their hash, and read them back verified."),
-        "buckets": ("data.objects", "Make, describe and list buckets."),
-        "objects": ("data.objects", "Keep files under a key of a bucket, every version of them."),
-        "nouns": ("data.nouns", "Find records and objects by their words, look at them, read parts."),
-        "reflex": ("data.reflex", "Learn a step for something, and recall it later."),
+        "records": ("data.records", "Store versioned JSON documents by key."),
+        "feeds": ("data.feeds", "Publish documents to feeds and follow them."),
+        "blobs": ("data.blobs", "Store and fetch files by their hash."),
+        "buckets": ("data.objects", "Create and list buckets for objects."),
+        "objects": ("data.objects", "Store versioned files in buckets."),
+        "nouns": ("data.nouns", "Search and read records and objects."),
+        "reflex": ("data.reflex", "Save what to do in a situation and look it up later."),
     },
-    "Watching": {
-        "top": ("monitoring.top", "Watch who works on what and what waits for you, and act on it."),
-        "counts": ("monitoring.overview", "Show how many tasks are in each state."),
-        "health": ("monitoring.overview", "Show whether the store answers, and what is late in it."),
-        "workers": ("tasks.triage", "Show who works on what, and who fell silent."),
-        "costs": ("tasks.triage", "Show what model jobs have cost."),
-        "events": ("monitoring.overview", "Read the log, or follow it."),
-        "alerts": (
-            "monitoring.alerts",
-            "Tell people what needs them: questions, dead tasks, queues that stand still.",
-        ),
-        "reap": ("monitoring.overview", "Settle everything that has fallen due."),
+    "Server and access": {
+        "serve": ("service.serve", "Start the HTTP API and the web UI."),
+        "openapi": ("service.openapi", "Print the OpenAPI description of the HTTP API."),
+        "mcp": ("mcp.commands", "Give an agent worker tools over MCP."),
+        "keys": ("access.keys", "Issue, list and revoke API keys."),
+        "approvals": ("access.keys", "Approve an API key for the `public` effect class."),
     },
-    "Serving": {
-        "serve": ("service.serve", "Serve the store over HTTP."),
-        "openapi": ("service.openapi", "Print the description of the HTTP interface."),
-        "mcp": ("mcp.commands", "Give an agent the tools of a worker, over MCP."),
+    "Maintenance": {
+        "doctor": ("maintenance.commands", "Diagnose problems with the store."),
+        "verify": ("maintenance.commands", "Check the integrity of the stored data."),
+        "backup": ("maintenance.commands", "Back up the store while it is in use."),
+        "restore": ("maintenance.commands", "Restore a store from a backup."),
+        "export": ("maintenance.export_store", "Export the store or some of its queues as JSON Lines."),
+        "import": ("maintenance.export_store", "Import a file written by `export`."),
+        "migrate-store": ("maintenance.migrate_store", "Move a store between SQLite, PostgreSQL and D1."),
+        "retention": ("maintenance.retention", "Set retention periods and delete old data."),
+        "reap": ("monitoring.commands", "Expire leases and process other overdue work now."),
+        "new-epoch": ("maintenance.commands", "Invalidate all outstanding leases and fencing tokens."),
     },
-    "Upkeep": {
-        "verify": ("maintenance.commands", "Compute again what the store claims about itself."),
-        "export": ("maintenance.export_store", "Write the store, or some of its queues, as lines of JSON."),
-        "import": ("maintenance.export_store", "Read what `export` has written."),
-        "backup": ("maintenance.commands", "Copy the store to a file, as of one instant, while others work."),
-        "restore": ("maintenance.commands", "Make the store of a backup."),
-        "new-epoch": ("maintenance.commands", "Let nothing count that was handed out before."),
-        "migrate-store": (
-            "maintenance.migrate_store",
-            "Move the whole store between SQLite, PostgreSQL and Cloudflare D1.",
-        ),
-        "retention": ("maintenance.retention", "Say how long things are kept."),
-        "doctor": ("maintenance.commands", "Say what is wrong with the store, in plain words."),
-    },
-    "Workspaces": {
-        "lite": ("lite", "Give work to a workspace's agents, and prove who won it."),
-    },
-    "Messages": {
-        "message": ("message.commands", "Send, read and verify mail between agents."),
-    },
-    "Terminals": {
-        "wake": ("wake", "Wake agents in their terminals, and learn whether they have it."),
-    },
-    "Keys": {
-        "keys": ("access.keys", "Issue, list and revoke keys."),
-        "approvals": ("access.keys", "Approve a key that may hold the `public` effect class."),
+    "Agent coordination": {
+        "message": ("message.commands", "Send, read and verify messages between agents."),
+        "wake": ("wake", "Send prompts to running agents and track their delivery."),
+        "lite": ("lite", "Run multi-tenant workspaces with verifiable claims."),
     },
 }
+# The commands that `tessera --help` lists, as they are typically called.
+FRONT_PAGE: Final = (
+    "status",
+    "queues define NAME",
+    "enqueue QUEUE KIND JSON",
+    "work QUEUE --worker W -- CMD",
+    "search [WORD]...",
+    "logs TASK",
+    "failures",
+    "retry [TASK|QUEUE]",
+    "pause QUEUE",
+    "costs [--day yesterday]",
+)
+# Words from other tools, and the command to suggest for each.
+SYNONYMS: Final = {
+    "add": "enqueue", "create": "queues define", "dead": "failures", "delete": "cancel", "dlq": "failures",
+    "errors": "failures", "failed": "failures", "history": "logs", "info": "status", "kill": "cancel",
+    "ls": "tasks list", "ps": "status", "rerun": "retry", "run": "work", "start": "up", "stats": "status",
+    "stop": "down", "tail": "logs", "ui": "serve", "usage": "costs", "watch": "top",
+}  # fmt: skip
+_REFERENCE: Final = """\
+The store is ./tessera.db unless --store or TESSERA_STORE names another. A task id may be shortened to a
+unique prefix.
+
+Exit codes: 0 on success; 1 on failure, with "error: CODE: DETAIL" on stderr (a rejected lite claim is printed
+on stdout); 2 on incorrect usage."""
 
 
-class Refused(click.ClickException):
-    """The store's refusal on its way out: exit code 1, the code and the detail on stderr."""
+class CommandError(click.ClickException):
+    """A `TesseraError` as the command line reports it: code and detail on stderr, exit code 1."""
 
-    def __init__(self, refusal: TesseraError) -> None:
-        super().__init__(f"{refusal.code}: {refusal}")
+    def __init__(self, error: TesseraError) -> None:
+        super().__init__(f"{error.code}: {error}")
 
     def show(self, file: Any = None) -> None:
         click.echo(f"error: {self.message}", file=file, err=True)
 
 
 class Commands(Table):
-    """The table as a click group."""
+    """The top-level group."""
 
     def __init__(self, **attributes: Any) -> None:
         super().__init__(COMMANDS, **attributes)
 
     def main(self, *args: Any, **options: Any) -> Any:
-        """Run a command, or answer a shell that completes one."""
+        """Run a command, or respond to a shell's completion request."""
         if "_TESSERA_COMPLETE" in os.environ:
             from click.shell_completion import add_completion_class
 
@@ -143,48 +159,97 @@ class Commands(Table):
             add_completion_class(WholeWords)
         return super().main(*args, **options)
 
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """Return a command from the table, or `help`."""
+        return help_ if cmd_name == "help" else super().get_command(ctx, cmd_name)
+
+    def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the front page, which fits a terminal of 80 by 24."""
+        self.format_usage(ctx, formatter)
+        self.format_help_text(ctx, formatter)
+        with formatter.section("Common commands"):
+            formatter.write_dl([(usage, self.rows[usage.split()[0]][1]) for usage in FRONT_PAGE])
+        click.Command.format_options(self, ctx, formatter)
+        self.format_epilog(ctx, formatter)
+
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find the command, once the environment that its options are read from is in order."""
-        atexit.register(gc.freeze)  # the last search for garbage would take a tenth of a command's time
+        """Clean the environment variables that options are read from, then find the command."""
+        atexit.register(gc.freeze)  # the final garbage collection would take a tenth of a command's time
         environment.clean(os.environ)
         if args[:2] != ["wake", "hook"]:  # an agent shows its user whatever a hook prints
-            for name, meant in environment.misspelt(os.environ):
-                click.echo(f"warning: {name} is no setting: did you mean {meant}?", err=True)
-        return super().resolve_command(ctx, args)
+            for name, intended in environment.misspelt(os.environ):
+                click.echo(f"warning: {name} is not a setting: did you mean {intended}?", err=True)
+        try:
+            return super().resolve_command(ctx, args)
+        except click.NoSuchCommand as error:
+            if suggestions := " or ".join(f"'{command}'" for command in self._suggestions(ctx, args[0])):
+                raise click.UsageError(f"{error.message} Did you mean {suggestions}?", ctx) from error
+            raise
+
+    def _suggestions(self, ctx: click.Context, word: str) -> list[str]:
+        """Return the synonym of an unknown command, or the first subcommands with that name."""
+        if word in SYNONYMS:
+            return [SYNONYMS[word]]
+        groups = ((name, self.get_command(ctx, name)) for name in self.rows)
+        found = [name for name, group in groups if isinstance(group, click.Group) and word in group.commands]
+        return [f"{name} {word}" for name in sorted(found, key=lambda name: name != "tasks")[:3]]
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run the command; whatever the store or this machine refuses is rendered here and nowhere else."""
+        """Run the command. This is the only place that turns store and OS errors into messages."""
         try:
             return super().invoke(ctx)
-        except TesseraError as refusal:
-            raise Refused(refusal) from refusal
+        except click.MissingParameter as error:
+            if ctx.invoked_subcommand == "resume":
+                hint = "To resume a queue instead of a parked task, run `tessera unpause QUEUE`."
+                raise click.UsageError(f"{error.format_message()} {hint}", error.ctx) from error
+            raise
+        except TesseraError as error:
+            raise CommandError(error) from error
         except OSError as error:
             if error.errno == errno.EPIPE:
-                raise  # whoever reads has enough: click ends without a word
+                raise  # the reader closed the pipe, and click exits silently
             where = "" if error.filename is None else f" ({error.filename})"
-            raise Refused(TesseraError(f"this machine refused: {error.strerror or error}{where}")) from error
+            detail = f"operating system error: {error.strerror or error}{where}"
+            raise CommandError(TesseraError(detail)) from error
 
 
-@click.group(cls=Commands, context_settings={"max_content_width": 100})
-@click.option("--store", metavar="URL", help="The store, as every command takes it.")
+@click.group(
+    cls=Commands,
+    context_settings={"max_content_width": 100, "help_option_names": ["-h", "--help"]},
+    epilog="\b\nAll commands: tessera help --all    Details and examples: tessera help COMMAND\n"
+    "Run coding agents on a git repository: tessera init, then tessera up",
+)
+@click.option("--store", metavar="URL", help="A file, database or service. Default: ./tessera.db.")
 @click.version_option(package_name="tessera-swarm", prog_name="tessera")
 def main(store: str | None) -> None:
-    """Coordinate a swarm of agents: queues, leases, receipts.
-
-    \b
-    Example:
-      tessera queues define builds
-      tessera enqueue builds compile '{"target": "docs"}'
-      tessera work builds --worker w1 -- ./compile.sh
-
-    The store is a file (./tessera.db) or what --store or TESSERA_STORE names. Exit codes: 0 done, 1 refused
-    or failed with "error: CODE: DETAIL" on stderr (a lite claim's rejection is an answer on stdout), 2 wrong
-    usage.
-    """
+    """A task queue for agent swarms."""
     if store is not None:
-        os.environ["TESSERA_STORE"] = store  # where a command looks that is told of no other
+        os.environ["TESSERA_STORE"] = store  # the default of each command's own --store
+
+
+@click.command("help")
+@click.argument("words", metavar="[COMMAND [SUBCOMMAND]]", nargs=-1)
+@click.option("--all", "-a", "list_all", is_flag=True, help="List all commands by topic.")
+@click.pass_context
+def help_(ctx: click.Context, words: tuple[str, ...], list_all: bool) -> None:
+    """Show help for a command, or list all commands."""
+    ctx = ctx.find_root()
+    if list_all and not words:
+        formatter = ctx.make_formatter()
+        main.format_usage(ctx, formatter)
+        main.format_commands(ctx, formatter)
+        formatter.write_paragraph()
+        formatter.write_text(_REFERENCE)
+        click.echo(formatter.getvalue(), nl=False)
+        return
+    for word in words:
+        if isinstance(ctx.command, click.Group):
+            _, command, _ = ctx.command.resolve_command(ctx, [word])
+            assert command is not None
+            ctx = click.Context(command, ctx, info_name=word, **command.context_settings)
+    click.echo(ctx.get_help())
 
 
 if __name__ == "__main__":

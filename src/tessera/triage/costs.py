@@ -45,16 +45,22 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskCosts) -> C
     tasks that retention has removed. Of these the day is known: the first one counts whole.
     """
     since = moment(ask.since, "since") or 0
+    until = INTEGER_MAX if ask.until is None else moment(ask.until, "until") or 0
     queues = tasks.covered(tx, caller, ask.queue)
     rows: list[JobCost] = tx.all(
-        "latest_job_costs", before=INTEGER_MAX, since=since, queues=queues, limit=JOBS_LOOKED_MAX + 1
+        "latest_job_costs",
+        before=INTEGER_MAX,
+        since=since,
+        until=until,
+        queues=queues,
+        limit=JOBS_LOOKED_MAX + 1,
     )
     jobs, whole = [_spent(row) for row in rows[:JOBS_LOOKED_MAX]], len(rows) <= JOBS_LOOKED_MAX
     if whole:
         removed: list[RemovedJobs] = tx.all(
             "costs_of_removed", since=since // removed_tasks.DAY_US, queues=queues
         )
-        jobs += [_spent_once(row) for row in removed]
+        jobs += [_spent_once(row) for row in removed if row.day * removed_tasks.DAY_US < until]
     days = _by(jobs, lambda job: job.day)
     return Costs(
         total_usd=sum(job.cost_usd for job in jobs),

@@ -71,6 +71,7 @@ class Meant:
             ask.cause,
             ask.min_priority,
             ask.max_priority,
+            ask.id_prefix,
         )
         return not self._words and not self._ask.unresolved and all(one is None for one in asked)
 
@@ -101,6 +102,9 @@ class Meant:
 
     def _rows(self, last: int | None, size: int) -> list[TaskRow]:
         lanes = self._lanes()
+        if self._ask.id_prefix is not None:
+            prefix = self._ask.id_prefix
+            return self._tx.all("tasks_with_prefix", prefix=prefix, after=last or 0, limit=size, **lanes)
         if self._oldest_first:
             return self._tx.all("earliest_tasks_of", after=last or 0, limit=size, **lanes)
         before = INTEGER_MAX if last is None else last

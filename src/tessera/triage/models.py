@@ -48,6 +48,7 @@ class TaskFilter(Model, frozen=True):
     unresolved: bool = False  # without dead tasks whose work goes on, and dismissed ones
     min_priority: Priority | None = None
     max_priority: Priority | None = None
+    id_prefix: KnownId | None = None  # matching tasks are listed in id order instead of by age
 
 
 class FindTasks(TaskFilter, frozen=True):
@@ -309,6 +310,7 @@ class AskCosts(Model, frozen=True):
 
     queue: Name | None = None
     since: Instant | None = None
+    until: Instant | None = None  # exclusive
 
 
 class Cost(Answer, frozen=True):

@@ -35,6 +35,18 @@ where t.serial in (
     and (:queues is null or a.queue in (select value from json_each(:queues))))
 order by t.serial limit :limit;
 
+-- name: tasks_with_prefix
+-- row: TaskRow
+-- Tasks whose id starts with a prefix, in id order, after the task with serial `after`. Filters as in `latest_tasks_of`.
+-- Every character of an id sorts before `~`.
+select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
+from tasks t cross join lanes l on l.lane = t.lane left join leases h on h.serial = t.serial
+where t.task_id >= max(:prefix, coalesce((select task_id from tasks where serial = :after), ''))
+  and t.task_id < :prefix || '~' and t.serial <> :after and t.state in (select value from json_each(:states))
+  and (:kind is null or l.kind = :kind) and (:effect is null or l.effect = :effect)
+  and (:queues is null or l.queue in (select value from json_each(:queues)))
+order by t.task_id limit :limit;
+
 -- name: count_tasks_of
 -- row: Scalar
 -- How many tasks there are in some states, of one kind and effect class, in some queues, counted in the index.
@@ -123,7 +135,7 @@ select j.job, j.model, j.usage, j.cost_usd, j.created_at, q.name as queue, coale
     select r.worker from results r where r.serial = j.serial and r.fencing_token = j.fencing_token limit 1)) as worker
 from jobs j cross join tasks t on t.serial = j.serial cross join queues q on q.queue = t.queue
   left join leases h on h.serial = j.serial and h.fencing_token = j.fencing_token
-where j.job < :before and j.created_at >= :since
+where j.job < :before and j.created_at >= :since and j.created_at < :until
   and (:queues is null or t.queue in (select value from json_each(:queues)))
 order by j.job desc limit :limit;
 

@@ -32,6 +32,20 @@ from (
   join tasks t on t.serial = p.serial join lanes l on l.lane = t.lane left join leases h on h.serial = t.serial
 order by t.serial;
 
+-- name: tasks_with_prefix
+-- row: TaskRow
+-- Tasks whose id starts with a prefix, in id order, after the task with serial `after`. Filters as in `latest_tasks_of`.
+-- Every character of an id sorts before `~`.
+select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
+from tasks t join lanes l on l.lane = t.lane left join leases h on h.serial = t.serial
+where t.task_id >= greatest(cast(:prefix as text) collate "C", (select task_id from tasks where serial = :after))
+  and t.task_id < cast(:prefix as text) || '~' and t.serial <> :after
+  and t.state = any (array(select json_array_elements_text(cast(:states as json))::bigint))
+  and (cast(:kind as text) is null or l.kind = :kind) and (cast(:effect as bigint) is null or l.effect = :effect)
+  and (cast(:queues as text) is null
+       or l.queue = any (array(select json_array_elements_text(cast(:queues as json))::bigint)))
+order by t.task_id limit :limit;
+
 -- name: count_tasks_of
 -- row: Scalar
 -- How many tasks there are in some states, of one kind and effect class, in some queues, counted in the index.
@@ -84,7 +98,7 @@ select j.job, j.model, j.usage, j.cost_usd, j.created_at, q.name as queue, coale
 from jobs j join lateral (select queue from tasks where serial = j.serial limit 1) t on true
   join queues q on q.queue = t.queue
   left join leases h on h.serial = j.serial and h.fencing_token = j.fencing_token
-where j.job < :before and j.created_at >= :since
+where j.job < :before and j.created_at >= :since and j.created_at < :until
   and (cast(:queues as text) is null or t.queue in (select json_array_elements_text(cast(:queues as json))::bigint))
 order by j.job desc limit :limit;
 

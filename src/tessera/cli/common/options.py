@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 
 import click
 
+from tessera.core.errors import NotFound
 from tessera.core.limits import (
     DOCUMENT_FILE_BYTES_MAX,
     KEY_FILE_BYTES_MAX,
@@ -19,6 +20,7 @@ from tessera.core.limits import (
     SUBMITS_PER_BATCH_MAX,
 )
 from tessera.core.names import EFFECT_CLASSES, SCOPES
+from tessera.core.states import STATES
 from tessera.core.text_decoding import NotText, TextReader, read
 
 if TYPE_CHECKING:
@@ -67,7 +69,14 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
         key = key_file and key_in(key_file)
         store = opened(url, key, makes=makes, retries=retries, of_agents=of_agents)
         with store, suggesting_queues(store):
-            body(store, *args, **options)
+            try:
+                body(store, *args, **options)
+            except NotFound:  # nothing has changed, so the command can run again with complete ids
+                from tessera.cli.common.task_ids import expand_params
+
+                if not (expanded := expand_params(store, options)):
+                    raise
+                body(store, *args, **options | expanded)
 
     return command
 
@@ -94,7 +103,6 @@ def opened(
 def _require_store(url: str, *, of_agents: bool) -> None:
     """Refuse a file that is not there. That of a swarm is for `tessera up` to make, with its queues."""
     from tessera.app import existing
-    from tessera.core.errors import NotFound
     from tessera.core.store_urls import file_of
 
     try:
@@ -173,6 +181,17 @@ def prints(body: Body) -> Body:
         body(*args, say=_say_json if as_json else _say, **options)
 
     return command
+
+
+def wants_json() -> bool:
+    """Return True if the current command was given `--json`."""
+    return bool(click.get_current_context().params.get("as_json"))
+
+
+def hint(text: str) -> None:
+    """Print advice for people on standard error, unless the command was given `--json`."""
+    if not wants_json():
+        click.echo(text, err=True)
 
 
 def _say_json(answer: object, wire: object = None) -> None:
@@ -317,12 +336,53 @@ class Instant(click.ParamType[int]):
             self.fail(f"{value!r} is {error}", param, ctx)
 
 
+class Timestamp(click.ParamType[str]):
+    """A point in time, converted to RFC 3339."""
+
+    name = "when"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        """Parse the value like `Instant` and format it."""
+        from tessera.core.timestamps import rfc3339
+
+        return rfc3339(Instant().convert(value, param, ctx) * 1_000)
+
+
 class Dollars(Amount):
     """A cost."""
 
     name = unit = "dollars"
 
 
+class TaskId(click.types.StringParamType):
+    """The id of an existing task, or a unique prefix of it."""
+
+    def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list[Any]:
+        """Return the recent task ids that start with `incomplete`."""
+        return complete_tasks(ctx, param, incomplete)
+
+
+class State(click.Choice[str]):
+    """A task state, or the name that other queues use for it."""
+
+    _ALIASES: Final = {
+        "failed": "dead", "running": "leased", "queued": "ready", "pending": "ready", "succeeded": "done",
+        "completed": "done", "canceled": "cancelled",
+    }  # fmt: skip
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        """Return Tessera's name for the state."""
+        return super().convert(self._ALIASES.get(value, value), param, ctx)
+
+
+def combined(*decorators: Callable[[Body], Body]) -> Callable[[Body], Body]:
+    """Return one decorator that adds several click options in the given order."""
+    return lambda body: functools.reduce(lambda wrapped, add: add(wrapped), reversed(decorators), body)
+
+
+TASK_ID: Final = TaskId()
+TIMESTAMP: Final = Timestamp()
+STATE: Final = State(STATES)
 DOCUMENT: Final = Document()
 TEXT: Final = TextArgument()
 OUTCOMES: Final = Documents(SUBMITS_PER_BATCH_MAX)
@@ -332,7 +392,17 @@ EFFECT: Final = click.Choice(EFFECT_CLASSES)
 
 queue = click.argument("queue", shell_complete=complete_queues)
 queues = click.argument("queues", metavar="QUEUE...", nargs=-1, required=True, shell_complete=complete_queues)
-task = click.argument("task_id", metavar="TASK", shell_complete=complete_tasks)
+task = click.argument("task_id", metavar="TASK", type=TASK_ID)
+queue_filter = click.option(
+    "--queue", metavar="QUEUE", shell_complete=complete_queues, help="Only this queue."
+)
+task_filters = combined(
+    queue_filter,
+    click.option(
+        "--state", type=STATE, help="Only this state. `failed` means dead and `running` means leased."
+    ),
+    click.option("--kind", help="Only this kind of task."),
+)
 
 
 def _present_token(ctx: click.Context, param: click.Parameter, given: int) -> int:
@@ -379,26 +449,44 @@ def paged(of: str, cursor: str, most: int = PAGE_MAX) -> Callable[[Body], Body]:
     return add
 
 
-_GRANT: Final[list[Callable[[Body], Body]]] = [
-    click.option("--queue", "queues", multiple=True, metavar="QUEUE",
-                 help="A queue it covers; may be repeated. Left out: all."),
-    click.option("--kind", "kinds", multiple=True, metavar="KIND",
-                 help="A kind it covers; may be repeated. Left out: all."),
-    click.option("--effect", "effect_classes", multiple=True, type=EFFECT,
-                 help="An effect class it holds; may be repeated. Left out: read."),
-    click.option("--scope", "scopes", multiple=True, type=click.Choice(SCOPES),
-                 help="A right beyond tasks; may be repeated."),
-    click.option("--workspace", "workspace_id", metavar="WS",
-                 help="The workspace of an agent's key, one with the scope agent:runtime."),
+# The options that set the permissions of an API key.
+grant = combined(
+    click.option(
+        "--queue",
+        "queues",
+        multiple=True,
+        metavar="QUEUE",
+        help="A queue it covers; may be repeated. Left out: all.",
+    ),
+    click.option(
+        "--kind",
+        "kinds",
+        multiple=True,
+        metavar="KIND",
+        help="A kind it covers; may be repeated. Left out: all.",
+    ),
+    click.option(
+        "--effect",
+        "effect_classes",
+        multiple=True,
+        type=EFFECT,
+        help="An effect class it holds; may be repeated. Left out: read.",
+    ),
+    click.option(
+        "--scope",
+        "scopes",
+        multiple=True,
+        type=click.Choice(SCOPES),
+        help="A right beyond tasks; may be repeated.",
+    ),
+    click.option(
+        "--workspace",
+        "workspace_id",
+        metavar="WS",
+        help="The workspace of an agent's key, one with the scope agent:runtime.",
+    ),
     click.option("--days", type=int, help="How many days it lives, 1 to 14. Left out: 14."),
-]  # fmt: skip
-
-
-def grant(body: Body) -> Body:
-    """Add the options that say what a key may do."""
-    for option in reversed(_GRANT):
-        body = option(body)
-    return body
+)
 
 
 def given(**fields: Any) -> dict[str, Any]:

@@ -10,7 +10,7 @@ import click
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Shown
 
-# The module below `tessera.cli` that holds the views of each feature.
+# The modules under `tessera.cli` that hold the views of each feature, in search order.
 _VIEW_MODULES: Final = {
     "access": "access.views",
     "alerts": "monitoring.alert_views",
@@ -18,20 +18,20 @@ _VIEW_MODULES: Final = {
     "handover": "handover.views",
     "limits": "queues.limit_views",
     "lite": "lite.views",
-    "queue": "queues.views",
+    "queue": "tasks.views queues.views monitoring.views tasks.batch_views queues.limit_views handover.views",
     "recall": "data.recall_views",
     "records": "data.record_views",
     "retention": "maintenance.retention_views",
     "schedules": "queues.schedule_views",
-    "triage": "tasks.triage_views",
+    "triage": "tasks.search_views",
     "upkeep": "maintenance.views",
 }
 # What is told page by page, and what is read piece by piece.
 _PAGES: Final = frozenset(
     (
-        "Queues", "Keys", "Tasks", "Jobs", "Stores", "Records", "History", "Feeds", "Buckets", "Objects",
-        "Versions", "Workspaces", "Claims", "FoundTasks", "Notes", "Questions", "Overview", "Alerts",
-        "Schedules", "Limits",
+        "Queues", "Keys", "Tasks", "TitledTasks", "Jobs", "Stores", "Records", "History", "Feeds", "Buckets",
+        "Objects", "Versions", "Workspaces", "Claims", "FoundTasks", "Notes", "Questions", "Overview",
+        "Alerts", "Schedules", "Limits",
     )
 )  # fmt: skip
 _PIECES: Final = frozenset(("NounText", "LeaseText"))
@@ -56,8 +56,8 @@ def view(answer: object) -> Shown:
         if package != "tessera":
             continue
         feature, _, rest = module.partition(".")
-        views = rest if feature == "cli" else _VIEW_MODULES[feature]
-        if found := import_module(f"tessera.cli.{views}").VIEWS.get(kind):
-            shown: Shown = found(answer)
-            return shown
+        for views in (rest if feature == "cli" else _VIEW_MODULES[feature]).split():
+            if found := import_module(f"tessera.cli.{views}").VIEWS.get(kind):
+                shown: Shown = found(answer)
+                return shown
     raise TypeError(f"no view for {type(answer).__name__}")

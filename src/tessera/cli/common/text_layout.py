@@ -26,7 +26,7 @@ STYLES: Final = {
     "cancelled": "dim", "paused": "yellow", "revoked": "red",
 }  # fmt: skip
 NATURAL_WIDTH: Final = 10_000
-_CELLS_MAX: Final = 2  # of a terminal's, that a character takes
+_UNITS: Final = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 LONG_TEXT: Final = 60  # characters of a document in a table's cell
 _FOR_TERMINALS: Final = (
     "FORCE_COLOR",
@@ -183,9 +183,15 @@ def is_simple(text: str) -> bool:
 
 
 def table(columns: str, rows: Iterable[Iterable[object]], none: str) -> Shown:
-    """A plain table, or the sentence to say when it would be empty."""
-    made = Table(columns.split(", "), rows)
-    return made if made.rows else Text(none)
+    """Build a table from comma-separated column names, or return the text `none` if there are no rows.
+
+    A column whose name ends in `?` is omitted if all its cells are empty.
+    """
+    names, cells = columns.split(", "), [tuple(row) for row in rows]
+    if not cells:
+        return Text(none)
+    kept = [i for i, name in enumerate(names) if not name.endswith("?") or any(row[i] for row in cells)]
+    return Table([names[i].removesuffix("?") for i in kept], ([row[i] for i in kept] for row in cells))
 
 
 def _width(line: str) -> int:
@@ -220,9 +226,10 @@ def moment(time: str) -> str:
     return f"{time[:19]}Z".replace("T", " ")
 
 
-def seconds(age: float | None) -> str | None:
-    """An age, when there is one."""
-    return None if age is None else f"{age:.0f} s"
+def duration(seconds: float) -> str:
+    """Format a duration in its largest unit, rounded down: `45 s`, `37 min`, `2 h`, `3 d`."""
+    size, unit = next((pair for pair in _UNITS if seconds >= pair[0]), _UNITS[-1])
+    return f"{seconds // size:.0f} {unit}"
 
 
 def counted(**counts: int) -> str:

@@ -17,7 +17,7 @@ _OF_TASK = click.option(
     "--task",
     "task_id",
     metavar="TASK",
-    shell_complete=options.complete_tasks,
+    type=options.TASK_ID,
     help="The task that it is about.",
 )
 _OF_QUEUE = click.option(
@@ -58,9 +58,7 @@ def add(store: Tessera, say: Any, text: str, **about: Any) -> None:
 
 
 @notes.command("list")
-@click.option(
-    "--task", "task_id", metavar="TASK", shell_complete=options.complete_tasks, help="Only this task."
-)
+@click.option("--task", "task_id", metavar="TASK", type=options.TASK_ID, help="Only this task.")
 @click.option(
     "--queue",
     metavar="QUEUE",
@@ -143,10 +141,8 @@ def show(store: Tessera, say: Any, question_id: str) -> None:
 
 
 @questions.command("list")
-@click.option(
-    "--task", "task_id", metavar="TASK", shell_complete=options.complete_tasks, help="Only this task."
-)
-@click.option("--queue", metavar="QUEUE", shell_complete=options.complete_queues, help="Only this queue.")
+@click.option("--task", "task_id", metavar="TASK", type=options.TASK_ID, help="Only this task.")
+@options.queue_filter
 @click.option("--open", "open", is_flag=True, help="Only those that wait for an answer.")
 @options.paged("question", "ID")
 @options.prints

@@ -35,12 +35,13 @@ def _question(answer: models.Question) -> Shown:
         "asked": _by(answer.asked_by, answer.asked_at),
         "task": answer.task_id,
         "must fit": None if answer.answer_schema is None else text_layout.pretty(answer.answer_schema),
-        "next": None if answer.answered_at else _how_to_answer(answer),
+        "next": None if answer.answered_at else answer_command(answer),
     }
     return text_layout.Facts(answer.question_id, facts, "")
 
 
-def _how_to_answer(question: models.Question) -> str:
+def answer_command(question: models.Question) -> str:
+    """Return the command that answers a question, with a template for the answer."""
     schema = None if question.answer_schema is None else json_text(question.answer_schema)
     return f"tessera questions answer {question.question_id} {shlex.quote(template(schema))}"
 
@@ -94,7 +95,7 @@ def facts(answer: models.Handover) -> dict[str, str | None]:
             f"{one.question} -> {text_layout.short(one.answer) if one.answered_at else 'not answered'}"
             for one in answer.questions
         ),
-        "last attempt": None if at is None else f"{_how_far(at)}, at {text_layout.moment(at.told_at)}",
+        "last attempt": None if at is None else f"{progress_text(at)}, at {text_layout.moment(at.told_at)}",
         "checkpoint": None if answer.checkpoint is None else text_layout.pretty(answer.checkpoint),
     }
 
@@ -112,7 +113,7 @@ def _overview(answer: models.Overview) -> Shown:
             f"waits: {one.wait_reason}" if one.wait_reason else one.state,
             one.worker,
             text_layout.moment(one.since),
-            one.progress and _how_far(one.progress),
+            one.progress and progress_text(one.progress),
             _last_word(one),
         )
         for one in answer.tasks
@@ -128,7 +129,8 @@ def _last_word(one: models.TaskLine) -> str | None:
     return one.last_error if one.state == "dead" else one.open_question or one.last_note
 
 
-def _how_far(progress: models.Progress) -> str:
+def progress_text(progress: models.Progress) -> str:
+    """Format progress as a percentage followed by its message."""
     share = None if progress.fraction is None else f"{progress.fraction:.0%}"
     return " ".join(filter(None, (share, progress.line)))
 

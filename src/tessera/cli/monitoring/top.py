@@ -21,7 +21,7 @@ def top(store: Tessera) -> None:
     """Watch who works on what and what waits for you, and act on it.
 
     The keys at the bottom answer a question, requeue a dead task, pause a queue and show a task. In the
-    agents' repository they also open a session. Into a pipe it prints one picture and ends.
+    agents' repository they also open a session. Into a pipe it prints one dashboard and ends.
 
     \b
     Example:
@@ -29,11 +29,11 @@ def top(store: Tessera) -> None:
       tessera top --store http://127.0.0.1:8000
     """
     from tessera.cli.common import text_layout
-    from tessera.cli.monitoring.top_picture import picture
+    from tessera.cli.monitoring.dashboard import read_dashboard
     from tessera.swarm.open_session import root_of
 
     root = root_of(Path.cwd())
-    first = picture(store, root)
+    first = read_dashboard(store, root)
     if not (sys.stdin.isatty() and sys.stdout.isatty()) or os.environ.get("TERM", "dumb") == "dumb":
         text_layout.write(first.plain())
         return

@@ -16,41 +16,43 @@ from rich.text import Text
 
 from tessera.cli.common import show_answer, text_layout
 from tessera.cli.common.text_layout import Group, Shown
+from tessera.cli.monitoring.dashboard import Dashboard, Row, read_dashboard
 from tessera.cli.monitoring.terminal_keys import Keys
-from tessera.cli.monitoring.top_picture import Line, Picture, picture
 from tessera.cli.monitoring.top_screen import Window, body
 from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import TesseraError
 from tessera.core.exact_json import document
-from tessera.core.limits import SECOND_US
+from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.safe_text import shortened, visible
 from tessera.library import Tessera
 from tessera.swarm import agent_limits
 from tessera.swarm.open_session import sit_down
+from tessera.triage.full_pages import full_page
 
-LOOK_US: Final = 2 * SECOND_US  # between two looks at the store
-TIMES: Final = 5  # a look that took long is followed by a pause of so many times that
+REFRESH_US: Final = 2 * SECOND_US  # between two looks at the store
+BACKOFF_FACTOR: Final = 5  # a look that took long is followed by a pause of so many times that
 KEY_SECONDS: Final = 0.25  # after this time at most, a terminal of another size is noticed
 _ANSWER_SHOWN: Final = 60
-_NOTHING: Final = Line("", ())
+_YES_NO: Final = {"y": True, "yes": True, "n": False, "no": False}
+_NOTHING: Final = Row("", ())
 
 
 class LiveView:
-    """The last picture, the chosen line, and the details of a task while they are open."""
+    """The last dashboard, the chosen line, and the details of a task while they are open."""
 
-    def __init__(self, store: Tessera, first: Picture, root: Path | None) -> None:
-        self._store, self._picture, self._root = store, first, root
+    def __init__(self, store: Tessera, first: Dashboard, root: Path | None) -> None:
+        self._store, self._dashboard, self._root = store, first, root
         for size in ("COLUMNS", "LINES"):  # as a shell may have exported them: the terminal's size may change
             os.environ.pop(size, None)
         self._console = Console(highlight=False, emoji=False, markup=False)
         self._window = Window()
         self._elapsed_us = real_runtime().elapsed_us
-        self._due_us = self._elapsed_us() + LOOK_US
-        self._place = 0
-        self._line = first.lines[0] if first.lines else _NOTHING
-        self._is_chosen = False  # by a person's key, since the last answer
+        self._due_us = self._elapsed_us() + REFRESH_US
+        self._index = 0
+        self._row = first.rows[0] if first.rows else _NOTHING
+        self._user_selected = False  # by a person's key, since the last answer
         self._details: Shown | None = None
-        self._said = self._trouble = ""
+        self._message = self._connection_error = ""
 
     def run(self) -> None:
         """Show it until somebody quits. A question is answered on the terminal's usual screen, where text can
@@ -67,7 +69,7 @@ class LiveView:
             size: ConsoleDimensions | None = None  # that the screen was drawn for
             while True:
                 if self._elapsed_us() >= self._due_us:
-                    self._look()
+                    self._refresh()
                     size = None
                 if size != self._console.size and not keys.has_more:
                     size = self._console.size
@@ -75,68 +77,70 @@ class LiveView:
                 key = keys.press(KEY_SECONDS)
                 if key == "q":
                     return None
-                if key == "a" and self._line.question_id:
+                if key == "a" and self._row.question_id:
                     return self._answer
                 if key == "o" and self._session:
                     return partial(sit_down, self._store, self._root, self._session)
                 if key:
-                    self._said = ""
+                    self._message = ""
                     self._act(key)
                     size = None
 
     @property
     def _session(self) -> str:
         """The live session or the task whose agent can be opened on the chosen line."""
-        return "" if self._root is None else self._line.session or self._line.task_id
+        return "" if self._root is None else self._row.session or self._row.task_id
 
     @property
     def _may_pause(self) -> bool:
         """Whether the chosen line has a queue to pause or resume. A pause of the queue for the agents' limits
-        would stop no agent, only the questions about budgets.
+        would stop no agent, only the questions selected_id budgets.
         """
-        queue = self._line.queue
-        return queue in self._picture.paused or queue not in ("", agent_limits.QUEUE)
+        queue = self._row.queue
+        return queue in self._dashboard.paused or queue not in ("", agent_limits.QUEUE)
 
-    def _look(self) -> None:
+    def _refresh(self) -> None:
         began_us = self._elapsed_us()
         try:
-            self._picture = picture(self._store, self._root)
+            self._dashboard = read_dashboard(self._store, self._root)
             if self._details is not None:
                 self._open()
-        except TesseraError as refusal:
-            self._trouble = f"No answer since {self._picture.time}, trying again: {refusal.detail}"
+        except TesseraError as error:
+            self._connection_error = f"No answer since {self._dashboard.time}, trying again: {error.detail}"
         else:
-            self._trouble = ""
-            self._keep_line()
+            self._connection_error = ""
+            self._keep_selection()
         now_us = self._elapsed_us()
-        self._due_us = now_us + max(LOOK_US, TIMES * (now_us - began_us))
+        self._due_us = now_us + max(REFRESH_US, BACKOFF_FACTOR * (now_us - began_us))
 
-    def _keep_line(self) -> None:
-        """Choose the same line in a new picture. If it is gone, choose the one in its place, but for an open
-        task: that stays, and needs nobody any more. Unless a person has chosen, a question draws the choice.
+    def _keep_selection(self) -> None:
+        """Keep the same row selected after a refresh.
+
+        If the row is gone, select the one in its place, unless its details are open. A new question takes the
+        selection if the user has not moved it.
         """
-        lines, old = self._picture.lines, self._line
-        places = [place for place, line in enumerate(lines) if line.about == old.about]
+        lines, old = self._dashboard.rows, self._row
+        places = [place for place, line in enumerate(lines) if line.id == old.id]
         if self._details is not None and not places:
-            self._line = Line(old.about, (), old.queue, old.task_id)
+            self._row = Row(old.id, (), old.queue, old.task_id)
             return
-        if not (self._is_chosen or old.question_id or old.dead) and self._details is None:
+        if not (self._user_selected or old.question_id or old.dead) and self._details is None:
             places = [place for place, line in enumerate(lines) if line.question_id] or places
-        self._place = places[0] if places else max(min(self._place, len(lines) - 1), 0)
-        self._line = lines[self._place] if lines else _NOTHING
+        self._index = places[0] if places else max(min(self._index, len(lines) - 1), 0)
+        self._row = lines[self._index] if lines else _NOTHING
 
     def _act(self, key: str) -> None:
         step = {"up": -1, "down": 1, "page up": -self._window.room, "page down": self._window.room}.get(key)
-        line = self._line
+        line = self._row
         if step is not None and self._details is not None:
             self._window.first += step
         elif step is not None:
-            self._is_chosen = True
-            self._place = max(min(self._place + step, len(self._picture.lines) - 1), 0)
-            self._line = self._picture.lines[self._place] if self._picture.lines else _NOTHING
+            self._user_selected = True
+            self._index = max(min(self._index + step, len(self._dashboard.rows) - 1), 0)
+            self._row = self._dashboard.rows[self._index] if self._dashboard.rows else _NOTHING
         elif self._details is not None and key in ("back", "enter"):
             self._details = None
-            self._keep_line()
+            self._keep_selection()
         elif key == "enter" and line.task_id:
             self._window.first = 0
             self._attempt(self._open)
@@ -148,11 +152,11 @@ class LiveView:
     def _attempt(self, act: Callable[[], None]) -> None:
         try:
             act()
-        except TesseraError as refusal:
-            self._said = f"{refusal.code}: {refusal.detail}"
+        except TesseraError as error:
+            self._message = f"{error.code}: {error.detail}"
 
     def _open(self) -> None:
-        task_id = self._line.task_id
+        task_id = self._row.task_id
         parts: list[object] = [self._store.task(task_id), self._store.handover(task_id)]
         jobs = self._store.jobs(task_id)
         if jobs.jobs:
@@ -160,32 +164,41 @@ class LiveView:
         self._details = Group(*map(show_answer.view, parts))
 
     def _requeue(self) -> None:
-        task_id = self._line.task_id
-        done = self._store.requeue_tasks([task_id])
-        reasons = "".join(done.passed_over.values())
+        row, task_ids = self._row, [self._row.task_id]
+        if row.cause and self._details is None:
+            page = full_page(self._store.find_tasks, PAGE_MAX, state="dead", cause=row.cause, unresolved=True)
+            task_ids = [task.task_id for task in reversed(page.tasks)]
+        done = self._store.requeue_tasks(task_ids)
+        reasons = "" if done.requeued else next(iter(done.passed_over.values()), "Nothing to requeue.")
+        subject = task_ids[0] if len(task_ids) == 1 else f"{len(done.requeued)} tasks"
         warning = next(iter((done.warnings or {}).values()), "")
-        self._said = (
-            reasons or f"Requeued {task_id}. Undo: tessera tasks undo {done.change_id} {warning}".strip()
+        self._message = (
+            reasons or f"Requeued {subject}. Undo: tessera tasks undo {done.change_id} {warning}".strip()
         )
-        self._look()
+        self._refresh()
 
     def _pause(self) -> None:
-        queue = self._line.queue
-        if queue in self._picture.paused:
+        queue = self._row.queue
+        if queue in self._dashboard.paused:
             self._store.resume_queue(queue)
-            self._said = f"{queue} gives tasks away again."
+            self._message = f"{queue} gives tasks away again."
         else:
             self._store.pause_queue(queue)
-            self._said = f"{queue} is paused: its running tasks go on, no other starts."
-        self._look()
+            self._message = f"{queue} is paused: its running tasks go on, no other starts."
+        self._refresh()
 
     def _answer(self) -> None:
         import readline  # noqa: F401 - `input` edits lines with it
 
-        question_id = self._line.question_id
-        text_layout.write(show_answer.view(self._store.question(question_id)))
+        question_id = self._row.question_id
+        question = self._store.question(question_id)
+        text_layout.write(show_answer.view(question))
+        is_boolean = (
+            isinstance(question.answer_schema, dict) and question.answer_schema.get("type") == "boolean"
+        )
+        expected = "yes or no" if is_boolean else "text or JSON"
         try:
-            typed = input("Your answer, text or JSON (nothing: back): ").strip()
+            typed = input(f"Your answer ({expected}; leave empty to go back): ").strip()
         except (KeyboardInterrupt, EOFError):
             click.echo()
             typed = ""
@@ -194,32 +207,35 @@ class LiveView:
         try:
             answer = document(typed)
         except (ValueError, RecursionError):
-            answer = typed
+            answer = _YES_NO.get(typed.lower(), typed) if is_boolean else typed
         self._store.answer(question_id, answer)
-        self._is_chosen = False
-        self._said = f"Answered: {shortened(typed, _ANSWER_SHOWN)}"
+        self._user_selected = False
+        self._message = f"Answered: {shortened(typed, _ANSWER_SHOWN)}"
 
     def _draw(self) -> None:
         window, width = self._window, self._console.width
-        window.head = Text(self._picture.head, "bold")
+        window.head = Text(self._dashboard.headline, "bold")
         if self._details is None:
-            window.body, window.chosen = body(self._picture, self._line.about, width)
+            window.body, window.chosen = body(self._dashboard, self._row.id, width)
         else:
             window.body, window.chosen = self._details.drawn(), None
-        said = visible("\n".join(filter(None, (self._trouble, self._said))))
-        window.foot = Text.assemble((f"{said}\n" if said else "", "yellow"), (self._keys(), "bold"))
+        message = visible("\n".join(filter(None, (self._connection_error, self._message))))
+        window.foot = Text.assemble((f"{message}\n" if message else "", "yellow"), (self._keys(), "bold"))
         self._console.update_screen(window)
 
     def _keys(self) -> str:
         """The keys that do something now."""
-        line = self._line
-        pauses = "resume" if line.queue in self._picture.paused else "pause"
+        line = self._row
+        pauses = "resume" if line.queue in self._dashboard.paused else "pause"
         keys = (
             ("Up/Down", "choose" if self._details is None else "scroll"),
             ("Enter", ("details" if line.task_id else "") if self._details is None else "back"),
             ("a", "answer" if line.question_id else ""),
             ("o", "open session" if self._session else ""),
-            ("r", "requeue" if line.dead else ""),
+            (
+                "r",
+                ("requeue all" if line.cause and self._details is None else "requeue") if line.dead else "",
+            ),
             ("p", f"{pauses} {line.queue}" if self._may_pause else ""),
             ("q", "quit"),
         )

@@ -16,7 +16,7 @@ from tessera.core.safe_text import shortened
 if TYPE_CHECKING:
     from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
 
-    from tessera.cli.monitoring.top_picture import Part, Picture
+    from tessera.cli.monitoring.dashboard import Dashboard, Section
 
 _ABOVE: Final = 3  # lines of a part before its first one: an empty one, the title, the columns
 _COLUMN: Final = 10  # characters of a terminal's width for each column, or the last ones are left out
@@ -51,28 +51,28 @@ class Window:
             yield from line
 
 
-def body(picture: Picture, about: str, width: int) -> tuple[RenderableType, int | None]:
-    """The picture's parts, with the line about this one marked, and where that line is."""
-    heights = [_ABOVE + len(part.lines) for part in picture.parts]
+def body(dashboard: Dashboard, selected_id: str, width: int) -> tuple[RenderableType, int | None]:
+    """The dashboard's parts, with the line selected_id this one marked, and where that line is."""
+    heights = [_ABOVE + len(part.rows) for part in dashboard.sections]
     chosen = None
-    for part, start in zip(picture.parts, accumulate(heights, initial=0), strict=False):
-        for number, line in enumerate(part.lines):
-            if line.about == about:
+    for part, start in zip(dashboard.sections, accumulate(heights, initial=0), strict=False):
+        for number, line in enumerate(part.rows):
+            if line.id == selected_id:
                 chosen = start + _ABOVE + number
-    return Group(*(_part(part, about, width) for part in picture.parts)), chosen
+    return Group(*(_section(part, selected_id, width) for part in dashboard.sections)), chosen
 
 
-def _part(part: Part, about: str, width: int) -> RenderableType:
+def _section(part: Section, selected_id: str, width: int) -> RenderableType:
     title = Text(f"\n{part.title}", "bold")
-    if not part.lines:
-        return Group(title, Text(f"  {part.none}", no_wrap=True, overflow="ellipsis"))
+    if not part.rows:
+        return Group(title, Text(f"  {part.empty}", no_wrap=True, overflow="ellipsis"))
     table = Table(box=None, pad_edge=False, expand="what" in part.columns, header_style="dim")
     first, *others = part.columns[: max(width // _COLUMN, 2)]
     for name in (f"  {first}", *others):
         ratio, most = (1, None) if name == "what" else (None, min(_CELL, width // 4))
         table.add_column(name, no_wrap=True, overflow="ellipsis", ratio=ratio, max_width=most)
-    for line in part.lines:
-        mark, style = ("> ", "reverse") if line.about == about else ("  ", "")
+    for line in part.rows:
+        mark, style = ("> ", "reverse") if line.id == selected_id else ("  ", "")
         label, *cells = (
             Text(shortened(cell, width), _COLOURS.get(cell, "")) for cell in line.cells[: len(others) + 1]
         )

@@ -22,19 +22,16 @@ SETTINGS: Final = {
 }
 
 
-def settings(body: options.Body) -> options.Body:
-    """Add an option for every setting."""
-    add = [
+settings = options.combined(
+    *(
         click.option(
             f"--{name.replace('_', '-')}",
             type=options.WHOLE_SECONDS if name.endswith("_seconds") else int,
             help=text,
         )
         for name, text in SETTINGS.items()
-    ]
-    for option in reversed(add):
-        body = option(body)
-    return body
+    )
+)
 
 
 @click.group()
@@ -100,9 +97,11 @@ def pause(store: Tessera, say: Any, name: str) -> None:
 
     \b
     Example:
+      tessera pause builds
       tessera queues pause builds
     """
     say(store.pause_queue(name))
+    options.hint(f"Running tasks continue. Resume the queue: tessera unpause {name}")
 
 
 @queues.command()
@@ -114,6 +113,7 @@ def resume(store: Tessera, say: Any, name: str) -> None:
 
     \b
     Example:
+      tessera unpause builds
       tessera queues resume builds
     """
     say(store.resume_queue(name))

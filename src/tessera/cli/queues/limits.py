@@ -32,9 +32,21 @@ def limits() -> None:
 @options.queue
 @kind
 @resource
-@click.option("--at-once", type=int, metavar="N", help="At most so many are leased. Left out: any number.")
 @click.option(
-    "--per-minute", type=int, metavar="N", help="At most so many start in a minute. Left out: any number."
+    "--at-once",
+    "--concurrency",
+    "at_once",
+    type=int,
+    metavar="N",
+    help="At most so many are leased. Left out: any number.",
+)
+@click.option(
+    "--per-minute",
+    "--rate-limit",
+    "per_minute",
+    type=int,
+    metavar="N",
+    help="At most so many start in a minute. Left out: any number.",
 )
 @options.prints
 @options.takes_store

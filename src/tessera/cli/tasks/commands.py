@@ -4,24 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from tessera.cli.common import options
-from tessera.cli.tasks.triage import (
-    cancel_found,
-    dismiss_found,
-    edit_found,
-    failures,
-    find,
-    requeue_found,
-    requeue_options,
-    undo,
-)
+from tessera.cli.tasks import bulk, logs, search
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US, WAIT_SECONDS_MAX
-from tessera.core.states import ENDED_STATES, STATES
+from tessera.core.states import ENDED_STATES
 
 if TYPE_CHECKING:
     from tessera import models
@@ -44,15 +35,20 @@ _follow = click.option(
     "--depends-on",
     multiple=True,
     metavar="ID",
-    shell_complete=options.complete_tasks,
+    type=options.TASK_ID,
     help="Wait for this task; may be repeated.",
 )
 @click.option(
-    "--task-id", metavar="ID", help="The task's id; one that the queue has already changes nothing."
+    "--task-id",
+    "--id",
+    "task_id",
+    metavar="ID",
+    help="The task's id; one that the queue has already changes nothing.",
 )
 @click.option("--delay", "delay_seconds", type=options.SECONDS, metavar="SECONDS", help="Not before.")
 @click.option(
     "--cancel-after",
+    "--expires-in",
     "cancel_after_seconds",
     type=options.SECONDS,
     metavar="SECONDS",
@@ -61,19 +57,27 @@ _follow = click.option(
 @click.option("--title", help="What lists call it. Left out: what the brief calls it.")
 @click.option(
     "--uses",
+    "--resource",
+    "uses",
     multiple=True,
     metavar="NAME",
     help="What limits may be about, as account:acme; may be repeated.",
 )
 @click.option(
     "--alone",
+    "--lock",
+    "alone",
     multiple=True,
     metavar="NAME",
     help="What no other task may use meanwhile, as path:src; may be repeated.",
 )
 @click.option("--traceparent", help="W3C trace context to carry along.")
 @click.option(
-    "--unique-key", metavar="KEY", help="Make no second task with this key while the queue has one."
+    "--unique-key",
+    "--dedupe-key",
+    "unique_key",
+    metavar="KEY",
+    help="Make no second task with this key while the queue has one.",
 )
 @click.option(
     "--unique-until", type=click.Choice(["claimed", "ended"]), help="When the key is free. Left out: ended."
@@ -105,7 +109,16 @@ def enqueue(store: Tessera, say: Any, **spec: Any) -> None:
         click.echo(f"warning: {answer.task_id} is there already and keeps its own brief", err=True)
 
 
-@click.group()
+class _TaskCommands(click.Group):
+    """The `tasks` group, which also accepts unlisted aliases."""
+
+    _ALIASES: Final = {"retry": "requeue", "search": "find", "ls": "list", "get": "show"}
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        return super().get_command(ctx, self._ALIASES.get(cmd_name, cmd_name))
+
+
+@click.group(cls=_TaskCommands)
 def tasks() -> None:
     """List and find tasks, show one, requeue or cancel many.
 
@@ -116,9 +129,7 @@ def tasks() -> None:
 
 
 @tasks.command("list")
-@click.option("--queue", shell_complete=options.complete_queues, help="Only this queue.")
-@click.option("--state", type=click.Choice(STATES), help="Only this state.")
-@click.option("--kind", help="Only this kind.")
+@options.task_filters
 @options.paged("task", "ID")
 @options.prints
 @options.takes_store
@@ -129,13 +140,18 @@ def list_(store: Tessera, say: Any, **which: Any) -> None:
     Example:
       tessera tasks list --queue builds --state dead --json
     """
-    say(store.tasks(**which))
+    page = store.tasks(**which)
+    if options.wants_json():
+        say(page)
+        return
+    from tessera.cli.tasks.views import TitledTasks
+
+    titles = {task.task_id: task.title for task in store.overview(**which).tasks}
+    say(TitledTasks(page.tasks, page.next, titles))
 
 
 @tasks.command()
-@click.option("--queue", shell_complete=options.complete_queues, help="Only this queue.")
-@click.option("--state", type=click.Choice(STATES), help="Only this state.")
-@click.option("--kind", help="Only this kind.")
+@options.task_filters
 @options.paged("task", "ID")
 @options.prints
 @options.takes_store
@@ -198,7 +214,7 @@ def results(store: Tessera, say: Any, task_id: str, follow: bool) -> None:
 
 
 @tasks.command()
-@click.argument("task_ids", metavar="TASK...", nargs=-1, required=True, shell_complete=options.complete_tasks)
+@click.argument("task_ids", metavar="TASK...", nargs=-1, required=True, type=options.TASK_ID)
 @click.option("--timeout", type=options.SECONDS, metavar="SECONDS", help="Wait no longer. Left out: no end.")
 @_follow
 @options.prints
@@ -272,7 +288,7 @@ def cancel(store: Tessera, say: Any, task_id: str, reason: str) -> None:
 
 @click.command()
 @options.task
-@requeue_options
+@bulk.requeue_options
 @options.prints
 @options.takes_store
 def requeue(store: Tessera, say: Any, task_id: str, downstream: bool, from_scratch: bool) -> None:
@@ -291,5 +307,14 @@ def requeue(store: Tessera, say: Any, task_id: str, downstream: bool, from_scrat
     say(models.Enqueued(store.requeue(task_id, downstream=downstream, from_scratch=from_scratch)))
 
 
-for _command in (find, failures, requeue_found, cancel_found, dismiss_found, edit_found, undo):
+for _command in (
+    logs.logs,
+    search.find,
+    search.failures,
+    bulk.requeue_many,
+    bulk.cancel_many,
+    bulk.dismiss,
+    bulk.edit,
+    bulk.undo,
+):
     tasks.add_command(_command)

@@ -31,7 +31,7 @@ FORMATS: Final = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "
 @click.option(
     "--state",
     "states",
-    type=click.Choice(STATES),
+    type=options.STATE,
     multiple=True,
     help="Only this state; may be repeated. Left out: done, dead and cancelled.",
 )

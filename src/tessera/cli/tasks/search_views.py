@@ -9,11 +9,9 @@ from typing import Any, Final
 from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Shown, Text
-from tessera.core.safe_text import shortened
+from tessera.cli.tasks.views import ERROR_CHARS, TITLE_CHARS
+from tessera.core.safe_text import shortened, visible
 from tessera.triage.causes import telling_line
-
-TITLE: Final = 50
-ERROR: Final = 70
 
 
 def found(answer: models.FoundTasks) -> Shown:
@@ -21,7 +19,7 @@ def found(answer: models.FoundTasks) -> Shown:
     rows = (
         (
             t.task_id,
-            shortened(t.title, TITLE),
+            shortened(t.title, TITLE_CHARS),
             t.queue,
             t.state,
             t.worker,
@@ -37,7 +35,7 @@ def found(answer: models.FoundTasks) -> Shown:
 def _last_word(task: models.FoundTask) -> str:
     if task.requeued_as:
         return f"requeued as {task.requeued_as}"
-    return shortened(task.progress or (telling_line(task.last_error) if task.last_error else ""), ERROR)
+    return shortened(task.progress or (telling_line(task.last_error) if task.last_error else ""), ERROR_CHARS)
 
 
 def count(answer: models.TaskCount) -> Shown:
@@ -48,7 +46,7 @@ def count(answer: models.TaskCount) -> Shown:
 def failures(answer: models.FailureGroups) -> Shown:
     """A line for each cause."""
     rows = (
-        (g.count, shortened(g.error, ERROR), _names(g.queues), text_layout.moment(g.last_at), g.cause)
+        (g.count, shortened(g.error, ERROR_CHARS), _names(g.queues), text_layout.moment(g.last_at), g.cause)
         for g in answer.failures
     )
     return text_layout.table("tasks, error, queues, latest, cause", rows, none="No dead task needs anybody.")
@@ -94,7 +92,7 @@ def workers(answer: models.Workers) -> Shown:
             w.worker,
             t.task_id,
             t.queue,
-            shortened(t.title, TITLE),
+            shortened(t.title, TITLE_CHARS),
             text_layout.moment(t.claimed_at),
             text_layout.moment(t.heard_at),
             text_layout.moment(t.expires_at),
@@ -121,7 +119,7 @@ def costs(answer: models.Costs) -> Shown:
         ("queue", answer.queues),
         ("worker", answer.workers),
         ("model", answer.models),
-        ("day", answer.days),
+        ("day (UTC)", answer.days),
     ):
         if several:
             parts.append(text_layout.table(f"{name}, USD, jobs, without a price", _rows(several), none=""))
@@ -140,7 +138,7 @@ def _changed(
     lines = [said, *_passed_over(answer.passed_over)]
     if undoable:
         lines.append(f"Undo: tessera tasks undo {answer.change_id}")
-    return Text("\n".join(lines))
+    return Text(visible("\n".join(lines)))
 
 
 def _passed_over(passed_over: dict[str, str]) -> list[str]:

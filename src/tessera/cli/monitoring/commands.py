@@ -29,7 +29,7 @@ def counts(store: Tessera, say: Any, recount: bool) -> None:
     """
     answer = store.counts(recount)
     say(answer)
-    if not click.get_current_context().params["as_json"]:
+    if not options.wants_json():
         _tell_delayed(store)
     if recount and answer.agree is not True:
         raise click.exceptions.Exit(1)
@@ -61,7 +61,7 @@ def health(store: Tessera, say: Any) -> None:
 
 @click.command()
 @options.paged("seq", "N", EVENTS_PAGE_MAX)
-@click.option("--follow", is_flag=True, help="Go on with what happens, until Ctrl-C.")
+@click.option("--follow", "-f", is_flag=True, help="Go on with what happens, until Ctrl-C.")
 @options.prints
 @options.takes_store
 def events(store: Tessera, say: Any, after: int, limit: int, follow: bool) -> None:
@@ -111,3 +111,56 @@ def reap(store: Tessera, say: Any) -> None:
     from tessera import models
 
     say(models.Reaped(store.reap()))
+
+
+@click.command()
+@options.prints
+@options.takes_store
+def workers(store: Tessera, say: Any) -> None:
+    """Show which worker holds which task, and whose lease expired in the last hour.
+
+    \b
+    Example:
+      tessera workers
+    """
+    from tessera import models
+
+    say(models.Workers(workers=store.workers(), whole=True, next=None))
+
+
+@click.command()
+@options.queue_filter
+@click.option("--day", type=options.TIMESTAMP, help="Only this day: today, yesterday, 2026-12-01.")
+@click.option("--since", type=options.TIMESTAMP, help="Only from this time on: 7d, yesterday, 2026-12-01.")
+@click.option("--until", type=options.TIMESTAMP, help="Only before this time. A date means its midnight.")
+@options.prints
+@options.takes_store
+def costs(
+    store: Tessera, say: Any, queue: str | None, day: str | None, since: str | None, until: str | None
+) -> None:
+    """Show the cost of LLM calls by queue, worker, model and day.
+
+    Dates in options are local, and the table of days is in UTC. The same date for --since and --until selects
+    that whole day.
+
+    \b
+    Example:
+      tessera costs --day yesterday
+      tessera costs --since 7d --queue builds
+    """
+    from tessera.core.canonical_json import strict_json
+
+    if day and (since or until):
+        raise click.UsageError("--day cannot be combined with --since or --until")
+    if day := day or (since if since == until else None):
+        since, until = _local_day(day)
+    say(store.door.call("costs", strict_json(options.given(queue=queue, since=since, until=until))))
+
+
+def _local_day(time: str) -> tuple[str, str]:
+    """Return the start and the end of the local day that contains `time`."""
+    from datetime import datetime, timedelta
+
+    day = datetime.fromisoformat(time).astimezone().date()
+    start, end = (options.TIMESTAMP(str(day + timedelta(days))) for days in (0, 1))
+    return str(start), str(end)

@@ -1,0 +1,72 @@
+"""Expand unique prefixes of task ids.
+
+Commands first try an id as it was given and come here only if that fails, so an exact id costs no extra
+request.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from tessera.cli.common.options import TASK_ID
+from tessera.core.errors import NotFound, TesseraError
+from tessera.core.safe_text import shortened, visible
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+
+_CANDIDATES_MAX: Final = 10
+_GENERATED: Final = re.compile("t_[0-9a-f]{32}")
+
+
+def expand_params(store: Tessera, values: dict[str, Any]) -> dict[str, Any]:
+    """Return the current command's parameters that contain an id prefix, with the complete ids."""
+    expanded: dict[str, Any] = {}
+    for param in click.get_current_context().command.params:
+        if param.type is TASK_ID and param.name and (value := values.get(param.name)):
+            full = expand(store, value) if isinstance(value, str) else tuple(expand(store, v) for v in value)
+            if full != value:
+                expanded[param.name] = full
+    return expanded
+
+
+def expand(store: Tessera, prefix: str) -> str:
+    """Return the only id that starts with `prefix`, or `prefix` itself if it is exact or matches nothing.
+
+    Raises `NotFound` with the candidates if there are several, or if the prefix ends inside a number of a
+    custom id: a user who names the missing task `job-1` does not mean `job-10`.
+    """
+    if not is_unknown(store, prefix):
+        return prefix
+    filters: dict[str, Any] = {"id_prefix": prefix}
+    try:
+        page = store.find_tasks(limit=_CANDIDATES_MAX, **filters)
+    except TesseraError:  # an older service cannot search by prefix
+        return prefix
+    if not page.tasks:
+        return prefix
+    first = page.tasks[0].task_id
+    splits_number = first[len(prefix) - 1 : len(prefix) + 1].isdigit() and not _GENERATED.fullmatch(first)
+    if len(page.tasks) == 1 and not splits_number:
+        click.echo(f"Using task {first}.", err=True)
+        return first
+    lines = [f"  {task.task_id}  {task.state}  {visible(shortened(task.title, 40))}" for task in page.tasks]
+    more = ["  and more"] if page.next else []
+    raise NotFound("\n".join([f"no task has the id {prefix!r}; these start with it:", *lines, *more]))
+
+
+def is_unknown(store: Tessera, task_id: str) -> bool:
+    """Return True if no task has this exact id, not even one that retention has removed."""
+    return _is_not_found(store.task, task_id) and _is_not_found(store.removed_task, task_id)
+
+
+def _is_not_found(fetch: Callable[[str], object], task_id: str) -> bool:
+    try:
+        fetch(task_id)
+    except TesseraError as error:
+        return isinstance(error, NotFound)
+    return False

@@ -1,0 +1,301 @@
+"""The data behind `tessera top` and `tessera status`: problems, running tasks and queues."""
+
+from __future__ import annotations
+
+import platform
+from collections import Counter
+from collections.abc import Callable, Container, Iterator, Sequence
+from itertools import islice
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from msgspec import Struct, structs
+
+from tessera.cli.common.text_layout import STYLES, Group, Shown, Table, Text, duration
+from tessera.cli.handover.views import answer_command
+from tessera.core.limits import PAGE_MAX, SECOND_US
+from tessera.core.safe_text import shortened, visible
+from tessera.core.timestamps import instant_us, rfc3339
+from tessera.swarm import agent_limits, supervisor
+from tessera.swarm.live import listing
+from tessera.swarm.repository import FOLDER
+
+if TYPE_CHECKING:
+    from tessera import models
+    from tessera.library import Tessera
+
+ROWS_MAX: Final = 50  # per section
+STATUS_ROWS_MAX: Final = 10  # per section of `tessera status`
+COST_SECONDS: Final = 24 * 3_600
+_TEXT_CHARS: Final = 200
+
+
+class Problem(Struct, frozen=True):
+    """Something that needs the user's attention, with the command that deals with it."""
+
+    type: str  # question, dead, stalled, paused, session or killed
+    summary: str
+    command: str
+    queue: str | None = None
+    task_id: str | None = None
+    count: int = 1
+
+
+class Status(Struct, frozen=True):
+    """The output of `tessera status --json`. The `dead` counts exclude requeued and dismissed tasks."""
+
+    as_of: str
+    attention: list[Problem]
+    workers: list[models.WorkerView]
+    queues: dict[str, models.QueueCounts]
+    cost_usd_24h: float
+
+
+class Row(Struct, frozen=True):
+    """A table row, and the objects that a key press on it acts on."""
+
+    id: str  # stays the same across refreshes
+    cells: tuple[str, ...]
+    queue: str = ""
+    task_id: str = ""
+    question_id: str = ""
+    dead: bool = False
+    cause: str = ""  # set if the row stands for several dead tasks
+    session: str = ""  # the name of a live session
+    problem: Problem | None = None
+
+
+class Section(Struct, frozen=True):
+    """A titled table."""
+
+    title: str
+    columns: tuple[str, ...]
+    rows: Sequence[Row]
+    empty: str  # shown if there are no rows
+
+    def table(self, limit: int | None = None) -> Shown:
+        """Return the section as a plain table that includes task ids."""
+        rows = [(*row.cells, row.task_id) for row in self.rows[:limit]]
+        columns = (*self.columns, "task" if any(row.task_id for row in self.rows) else "")
+        return Group(Text(), Text(self.title, "bold"), Table(columns, rows) if rows else Text(self.empty))
+
+
+class Dashboard(Struct, frozen=True):
+    """A snapshot of a store, laid out for display."""
+
+    time: str
+    headline: str
+    sections: tuple[Section, ...]
+    paused: frozenset[str]
+    status: Status
+
+    @property
+    def rows(self) -> list[Row]:
+        """All rows, from top to bottom."""
+        return [row for section in self.sections for row in section.rows]
+
+    def plain(self) -> Shown:
+        """Return the dashboard as plain tables, for a pipe."""
+        return Group(Text(self.headline), *(section.table() for section in self.sections))
+
+
+def read_dashboard(store: Tessera, root: Path | None = None) -> Dashboard:
+    """Read the state of a store, and the live sessions of the repository at `root`."""
+    counts, queues = store.counts(), store.queues()
+    now_us = instant_us(counts.as_of)
+    costs = store.costs(since=rfc3339(now_us - COST_SECONDS * SECOND_US))
+    questions = store.questions(open=True, limit=ROWS_MAX)
+    failures, workers = store.failures(), store.workers()
+    stalled = {name: health for name, health in store.health().queues.items() if health.stalled}
+    paused = frozenset(queue.name for queue in queues if queue.paused)
+    unresolved = sum((Counter(group.queues) for group in failures), Counter[str]())
+    totals = {name: structs.replace(each, dead=unresolved[name]) for name, each in counts.queues.items()}
+    busy = {worker.worker for worker in workers if worker.tasks}
+    idle = [entry for entry in listing.entries(root) if entry.worker not in busy] if root else []
+
+    problems = [
+        *_killed(root),
+        *_questions(questions, now_us),
+        *_sessions(idle, waiting=True),
+        *islice(_failures(store, failures, now_us), ROWS_MAX),
+        *islice(_stalled(stalled), ROWS_MAX),
+    ]
+    running = [*islice(_running(store, workers, now_us), ROWS_MAX), *_sessions(idle, waiting=False)]
+    if agent_limits.QUEUE in totals:
+        running += _paused_accounts(store, now_us)
+    attention = [row.problem for row in problems if row.problem] + [
+        Problem("paused", f"queue {name} is paused", f"tessera unpause {name}", name)
+        for name in sorted(paused)
+    ]
+    if root is not None:
+        suffix = f"@{platform.node()}:{root}"  # of the names of this repository's workers
+        problems, running = ([_without_suffix(row, suffix) for row in rows] for rows in (problems, running))
+    time = f"{counts.as_of[11:19]} UTC"
+    return Dashboard(
+        time=time,
+        headline=f"{sum(each.leased for each in totals.values())} running, "
+        f"{sum(each.ready for each in totals.values())} ready, {unresolved.total()} failed, "
+        f"{len(questions.questions)}{'+' if questions.next else ''} to answer, "
+        f"{costs.total_usd:.2f} USD in 24 h, {time}",
+        sections=(
+            Section("Needs attention", ("", "what", "age", "worker", "queue"), problems, "Nothing."),
+            Section(
+                "Running",
+                ("worker", "what", "time", "progress", "USD", "queue"),
+                running,
+                "No tasks are running.",
+            ),
+            Section(
+                "Queues",
+                ("queue", "", "leased", "ready", "waiting", "dead", "done", "USD in 24 h"),
+                _queues(totals, costs, paused, stalled)[:ROWS_MAX],
+                "No queues yet. Create one: tessera queues define NAME",
+            ),
+        ),
+        paused=paused,
+        status=Status(counts.as_of, attention, workers, totals, costs.total_usd),
+    )
+
+
+def _without_suffix(row: Row, suffix: str) -> Row:
+    return structs.replace(row, cells=tuple(cell.removesuffix(suffix) for cell in row.cells))
+
+
+def _killed(root: Path | None) -> Iterator[Row]:
+    if root is not None and supervisor.was_killed(root / FOLDER / supervisor.LOCK):
+        problem = Problem("killed", "`tessera up` was killed: run it again", "tessera up")
+        yield Row("killed", ("dead", problem.summary, "", "", ""), problem=problem)
+
+
+def _questions(page: models.Questions, now_us: int) -> Iterator[Row]:
+    for asked in page.questions:
+        text, queue, task_id = _short(asked.question), asked.queue, asked.task_id
+        cells = ("asks", text, _age(asked.asked_at, now_us), asked.asked_by or "", queue)
+        problem = Problem("question", text, answer_command(asked), queue, task_id)
+        yield Row(asked.question_id, cells, queue, task_id, question_id=asked.question_id, problem=problem)
+
+
+def _failures(store: Tessera, groups: Sequence[models.FailureGroup], now_us: int) -> Iterator[Row]:
+    """Yield one row per cause. A cause with a single, recent task also shows that task's title and worker."""
+    recent = store.find_tasks(state="dead", unresolved=True, limit=ROWS_MAX).tasks if groups else []
+    tasks = {task.task_id: task for task in recent}
+    for group in groups:
+        task_id, cause = group.last_task_id, group.cause if group.count > 1 else ""
+        task = None if cause else tasks.get(task_id)
+        subject = f"{group.count} tasks" if cause else (task.title or task.kind) if task else task_id
+        text = _short(f"{subject}: {group.error}")
+        queue = next(iter(group.queues)) if len(group.queues) == 1 else ""
+        cells = (
+            "dead",
+            text,
+            _age(group.last_at, now_us),
+            (task and task.worker) or "",
+            ", ".join(group.queues),
+        )
+        command = f"tessera retry --cause {cause}" if cause else f"tessera retry {task_id}"
+        problem = Problem("dead", text, command, queue or None, task_id, group.count)
+        yield Row(cause or task_id, cells, queue, task_id, dead=True, cause=cause, problem=problem)
+
+
+def _stalled(queues: dict[str, models.QueueHealth]) -> Iterator[Row]:
+    for name, health in queues.items():
+        text, age = (
+            f"{health.ready} ready, but no worker is claiming",
+            duration(health.oldest_ready_age_seconds or 0),
+        )
+        problem = Problem(
+            "stalled", f"{text} (for {age})", f"tessera work {name} --worker NAME -- COMMAND", name
+        )
+        yield Row(f"stalled {name}", ("stalled", text, age, "", name), name, problem=problem)
+
+
+def _sessions(idle: Sequence[listing.Entry], *, waiting: bool) -> Iterator[Row]:
+    """Yield the idle live sessions that are waiting for the user, or those that are not."""
+    for entry in idle:
+        name = entry.name
+        if waiting and entry.waits_for:
+            problem = Problem("session", f"{name}: {entry.waits_for}", f"tessera open {name}")
+            yield Row(entry.worker, ("asks", entry.waits_for, "", name, ""), session=name, problem=problem)
+        elif not waiting and not entry.waits_for:
+            yield Row(entry.worker, (name, "a live session without a task", "", "", "", ""), session=name)
+
+
+def _paused_accounts(store: Tessera, now_us: int) -> Iterator[Row]:
+    for account, until_us in agent_limits.account_pauses(store).items():
+        if until_us > now_us:
+            text = f"at its account's limit until {rfc3339(until_us)[:16].replace('T', ' ')} UTC"
+            yield Row(f"account {account}", (account, text, "", "", "", ""))
+
+
+def _running(store: Tessera, workers: Sequence[models.WorkerView], now_us: int) -> Iterator[Row]:
+    """Yield the leased tasks with their costs so far, and the workers that stopped responding."""
+    for worker in workers:
+        name = worker.worker
+        for task in worker.tasks:
+            percent = "" if task.fraction is None else f"{task.fraction:.0%} "
+            cost = sum(job.cost_usd or 0 for job in store.jobs(task.task_id, limit=PAGE_MAX).jobs)
+            cells = (
+                name,
+                _short(task.title or task.kind),
+                _age(task.claimed_at, now_us),
+                _short(percent + (task.progress or "")),
+                _dollars(cost),
+                task.queue,
+            )
+            yield Row(f"{task.task_id} {name}", cells, task.queue, task.task_id)
+        if worker.lapsed_at and not worker.tasks:
+            yield Row(
+                f"silent {name}", (name, "stopped responding", _age(worker.lapsed_at, now_us), "", "", "")
+            )
+
+
+def _queues(
+    totals: dict[str, models.QueueCounts],
+    costs: models.Costs,
+    paused: frozenset[str],
+    stalled: Container[str],
+) -> list[Row]:
+    """Return a row per queue: the busiest first, and the internal queue for agent limits last."""
+    cost = {each.name: each.cost_usd for each in costs.queues}
+    backlog = {name: counts.leased + counts.ready + counts.waiting for name, counts in totals.items()}
+    rows = []
+    for name in sorted(totals, key=lambda name: (name == agent_limits.QUEUE, -backlog[name], name)):
+        counts = totals[name]
+        numbers = map(str, (counts.leased, counts.ready, counts.waiting, counts.dead, counts.done))
+        state = "paused" if name in paused else "stalled" if name in stalled else ""
+        rows.append(Row(f"queue {name}", (name, state, *numbers, _dollars(cost.get(name))), name))
+    return rows
+
+
+def _age(since: str, now_us: int) -> str:
+    return duration(max(now_us - instant_us(since), 0) // SECOND_US)
+
+
+def _short(text: str) -> str:
+    return shortened(text, _TEXT_CHARS)
+
+
+def _dollars(amount: float | None) -> str:
+    return f"{amount:.2f}" if amount else ""
+
+
+def _status(dashboard: Dashboard) -> Shown:
+    """Lay out `tessera status`. Each type of problem is limited separately, so that none hides another."""
+    parts: list[Shown] = [Text(dashboard.headline), Text(), Text("Needs attention", "bold")]
+    seen = Counter[str]()
+    for problem in dashboard.status.attention:
+        seen[problem.type] += 1
+        if seen[problem.type] <= STATUS_ROWS_MAX:
+            where = f" [{problem.queue}]" if problem.queue and problem.type != "paused" else ""
+            label = (f"{problem.type:10}", STYLES.get(problem.type, "yellow"))
+            parts.append(Text.assemble(label, (visible(f"{problem.summary}{where}"), "")))
+            parts.append(Text(visible(f"{'':10}$ {problem.command}"), "dim"))
+    if not seen:
+        parts.append(Text("Nothing."))
+    parts += [section.table(STATUS_ROWS_MAX) for section in dashboard.sections[1:]]
+    if max(0, *seen.values(), *(len(section.rows) for section in dashboard.sections[1:])) > STATUS_ROWS_MAX:
+        parts += [Text(), Text(f"Only the first {STATUS_ROWS_MAX} of each are shown. See more: tessera top")]
+    return Group(*parts)
+
+
+VIEWS: Final[dict[type, Callable[[Any], Shown]]] = {Dashboard: _status}

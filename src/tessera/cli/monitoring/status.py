@@ -1,0 +1,34 @@
+"""`tessera status`: what needs attention and what is running."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from tessera.cli.common import options
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+
+
+@click.command()
+@options.prints
+@options.takes_store
+def status(store: Tessera, say: Any) -> None:
+    """Show what needs attention and what is running.
+
+    Lists open questions, failures, and stalled or paused queues, each with the command that deals with it.
+    Use `tessera top` for a live view.
+
+    \b
+    Example:
+      tessera status
+      tessera status --json | jq -r '.attention[].command'
+    """
+    from tessera.cli.monitoring.dashboard import read_dashboard
+    from tessera.swarm.open_session import root_of
+
+    dashboard = read_dashboard(store, root_of(Path.cwd()))
+    say(dashboard, wire=dashboard.status)

@@ -1,0 +1,103 @@
+"""Views of counts, health and events."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+import msgspec
+
+from tessera import models
+from tessera.cli.common import text_layout
+from tessera.cli.common.text_layout import Group, Shown, Text
+from tessera.core.safe_text import visible
+
+STATES: Final = ", ".join(models.QueueCounts.__struct_fields__)
+
+
+def _reaped(answer: models.Reaped) -> Shown:
+    return Text(f"{answer.reaped} settled.")
+
+
+def _counts(answer: models.Counts) -> Shown:
+    recount = answer.recount if isinstance(answer.recount, dict) else {}
+    rows: list[tuple[object, ...]] = []
+    for name in sorted({*answer.queues, *recount}):
+        kept = answer.queues.get(name, models.QueueCounts())
+        rows.append((name, *msgspec.structs.astuple(kept)))
+        if name in recount and recount[name] != kept:
+            rows.append((f"{name} (recounted)", *msgspec.structs.astuple(recount[name])))
+    table = text_layout.table(f"queue, {STATES}", rows, none="No queues yet.")
+    if not isinstance(answer.agree, bool):
+        return table
+    return Group(table, _verdict(answer.agree, "The recount agrees.", "The recount DISAGREES."))
+
+
+def _health(answer: models.Health) -> Shown:
+    rows = (
+        (
+            name,
+            queue.ready,
+            queue.leased,
+            queue.waiting,
+            queue.done,
+            queue.dead,
+            queue.cancelled,
+            None if (age := queue.oldest_ready_age_seconds) is None else text_layout.duration(age),
+            queue.expired_leases,
+        )
+        for name, queue in sorted(answer.queues.items())
+    )
+    verdict = _verdict(answer.db_ok, "The store answers.", "The database is NOT well.")
+    reaped = text_layout.moment(answer.reaper_last_run) if answer.reaper_last_run else "never"
+    facts = Text(f"version {answer.version}, {text_layout.moment(answer.time)}, last reaped {reaped}")
+    table = text_layout.table(f"queue, {STATES}, oldest ready, expired leases", rows, none="No queues yet.")
+    return Group(verdict, facts, table)
+
+
+def _events(answer: models.Events) -> Shown:
+    rows = (
+        (
+            e.seq,
+            text_layout.moment(e.at),
+            e.type,
+            e.queue,
+            e.task_id,
+            e.worker,
+            e.fencing_token,
+            e.key_id,
+            text_layout.short_or_none(e.data),
+        )
+        for e in answer.events
+    )
+    columns = "seq, at, type, queue, task, worker, token, key, data"
+    return text_layout.table(columns, rows, none="Nothing has happened since.")
+
+
+def _event(answer: models.Event) -> Shown:
+    token = "" if answer.fencing_token is None else f"token {answer.fencing_token}"
+    words = (
+        answer.seq,
+        text_layout.moment(answer.at),
+        answer.type,
+        answer.queue,
+        answer.task_id,
+        answer.worker,
+        token,
+        answer.key_id,
+        text_layout.short_or_none(answer.data),
+    )
+    return Text("  ".join(visible(str(word)) for word in words if word))
+
+
+def _verdict(good: bool, yes: str, no: str) -> Text:
+    return Text(yes, "green") if good else Text(no, "bold red")
+
+
+VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {
+    models.Reaped: _reaped,
+    models.Counts: _counts,
+    models.Health: _health,
+    models.Events: _events,
+    models.Event: _event,
+}

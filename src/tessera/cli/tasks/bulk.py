@@ -1,0 +1,297 @@
+"""Commands that requeue, cancel, dismiss or edit many tasks, and `tasks undo`."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from tessera.cli.common import options
+from tessera.cli.common.task_ids import expand, is_unknown
+from tessera.cli.tasks.search import filter_options
+from tessera.core.errors import NotFound
+from tessera.core.limits import PAGE_MAX, TASKS_PER_CHANGE_MAX
+from tessera.core.safe_text import visible
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+
+SAMPLE: Final = 5  # tasks shown before a bulk change
+UNFINISHED: Final = ("waiting", "ready", "leased")  # waiting tasks first, or they would start meanwhile
+
+_selection = options.combined(
+    click.argument("task_ids", metavar="[TASK]...", nargs=-1, type=options.TASK_ID),
+    filter_options,
+    click.option("--dry-run", is_flag=True, help="Show what would change without changing it."),
+    click.option("--yes", "-y", is_flag=True, help="Skip the confirmation prompt."),
+)
+requeue_options = options.combined(
+    click.option(
+        "--downstream", is_flag=True, help="Also requeue parents and dependents that died without the result."
+    ),
+    click.option(
+        "--from-scratch", is_flag=True, help="Do not inherit children, resume inputs or the checkpoint."
+    ),
+)
+
+
+@click.command("requeue")
+@_selection
+@requeue_options
+@options.prints
+@options.takes_store
+def requeue_many(store: Tessera, say: Any, downstream: bool, from_scratch: bool, **selection: Any) -> None:
+    """Run failed tasks again.
+
+    Name tasks or one queue, or use the filters. With none of these, it requeues every dead task that has not
+    been requeued or dismissed. `--state cancelled` selects cancelled tasks instead. Each task gets a
+    successor with a new id. In a terminal, it asks for confirmation unless you name tasks.
+
+    \b
+    Example:
+      tessera retry t_0198c2 t_0198c3
+      tessera retry builds
+      tessera tasks requeue --error timeout --dry-run
+    """
+    if selection["state"] not in (None, "dead", "cancelled"):
+        raise click.UsageError("only dead and cancelled tasks can be requeued")
+
+    def requeue(task_ids: Sequence[str], change_id: str | None) -> Any:
+        return store.requeue_tasks(
+            task_ids,
+            change_id=change_id,
+            downstream=downstream,
+            from_scratch=from_scratch,
+            progress=partial(_report_progress, len(task_ids)),
+        )
+
+    _change(store, say, "requeue", requeue, ("dead",), **selection)
+
+
+@click.command("cancel")
+@_selection
+@click.option("--reason", required=True, metavar="TEXT", help="The reason to record on each task.")
+@options.prints
+@options.takes_store
+def cancel_many(store: Tessera, say: Any, reason: str, **selection: Any) -> None:
+    """Cancel tasks by id or by filter.
+
+    Their unfinished descendants are cancelled too. Without --state, the filters match every unfinished task.
+    In a terminal, it asks for confirmation unless you name tasks.
+
+    \b
+    Example:
+      tessera tasks cancel --queue builds --state ready --reason "the branch is gone"
+    """
+    _change(store, say, "cancel", partial(store.cancel_tasks, reason=reason), UNFINISHED, **selection)
+
+
+@click.command()
+@_selection
+@options.prints
+@options.takes_store
+def dismiss(store: Tessera, say: Any, **selection: Any) -> None:
+    """Mark dead tasks as needing no attention.
+
+    They stay dead, but `tessera failures` no longer lists them. In a terminal, it asks for confirmation
+    unless you name tasks.
+
+    \b
+    Example:
+      tessera tasks dismiss --error "no such branch"
+    """
+    if selection["state"] not in (None, "dead"):
+        raise click.UsageError("only dead tasks can be dismissed")
+    _change(store, say, "dismiss", store.dismiss_tasks, ("dead",), **selection)
+
+
+@click.command()
+@_selection
+@click.option("--brief", type=options.DOCUMENT, metavar="JSON", help="The new brief: JSON, @FILE or -.")
+@click.option("--title", help="The new title.")
+@click.option("--priority", type=int, help="The new priority, -1000 to 1000. Higher runs first.")
+@click.option("--to-queue", metavar="NAME", help="Move the tasks to this queue.")
+@click.option(
+    "--delay",
+    "delay_seconds",
+    type=options.SECONDS,
+    metavar="SECONDS",
+    help="Start no earlier than this long from now; 0 removes the delay.",
+)
+@click.option(
+    "--cancel-after",
+    "cancel_after_seconds",
+    type=options.SECONDS,
+    metavar="SECONDS",
+    help="Cancel automatically this long from now; 0 means never.",
+)
+@options.prints
+@options.takes_store
+def edit(store: Tessera, say: Any, to_queue: str | None, **selection: Any) -> None:
+    """Edit queued tasks by id or by filter.
+
+    Without --state, the filters match ready and waiting tasks. In a terminal, it asks for confirmation unless
+    you name tasks.
+
+    \b
+    Example:
+      tessera tasks edit --queue builds --kind docs --priority -5
+      tessera tasks edit t_0198c2 --delay 0 --brief '{"target": "docs"}'
+    """
+    fields = ("brief", "title", "priority", "delay_seconds", "cancel_after_seconds")
+    edits = options.given(queue=to_queue, **{name: selection.pop(name) for name in fields})
+    if not edits:
+        raise click.UsageError(
+            "specify what to change: --priority, --to-queue, --delay, --cancel-after, --title or --brief"
+        )
+    _change(store, say, "edit", partial(store.edit_tasks, **edits), ("waiting", "ready"), **selection)
+
+
+@click.command()
+@click.argument("change_id", metavar="CHANGE")
+@options.prints
+@options.takes_store
+def undo(store: Tessera, say: Any, change_id: str) -> None:
+    """Undo a `tasks requeue`, `cancel`, `dismiss` or `edit`.
+
+    Undoing a requeue cancels the new tasks, unless a worker has claimed them. Cancelled tasks are requeued
+    under new ids, dismissed tasks count as failures again, and edited tasks get their previous values back.
+
+    \b
+    Example:
+      tessera tasks undo c_006490a1f3b2c4d0a1b2c3d4
+    """
+    _report(say, store.undo_change(change_id))
+
+
+def _change(
+    store: Tessera,
+    say: Any,
+    action: str,
+    apply: Callable[..., Any],
+    default_states: Sequence[str],
+    *,
+    task_ids: tuple[str, ...],
+    state: str | None,
+    dry_run: bool,
+    yes: bool,
+    **filters: Any,
+) -> None:
+    """Apply an action to the named tasks, or to those that match the filters, and print the result."""
+    filters = options.given(**filters)
+    result = _apply(action, apply, task_ids) if task_ids and not (filters or dry_run) else None
+    may_be_queue = action == "requeue" and len(task_ids) == 1 and (result is None or result.passed_over)
+    if may_be_queue and "queue" not in filters and _is_queue(store, task_ids[0]):
+        filters, task_ids = {**filters, "queue": task_ids[0]}, ()
+    if not task_ids:
+        if action in ("requeue", "dismiss"):
+            filters["unresolved"] = True
+        searches = [{**filters, "state": each} for each in ((state,) if state else default_states)]
+        matches = _confirmed_matches(store, searches, action, dry_run=dry_run, yes=yes)
+        if not dry_run:
+            _report(say, _apply(action, apply, matches))
+    elif filters:
+        raise click.UsageError("specify task ids or filters, not both")
+    elif result is None:
+        _announce(len(task_ids), action)
+    else:
+        _report(say, _apply(action, apply, _take_prefixes(store, result.passed_over), result))
+
+
+def _apply(action: str, apply: Callable[..., Any], task_ids: Sequence[str], result: Any = None) -> Any:
+    """Apply an action in batches under one change id, adding to an earlier `result` if there is one."""
+    size = max(len(task_ids), 1) if action == "requeue" else PAGE_MAX  # a requeue orders its own batches
+    for start in range(0, len(task_ids), size):
+        part = apply(task_ids[start : start + size], change_id=result and result.change_id)
+        result = part if result is None else _merged(result, part)
+        if action != "requeue":
+            _report_progress(len(task_ids), start + size)
+    return result or apply([], change_id=None)
+
+
+def _merged(first: Any, second: Any) -> Any:
+    """Combine two results of the same change by adding up their counts, lists and dictionaries."""
+    from msgspec import structs
+
+    fields = structs.asdict(first)
+    for name, value in structs.asdict(second).items():
+        if value and name != "change_id":
+            before = fields[name] or type(value)()
+            fields[name] = before | value if isinstance(value, dict) else before + value
+    return type(first)(**fields)
+
+
+def _take_prefixes(store: Tessera, skipped: dict[str, str]) -> list[str]:
+    """Remove unique id prefixes from `skipped` and return the full ids. Ambiguous ones get a new reason."""
+    task_ids = []
+    for prefix in list(skipped):
+        try:
+            if (task_id := expand(store, prefix)) != prefix:
+                task_ids.append(task_id)
+                del skipped[prefix]
+        except NotFound as error:
+            skipped[prefix] = error.detail
+    return task_ids
+
+
+def _is_queue(store: Tessera, name: str) -> bool:
+    return is_unknown(store, name) and any(queue.name == name for queue in store.queues())
+
+
+def _confirmed_matches(
+    store: Tessera, searches: list[dict[str, Any]], action: str, *, dry_run: bool, yes: bool
+) -> list[str]:
+    """Preview the matching tasks, ask for confirmation in a terminal, and return their ids."""
+    from tessera.triage.full_pages import full_page
+
+    now = store.counts().as_of  # the user does not confirm tasks that change after this
+    searches = [{"until": now, **search} for search in searches]
+    count = sum(store.count_tasks(**search) for search in searches)
+    _announce(count, action)
+    sample = [task for each in searches for task in full_page(store.find_tasks, SAMPLE, **each).tasks][
+        :SAMPLE
+    ]
+    for task in sample:
+        click.echo(f"  {task.task_id}  {task.queue}  {visible(task.title or task.kind)}", err=True)
+    if count > len(sample):
+        click.echo(f"  and {count - len(sample)} more", err=True)
+    if dry_run or not count:
+        return []
+    if not yes and sys.stdin.isatty():
+        click.confirm(f"{action.capitalize()} {count}?", abort=True, err=True)
+    # Collect all ids first: ending one task may start others, which the filters would then miss.
+    task_ids = [task_id for search in searches for task_id in _matching_ids(store, search)]
+    if action == "requeue":
+        task_ids.reverse()  # oldest first, so that successors keep their order in the queue
+    return task_ids
+
+
+def _matching_ids(store: Tessera, search: dict[str, Any]) -> Iterator[str]:
+    after = None
+    while True:
+        page = store.find_tasks(limit=PAGE_MAX, after=after, **search)
+        yield from (task.task_id for task in page.tasks)
+        if (after := page.next) is None:
+            return
+
+
+def _announce(count: int, action: str) -> None:
+    click.echo(f"{count} task{'' if count == 1 else 's'} to {action}", err=True)
+
+
+def _report_progress(total: int, handled: int) -> None:
+    if total > TASKS_PER_CHANGE_MAX:
+        click.echo(f"{min(handled, total)} of {total}", err=True)
+
+
+def _report(say: Any, result: Any) -> None:
+    """Print a result, and its first warnings on standard error."""
+    say(result)
+    warnings = list((getattr(result, "warnings", None) or {}).values())
+    for warning in warnings[:SAMPLE]:
+        click.echo(warning, err=True)
+    if len(warnings) > SAMPLE:
+        click.echo(f"There are {len(warnings) - SAMPLE} more warnings; --json lists them.", err=True)

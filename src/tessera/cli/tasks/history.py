@@ -1,0 +1,176 @@
+"""Assemble a task's history from its results, notes, questions and events."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
+
+from msgspec import Struct
+
+from tessera import models
+from tessera.cli.common import text_layout
+from tessera.cli.common.text_layout import Group, Shown, Text
+from tessera.cli.handover.views import progress_text
+from tessera.core.canonical_json import json_text
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+from tessera.core.limits import EVENTS_PAGE_MAX, PAGE_MAX
+from tessera.core.safe_text import shortened, visible
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+
+REQUEUES_MAX: Final = 20  # earlier tasks that are followed back
+EVENT_PAGES_MAX: Final = 20  # per read; the event log has no index by task
+_OUTPUT_CHARS: Final = 500
+# The events to show, by their label. Results, notes and questions are read directly, as events lack their
+# text.
+_EVENTS: Final = {
+    "claimed": "started", "retry_scheduled": "will retry", "lease_lapsed": "lease expired",
+    "released": "released", "split": "split", "parent_ready": "children ended",
+    "dependencies_met": "dependencies ended", "parked": "parked", "resumed": "resumed",
+    "park_expired": "park expired", "edited": "edited",
+}  # fmt: skip
+
+
+class Entry(Struct, frozen=True):
+    """One thing that happened to a task."""
+
+    at: str
+    task_id: str
+    type: str
+    worker: str | None = None
+    text: str | None = None
+
+
+class TaskHistory(Struct, frozen=True):
+    """A task's entries, oldest first. After a requeue, `task_id` and `state` are those of the latest task."""
+
+    task_id: str
+    title: str
+    queue: str
+    state: str
+    entries: list[Entry]
+    incomplete: str | None  # why entries are missing, if that is known
+
+
+class HistoryReader:
+    """Reads a task's history incrementally."""
+
+    def __init__(self, store: Tessera, task_id: str) -> None:
+        self._store, self._task_id = store, task_id
+        self._cursor: int | None = None
+        self._seen: set[Entry] = set()
+        self._incomplete: str | None = None
+
+    def read(self) -> TaskHistory:
+        """Return the history with the entries that earlier calls have not returned."""
+        tasks = self._lineage()
+        latest = tasks[-1]
+        handover = self._store.handover(latest.task_id)
+        entries = [entry for task in tasks for entry in self._entries(task)] + list(self._events(tasks))
+        if progress := handover.progress:
+            entries.append(Entry(progress.told_at, latest.task_id, "progress", None, progress_text(progress)))
+        entries = [entry for entry in entries if entry not in self._seen]
+        entries.sort(key=lambda entry: entry.at)
+        self._seen.update(entries)
+        return TaskHistory(
+            latest.task_id, handover.title, latest.queue, latest.state, entries, self._incomplete
+        )
+
+    def _lineage(self) -> list[models.TaskView]:
+        """Return the task with its predecessors and successors, oldest first."""
+        tasks = [self._store.task(self._task_id)]
+        with suppress(NotFound, Forbidden):  # removed by retention, or in a queue that the key cannot read
+            self._add_predecessors(tasks)
+        if tasks[-1].state in ("dead", "cancelled"):
+            later: list[models.TaskView] = []
+            with suppress(NotFound, Forbidden):
+                later.append(self._store.task(self._task_id, follow=True))
+                self._add_predecessors(later)
+            tasks += later
+        return sorted({task.task_id: task for task in tasks}.values(), key=lambda task: task.created_at)
+
+    def _add_predecessors(self, tasks: list[models.TaskView]) -> None:
+        while earlier := tasks[0].requeued_from:
+            if len(tasks) > REQUEUES_MAX:
+                self._incomplete = f"only {REQUEUES_MAX} requeues are followed back"
+                return
+            tasks.insert(0, self._store.task(earlier))
+
+    def _entries(self, task: models.TaskView) -> Iterator[Entry]:
+        store, task_id = self._store, task.task_id
+        if task.requeued_from:
+            yield Entry(task.created_at, task_id, "requeued", None, f"as {task_id}")
+        else:
+            yield Entry(task.created_at, task_id, "enqueued", None, f"as {task_id}")
+        results = store.results(task_id)
+        for result in results:
+            text = json_text(result.output) if result.ok else result.error
+            yield Entry(result.submitted_at, task_id, "done" if result.ok else "failed", result.worker, text)
+        notes = store.notes(task_id=task_id, limit=PAGE_MAX)
+        questions = store.questions(task_id=task_id, limit=PAGE_MAX)
+        if notes.next or questions.next:
+            self._incomplete = "`tessera notes list` and `tessera questions list` have more"
+        for note in notes.notes:
+            yield Entry(note.created_at, task_id, "note", note.worker, note.text)
+        for asked in questions.questions:
+            yield Entry(asked.asked_at, task_id, "question", asked.asked_by, asked.question)
+            if asked.answered_at:
+                yield Entry(asked.answered_at, task_id, "answer", asked.answered_by, json_text(asked.answer))
+        if task.state == "cancelled":
+            yield Entry(task.updated_at, task_id, "cancelled", None, task.cancel_reason)
+        elif task.state == "dead":
+            is_shown = results and results[-1].error == task.last_error
+            yield Entry(task.updated_at, task_id, "dead", None, None if is_shown else task.last_error)
+
+    def _events(self, tasks: list[models.TaskView]) -> Iterator[Entry]:
+        """Scan the event log from the cursor to the last change of these tasks."""
+        task_ids, until = {task.task_id for task in tasks}, max(task.updated_at for task in tasks)
+        try:
+            if self._cursor is None:
+                self._cursor = self._cursor_before(tasks[0].created_at)
+            for _ in range(EVENT_PAGES_MAX):
+                events = self._store.events(self._cursor, EVENTS_PAGE_MAX)
+                for event in events:
+                    if event.at > until:
+                        return
+                    self._cursor = event.seq
+                    if event.task_id and event.task_id in task_ids and event.type in _EVENTS:
+                        yield Entry(event.at, event.task_id, _EVENTS[event.type], event.worker)
+                if len(events) < EVENTS_PAGE_MAX:
+                    return
+            self._incomplete = f"only {EVENT_PAGES_MAX * EVENTS_PAGE_MAX:,} events were searched for claims"
+        except ScopeDenied:
+            self._incomplete = "claims and expired leases are shown only to API keys with the admin scope"
+
+    def _cursor_before(self, time: str) -> int:
+        """Return a cursor that is at most one page before the first event at `time`."""
+
+        def is_earlier(cursor: int) -> bool:
+            return any(event.at < time for event in self._store.events(cursor, 1))
+
+        cursor, step = 0, EVENTS_PAGE_MAX
+        while is_earlier(cursor + step):
+            cursor, step = cursor + step, step * 2
+        while (step := step // 2) >= EVENTS_PAGE_MAX:
+            cursor += step * is_earlier(cursor + step)
+        return cursor
+
+
+def _history(history: TaskHistory) -> Shown:
+    title = visible(f"{history.title or history.task_id} ({history.state}, queue {history.queue})")
+    return Group(Text(title, "bold"), *map(_entry, history.entries))
+
+
+def _entry(entry: Entry) -> Shown:
+    text = entry.text or ""
+    if entry.type == "done":
+        text = shortened(text, _OUTPUT_CHARS)
+    detail = visible(": ".join(filter(None, (entry.worker, text.rstrip())))).replace("\n", "\n    ")
+    style = text_layout.STYLES.get("dead" if entry.type == "failed" else entry.type, "")
+    label = f"{entry.type:13}  " if detail else entry.type
+    return Text.assemble((f"{text_layout.moment(entry.at)}  ", "dim"), (label, style), (detail, ""))
+
+
+VIEWS: Final[dict[type, Callable[[Any], Shown]]] = {TaskHistory: _history, Entry: _entry}

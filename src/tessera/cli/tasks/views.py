@@ -1,0 +1,206 @@
+"""Views of tasks, leases and results."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Final
+
+from tessera import models
+from tessera.cli.common import text_layout
+from tessera.cli.common.text_layout import Group, Shown, Text
+from tessera.core.names import LITE
+from tessera.core.safe_text import shortened, visible
+
+TITLE_CHARS: Final = 50
+ERROR_CHARS: Final = 70
+IDS_SHOWN: Final = 10  # of a task's children or dependencies
+BRIEF_LINES: Final = 40
+
+
+class TitledTasks(models.Tasks, frozen=True):
+    """A page of tasks with their titles by id."""
+
+    titles: dict[str, str]
+
+
+def _enqueued(answer: models.Enqueued) -> Shown:
+    return Text(answer.task_id)
+
+
+def _children(answer: models.Children) -> Shown:
+    return Text("\n".join(answer.children))
+
+
+def _tasks(answer: models.Tasks) -> Shown:
+    from tessera.triage.causes import telling_line  # deferred: `claim` and `submit` also load this module
+
+    titles = answer.titles if isinstance(answer, TitledTasks) else {}
+    rows = (
+        (
+            task.task_id,
+            shortened(titles.get(task.task_id, ""), TITLE_CHARS),
+            task.queue,
+            task.kind,
+            task.state,
+            task.wait_reason,
+            task.priority,
+            task.attempts,
+            task.failures,
+            task.worker,
+            text_layout.moment(task.updated_at),
+            shortened(telling_line(task.last_error), ERROR_CHARS)
+            if task.last_error and task.state != "done"
+            else None,
+        )
+        for task in answer.tasks
+    )
+    columns = (
+        "task, title?, queue, kind, state, waits for?, priority, attempts, failures, worker?, updated, error?"
+    )
+    return text_layout.table(columns, rows, none="No matching tasks.")
+
+
+def _first_lines(lines: list[str], limit: int) -> str:
+    more = [f"... and {len(lines) - limit} more (--json shows all)"] if len(lines) > limit else []
+    return "\n".join(lines[:limit] + more)
+
+
+def _task(answer: models.TaskView) -> Shown:
+    facts = {
+        "queue": _place(answer),
+        "tried": text_layout.counted(attempt=answer.attempts, failure=answer.failures, park=answer.parks),
+        **_why(answer),
+        "parent": answer.parent_id,
+        "children": _first_lines(answer.children, IDS_SHOWN),
+        "depends on": _first_lines(answer.depends_on, IDS_SHOWN),
+        "requeued from": answer.requeued_from,
+        "last error": answer.last_error,
+        "created": text_layout.moment(answer.created_at),
+        "updated": text_layout.moment(answer.updated_at),
+        "brief": _first_lines(text_layout.pretty(answer.brief).split("\n"), BRIEF_LINES),
+        "next": "\n".join(_next_steps(answer)),
+    }
+    return text_layout.Facts(f"{answer.task_id}: {answer.state}", facts, answer.state)
+
+
+def _why(task: models.TaskView) -> dict[str, str | None]:
+    """What a task waits for, or who holds it."""
+    waits = {
+        "children": f"{task.pending_children} of its children to end",
+        "dependencies": f"{task.pending_deps} of its dependencies to end",
+        "input": f"input since park {task.parks}: {task.park_reason}",
+    }
+    until = task.expires_at and text_layout.moment(task.expires_at)
+    held = f"{task.worker}, token {task.fencing_token}, until {until}"
+    return {
+        "waits for": waits.get(task.wait_reason or ""),
+        "comes back": task.resume_at and text_layout.moment(task.resume_at),
+        "not before": task.not_before and text_layout.moment(task.not_before),
+        "lease": held if task.worker else None,
+        "cancelled": task.cancel_reason,
+    }
+
+
+def _next_steps(task: models.TaskView) -> list[str]:
+    """The commands that lead on from here."""
+    name = task.task_id
+    if task.wait_reason == "input":
+        return [f"tessera resume {name} INPUT --park {task.parks}", f"tessera cancel {name} REASON"]
+    claim = f"tessera claim {task.queue} --worker NAME"
+    if task.kind == LITE:
+        claim = f"tessera lite claim-next {task.queue} --agent AGENT --idempotency-key KEY"
+    steps = {
+        "ready": [claim, f"tessera cancel {name} REASON"],
+        "leased": [f"tessera tasks wait {name}", f"tessera cancel {name} REASON"],
+        "waiting": [f"tessera tasks wait {name}", f"tessera cancel {name} REASON"],
+        "done": [f"tessera tasks results {name}"],
+        "dead": [f"tessera logs {name}", f"tessera retry {name}"],
+    }
+    return steps.get(task.state, [])
+
+
+def _lease(answer: models.Lease) -> Shown:
+    handle = f"{answer.task_id} {answer.fencing_token}"
+    facts = {
+        "queue": _place(answer),
+        "worker": f"{answer.worker}, token {answer.fencing_token}, attempt {answer.attempts}",
+        "expires": f"{text_layout.moment(answer.expires_at)} without a heartbeat "
+        f"every {answer.heartbeat_seconds} s; {text_layout.moment(answer.hard_expires_at)} at the latest",
+        "parent": answer.parent_id,
+        "children": _outcomes(answer.children),
+        "dependencies": _outcomes(answer.dependencies),
+        "inputs": "\n".join(f"park {i.park}: {text_layout.short(i.input)}" for i in answer.inputs),
+        **_handed_over(answer),
+        "brief": text_layout.pretty(answer.brief),
+        "next": f"tessera heartbeat {handle}\ntessera submit {handle} OUTPUT\n"
+        f"tessera submit {handle} --failed --error TEXT",
+    }
+    return text_layout.Facts(f"{answer.task_id}: leased", facts, "leased")
+
+
+def _handed_over(lease: models.Lease) -> dict[str, str | None]:
+    """What others pass on, if that was asked for."""
+    if not isinstance(lease.handover, models.Handover):
+        return {}
+    from tessera.cli.handover.views import facts
+
+    return facts(lease.handover)
+
+
+def _lease_text(answer: models.LeaseText) -> Shown:
+    return Text(visible(answer.text))
+
+
+def _empty(answer: models.Empty) -> Shown:
+    return Text(f"Nothing is ready. Ask again in {answer.retry_after_seconds} s.")
+
+
+def _receipt(answer: models.Receipt) -> Shown:
+    facts = {
+        "outcome": "ok" if answer.ok else "failed",
+        "task is now": answer.state,
+        "token": str(answer.fencing_token),
+        "key": answer.idempotency_key,
+        "submitted": text_layout.moment(answer.submitted_at),
+        "replayed": "yes: this is the first receipt, nothing was stored" if answer.replayed else None,
+        "sha256": answer.sha256,
+    }
+    return text_layout.Facts(f"Receipt for {answer.task_id}", facts, answer.state)
+
+
+def _results(answer: models.Results) -> Shown:
+    if not answer.results:
+        return Text("Nothing was submitted yet.")
+    return Group(*map(_result, answer.results))
+
+
+def _result(answer: models.Result) -> Shown:
+    facts = {
+        "by": f"{answer.worker}, token {answer.fencing_token}, {text_layout.moment(answer.submitted_at)}",
+        "error": answer.error,
+        "output": None if answer.output is None and not answer.ok else text_layout.pretty(answer.output),
+    }
+    outcome = "ok" if answer.ok else "failed"
+    return text_layout.Facts(f"{answer.result_id}: {outcome}", facts, "done" if answer.ok else "dead")
+
+
+def _place(task: models.TaskView | models.Lease) -> str:
+    return f"{task.queue}, kind {task.kind}, effect {task.effect_class}, priority {task.priority}"
+
+
+def _outcomes(outcomes: Iterable[models.Outcome]) -> str:
+    return "\n".join(f"{o.task_id} {o.state}: {text_layout.short(o.output)}" for o in outcomes)
+
+
+VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {
+    TitledTasks: _tasks,
+    models.LeaseText: _lease_text,
+    models.Enqueued: _enqueued,
+    models.Children: _children,
+    models.Tasks: _tasks,
+    models.TaskView: _task,
+    models.Lease: _lease,
+    models.Empty: _empty,
+    models.Receipt: _receipt,
+    models.Results: _results,
+}
