@@ -184,7 +184,7 @@ def test_submit_batch_exits_1_when_one_is_refused(cli, leased) -> None:
     assert answer.stderr == "error: 3 of 4 were refused: idempotency_conflict, not_found, stale_lease\n"
     rows = answer.stdout.splitlines()[1:]
     assert [row.split()[1] for row in rows] == ["refused", "ok", "refused", "refused"]
-    assert "stale_lease: The lease is not live" in rows[0]
+    assert "stale_lease: The lease has expired" in rows[0]
     assert [one.get("code") for one in results] == ["stale_lease", None, "not_found", "idempotency_conflict"]
     assert cli.json("tasks", "results", leased[1])["results"][0]["output"] == "kept"
     assert cli.json("tasks", "show", leased[0])["state"] == "leased"

@@ -88,7 +88,7 @@ def test_a_store_that_is_not_there(cli, tmp_path) -> None:
 def test_a_service_without_its_scheme(cli) -> None:
     """A host and a port are not taken for a file's name."""
     refused = cli("counts", "--store", "localhost:8787", code=1)
-    assert "localhost:8787 looks like a service: say http://localhost:8787" in refused.stderr
+    assert "localhost:8787 looks like a service address: use http://localhost:8787" in refused.stderr
     assert not Path("localhost:8787").exists()
 
 
@@ -101,9 +101,9 @@ def test_a_folder_that_is_not_there(cli, tmp_path) -> None:
 def test_a_field_that_does_not_fit(cli) -> None:
     """A refusal names the field first, then what was expected, in words."""
     refused = cli("queues", "define", "A B", code=1)
-    assert refused.stderr.startswith("error: invalid_request: name: expected a name: a small letter or digit")
+    assert refused.stderr.startswith("error: invalid_request: name: expected a name (up to 64 lowercase")
     refused = cli("keys", "issue", "--days", "99", code=1)
-    assert "days: at most 14" in refused.stderr
+    assert "days: must be at most 14" in refused.stderr
 
 
 def test_a_refusal_shows_its_code(cli) -> None:

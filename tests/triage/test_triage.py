@@ -8,7 +8,7 @@ import pytest
 
 import tessera
 from tessera.core.limits import TASKS_PER_CHANGE_MAX
-from tessera.handover.titles import of_beginning
+from tessera.queue.titles import of_beginning
 from tessera.triage.causes import cause_of, telling_line
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused

@@ -8,12 +8,10 @@ from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.states import FAILED
-from tessera.handover import handover
-from tessera.handover.models import Progress
 from tessera.lineage.lineages import successors
 from tessera.lineage.links import has_dead_waiter
-from tessera.queue import tasks
-from tessera.queue.models import TaskRef
+from tessera.queue import handover, tasks
+from tessera.queue.models import Progress, TaskRef
 from tessera.storage.port import Transaction
 from tessera.triage.finding import titles
 from tessera.triage.rows import FamilyCosts

@@ -18,9 +18,8 @@ from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, Tessera
 from tessera.core.limits import SECOND_US
 from tessera.core.models import NULL
 from tessera.core.states import READY, STATES, WAITING
-from tessera.handover import handover, titles
 from tessera.limits import task_groups
-from tessera.queue import briefs, event_log, tasks, transitions, unique_tasks
+from tessera.queue import briefs, event_log, handover, tasks, titles, transitions, unique_tasks
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Transaction
 from tessera.triage.changing import each_allowed, new_id

@@ -16,10 +16,9 @@ from tessera.core.limits import FAILURES_LOOKED_MAX
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.states import LEASED, STATES, WAIT_REASONS
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
-from tessera.handover import handover
 from tessera.handover.rows import OverviewRow
 from tessera.lineage.lineages import successors
-from tessera.queue import tasks
+from tessera.queue import handover, tasks
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 from tessera.triage.causes import cause_of, error_excerpt, telling_line

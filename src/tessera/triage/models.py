@@ -23,7 +23,7 @@ from tessera.core.models import (
     Reason,
     State,
 )
-from tessera.handover.models import Title
+from tessera.queue.models import Title
 
 Words = Annotated[str, Meta(max_length=limits.FILTER_CHARS_MAX)]
 Instant = Annotated[str, Meta(max_length=40)]

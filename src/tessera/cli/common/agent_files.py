@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 from typing import Any, Final
 
 import click
 
 from tessera.core import agent_files
+from tessera.core.errors import InvalidRequest
 
 _NOTHING: Final = ("", "{}\n")  # what is left of a file that we have made
 
@@ -22,7 +24,7 @@ def change(path: Path, after: str, *, yes: bool, say: Any, note: str = "") -> No
         return
     click.echo(difference, err=True)
     if not yes:
-        click.confirm(f"Write this to {path}?", abort=True, err=True)
+        _confirm(f"Write this to {path}?")
     if after in _NOTHING and not path.is_symlink():
         path.unlink()
         say({"path": str(path), "changed": True}, f"{path}: removed, for nothing else was in it")
@@ -40,6 +42,19 @@ def remove_file(path: Path, below: Path, *, yes: bool, say: Any) -> None:
         return
     click.echo(agent_files.difference(path, ""), err=True)
     if not yes:
-        click.confirm(f"Remove {path}?", abort=True, err=True)
+        _confirm(f"Remove {path}?")
     agent_files.remove(path, below)
     say({"path": str(path), "changed": True}, f"{path}: removed")
+
+
+def _confirm(question: str) -> None:
+    """Abort unless the user agrees. If there is no terminal and no piped reply, suggest `--yes`."""
+    try:
+        agreed = click.confirm(question, err=True)
+    except click.Abort:
+        if sys.stdin.isatty():
+            raise
+        click.echo(err=True)
+        raise InvalidRequest("cannot ask for confirmation without a terminal; run again with --yes") from None
+    if not agreed:
+        raise click.Abort
