@@ -12,7 +12,7 @@ import pytest
 from tessera.core.canonical_json import canonical
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import INPUT_SCHEMA_BYTES_MAX
-from tessera.queue.input_schema import refuse_bad_schema, refuse_unless_valid
+from tessera.queue.input_schema import validate_input, validate_schema
 
 MIB = 1 << 20
 SOON = 5.0  # seconds; what is bounded takes a hundredth of it, what is not takes hours
@@ -52,7 +52,7 @@ GOOD: list[Any] = [
 @pytest.mark.parametrize("schema", GOOD, ids=ascii)
 def test_schemas(schema: Any) -> None:
     """What the standard allows is a schema, unknown words included."""
-    refuse_bad_schema(text_of(schema))
+    validate_schema(text_of(schema))
 
 
 BAD: list[Any] = [
@@ -68,7 +68,7 @@ BAD: list[Any] = [
 def test_what_is_no_schema(schema: Any) -> None:
     """What breaks the standard, asks for backtracking or cannot be compiled is refused in plain words."""
     with pytest.raises(InvalidRequest, match=r"^input_schema(\.[^ ]+|): ") as refusal:
-        refuse_bad_schema(text_of(schema))
+        validate_schema(text_of(schema))
     assert len(refusal.value.detail) <= 300
     assert "\n" not in refusal.value.detail
 
@@ -80,7 +80,7 @@ def test_what_is_wrong_with_a_schema_is_told_where_it_stands() -> None:
         ({"pattern": "(?=a)b"}, "pattern: not a pattern, or one that looks around"),
         ({"minimum": "1"}, "minimum: the value is not of type"),
     ):
-        refusal = refusal_of(refuse_bad_schema, text_of({"properties": {"n": wrong}}))
+        refusal = refusal_of(validate_schema, text_of({"properties": {"n": wrong}}))
         assert refusal is not None
         assert refusal.startswith(f"input_schema.properties.n.{why}")
 
@@ -97,7 +97,7 @@ REFERENCES = [
 def test_references_are_refused(schema: Any) -> None:
     """No schema reaches another one, on a disk, on the network or in itself."""
     with pytest.raises(InvalidRequest, match="references are not allowed"):
-        refuse_bad_schema(text_of(schema))
+        validate_schema(text_of(schema))
 
 
 @pytest.mark.parametrize("keyword", ["unevaluatedProperties", "unevaluatedItems"])
@@ -109,7 +109,7 @@ def test_what_multiplies_is_refused(keyword: str, levels: int) -> None:
         schema = {keyword: {"minimum": -1}, "anyOf": [schema]}
     began = time.perf_counter()
     with pytest.raises(InvalidRequest, match="unevaluated"):
-        refuse_bad_schema(text_of(schema))
+        validate_schema(text_of(schema))
     assert time.perf_counter() - began < SOON
 
 
@@ -119,7 +119,7 @@ def test_what_multiplies_is_refused(keyword: str, levels: int) -> None:
 @pytest.mark.parametrize("levels", [100, 240, 248])
 def test_deep_schemas(keyword: str, listed: bool, levels: int) -> None:
     """A schema of any depth is taken or refused, never an unforeseen error."""
-    refusal = refusal_of(refuse_bad_schema, text_of(nested(levels, keyword, listed=listed)))
+    refusal = refusal_of(validate_schema, text_of(nested(levels, keyword, listed=listed)))
     assert refusal is None or levels > 100
     assert refusal is None or refusal.startswith("input_schema")
 
@@ -131,7 +131,7 @@ def test_deep_schemas(keyword: str, listed: bool, levels: int) -> None:
 def test_deep_inputs(schema: Any, levels: int) -> None:
     """An input of any depth that a resume may have is valid or refused, never an unforeseen error."""
     document = "[" * levels + "]" * levels
-    refusal = refusal_of(refuse_unless_valid, document, text_of(schema))
+    refusal = refusal_of(validate_input, document, text_of(schema))
     if schema in ({"enum": [1]}, {"const": 1}):
         assert refusal is not None
         assert refusal.startswith("input: ")
@@ -146,10 +146,10 @@ def test_catastrophic_patterns(pattern: str) -> None:
     """A pattern that would hang an engine with backtracking takes a time linear in the text."""
     schema = text_of({"pattern": pattern})
     document = json.dumps("a" * (MIB - 3) + "!")
-    refuse_bad_schema(schema)
+    validate_schema(schema)
     began = time.perf_counter()
     with pytest.raises(InvalidRequest, match="does not match"):
-        refuse_unless_valid(document, schema)
+        validate_input(document, schema)
     assert time.perf_counter() - began < SOON
 
 
@@ -157,7 +157,7 @@ def test_many_large_patterns() -> None:
     """As many costly patterns as a schema can hold are compiled or refused soon."""
     schema = text_of({"allOf": [{"pattern": f"\\w{{{200 + n}}}"} for n in range(300)]})
     began = time.perf_counter()
-    refuse_bad_schema(schema)
+    validate_schema(schema)
     assert time.perf_counter() - began < SOON
 
 
@@ -166,7 +166,7 @@ def test_unique_items(item: str) -> None:
     """Sixty thousand items are compared in a time that is not their square."""
     document = "[" + ",".join(item % number for number in range(60_000)) + "]"
     began = time.perf_counter()
-    refuse_unless_valid(document, text_of({"uniqueItems": True}))
+    validate_input(document, text_of({"uniqueItems": True}))
     assert time.perf_counter() - began < SOON
 
 
@@ -189,7 +189,7 @@ INVALID = [
 def test_what_a_schema_refuses(document: str, schema: Any, path: str) -> None:
     """The refusal names the place of the first fault and repeats no value that was sent."""
     with pytest.raises(InvalidRequest) as refusal:
-        refuse_unless_valid(document, text_of(schema))
+        validate_input(document, text_of(schema))
     assert refusal.value.detail.startswith(path + ": ")
     assert "hush" not in refusal.value.detail
 
@@ -204,4 +204,4 @@ def test_what_a_schema_refuses(document: str, schema: Any, path: str) -> None:
 )  # fmt: skip
 def test_what_a_schema_allows(document: str, schema: Any) -> None:
     """Inputs that the schema allows pass without a word."""
-    refuse_unless_valid(document, text_of(schema))
+    validate_input(document, text_of(schema))

@@ -1,4 +1,6 @@
-"""What one holder of a task hands on to the next: notes, instructions, progress, questions.
+"""Operations on the context that passes between workers: notes, instructions and questions.
+
+`tessera.queue.handover` assembles this context for a lease.
 
 Why: docs/decisions/leases-and-claims.md#what-the-next-holder-gets
 """

@@ -1,4 +1,4 @@
-"""set_instructions, instructions: what whoever works on a queue has to know."""
+"""Operations that set and get the instructions for a queue's workers."""
 
 from __future__ import annotations
 
@@ -15,34 +15,38 @@ from tessera.queue.rows import InstructionsRow
 from tessera.storage.port import Transaction
 
 
-def set_instructions(tx: Transaction, runtime: Runtime, caller: Caller, ask: SetInstructions) -> Instructions:
-    """Say what whoever works on a queue has to know, or on one kind of its tasks. The text comes with the
-    next lease of each worker, once; an empty one takes it back. The same text again changes nothing.
+def set_instructions(
+    tx: Transaction, runtime: Runtime, caller: Caller, request: SetInstructions
+) -> Instructions:
+    """Set the instructions for workers of a queue, or of one kind of its tasks.
+
+    Each worker receives the text once, with its next lease. An empty text removes the instructions. Setting
+    the same text again has no effect.
     """
     grants.is_admin(caller)
-    text_sizes.refuse_longer(ask.text, "text", INSTRUCTIONS_BYTES_MAX)
-    queue = tasks.queue_known(tx, caller, ask.queue)
+    text_sizes.refuse_longer(request.text, "text", INSTRUCTIONS_BYTES_MAX)
+    queue = tasks.queue_known(tx, caller, request.queue)
     grants.covers_queue(caller, queue.name)
-    kind = ask.kind or ""
+    kind = request.kind or ""
     rows: list[InstructionsRow] = tx.all("instructions_of", queue=queue.queue, kind=kind)
     before = next((row for row in rows if row.kind == kind), None)
     version = 1 if before is None else before.version + 1
     runtime.reach("set_instructions.read")
-    if before is not None and before.text == ask.text:
+    if before is not None and before.text == request.text:
         return handover.instructions(queue, before)
 
-    given = dict(queue=queue.queue, kind=kind, version=version, text=ask.text, key_id=caller.key_id)
-    tx.write("insert_instructions", now=tx.now, **given)
-    data = json_text({"kind": ask.kind, "version": version})
+    values = dict(queue=queue.queue, kind=kind, version=version, text=request.text, key_id=caller.key_id)
+    tx.write("insert_instructions", now=tx.now, **values)
+    data = json_text({"kind": request.kind, "version": version})
     tx.event("instructions_set", queue.queue, key_id=caller.key_id, data=data)
     runtime.reach("set_instructions.written")
-    return handover.instructions(queue, InstructionsRow(kind, version, ask.text, caller.key_id, tx.now))
+    return handover.instructions(queue, InstructionsRow(kind, version, request.text, caller.key_id, tx.now))
 
 
 def instructions(
-    tx: Transaction, runtime: Runtime, caller: Caller, ask: AskInstructions
+    tx: Transaction, runtime: Runtime, caller: Caller, request: AskInstructions
 ) -> QueueInstructions:
-    """A queue's instructions: those for every kind first, then those for one kind each."""
-    queue = tasks.queue_known(tx, caller, ask.queue)
+    """Get a queue's instructions: first the general ones, then those for individual kinds."""
+    queue = tasks.queue_known(tx, caller, request.queue)
     grants.covers_queue(caller, queue.name)
     return QueueInstructions(handover.all_instructions(tx, queue))

@@ -1,4 +1,4 @@
-"""What workers tell each other: notes, questions, progress, instructions, and short lists of tasks."""
+"""Request and response models for notes, questions, instructions and task summaries."""
 
 from __future__ import annotations
 
@@ -32,16 +32,16 @@ NoteText = Annotated[str, Meta(min_length=1, max_length=limits.NOTE_BYTES_MAX)]
 
 
 class AddNote(Model, frozen=True):
-    """A note to leave on a task, or on a queue for everybody who works on it."""
+    """A note to add to a task, or to a queue for all of its workers."""
 
     text: NoteText
     task_id: KnownId | None = None
     queue: Name | None = None
-    worker: Worker | None = None  # who leaves it; the lease's holder need not say
+    worker: Worker | None = None  # the author; default: the worker, if the caller holds the task's lease
 
 
 class ListNotes(Model, frozen=True):
-    """Whose notes to list, oldest first; `after` is the last note of the page before."""
+    """Filters for listing notes, oldest first. `after` is the last note id of the previous page."""
 
     task_id: KnownId | None = None
     queue: Name | None = None
@@ -50,39 +50,39 @@ class ListNotes(Model, frozen=True):
 
 
 class Notes(Answer, frozen=True):
-    """A page of notes; `next` is the cursor of the page that follows, null at the end."""
+    """A page of notes. `next` is the cursor of the next page, or null on the last page."""
 
     notes: list[Note]
     next: str | None
 
 
 class AskQuestion(Model, frozen=True):
-    """A question that a lease's holder asks while it goes on working."""
+    """A question that a worker asks without giving up its lease."""
 
     task_id: KnownId
     fencing_token: Token
     question: Reason
-    answer_schema: Document = NULL  # a JSON Schema that the answer is checked against
+    answer_schema: Document = NULL  # a JSON Schema that the answer must match
 
 
 class QuestionRef(Model, frozen=True):
-    """Names a question."""
+    """A request that identifies a question."""
 
     question_id: KnownId
 
 
 class ListQuestions(Model, frozen=True):
-    """Which questions to list, oldest first; `after` is the last question of the page before."""
+    """Filters for listing questions, oldest first. `after` is the last question id of the previous page."""
 
     task_id: KnownId | None = None
     queue: Name | None = None
-    open: bool = False  # only those that wait for an answer
+    open: bool = False  # only questions that are waiting for an answer
     limit: Limit = limits.PAGE_DEFAULT
     after: AfterId | None = None
 
 
 class Questions(Answer, frozen=True):
-    """A page of questions; `next` is the cursor of the page that follows, null at the end."""
+    """A page of questions. `next` is the cursor of the next page, or null on the last page."""
 
     questions: list[Question]
     next: str | None
@@ -93,11 +93,11 @@ class AnswerQuestion(Model, frozen=True):
 
     question_id: KnownId
     answer: Document
-    worker: Worker | None = None  # who answers; left out, it is the key's name
+    worker: Worker | None = None  # the author of the answer; default: the API key's name
 
 
 class SetInstructions(Model, frozen=True):
-    """What whoever works on a queue has to know, or on one kind of its tasks. An empty text takes it back."""
+    """Instructions for the workers of a queue, or of one kind. An empty text removes them."""
 
     queue: Name
     text: Annotated[str, Meta(max_length=limits.INSTRUCTIONS_BYTES_MAX)]
@@ -105,19 +105,19 @@ class SetInstructions(Model, frozen=True):
 
 
 class AskInstructions(Model, frozen=True):
-    """Names the queue."""
+    """A request for a queue's instructions."""
 
     queue: Name
 
 
 class QueueInstructions(Answer, frozen=True):
-    """A queue's instructions: those for every kind first."""
+    """A queue's instructions, starting with those that apply to all kinds."""
 
     instructions: list[Instructions]
 
 
 class ListOverview(Model, frozen=True):
-    """Which tasks to list in short, oldest first; `after` is the last task of the page before."""
+    """Filters for listing task summaries, oldest first. `after` is the last task id of the previous page."""
 
     queue: Name | None = None
     state: State | None = None
@@ -127,9 +127,11 @@ class ListOverview(Model, frozen=True):
 
 
 class TaskLine(Answer, frozen=True):
-    """A task in a short list. `worker` is who holds it, else who handed in last; `since` is when it got into
-    its state. The last note, the open question and the last error are shown by their first 200 characters.
-    `requeued_as` is the task that the work of a dead or cancelled one goes on as.
+    """A summary of a task.
+
+    `worker` is the lease holder, or else the last worker that submitted a result. `since` is when the task
+    entered its state. The last note, open question and last error are truncated to 200 characters.
+    `requeued_as` is the successor of a dead or cancelled task.
     """
 
     task_id: str
@@ -149,7 +151,7 @@ class TaskLine(Answer, frozen=True):
 
 
 class Overview(Answer, frozen=True):
-    """A page of tasks in short; `next` is the cursor of the page that follows, null at the end."""
+    """A page of task summaries. `next` is the cursor of the next page, or null on the last page."""
 
     tasks: list[TaskLine]
     next: str | None

@@ -1,4 +1,4 @@
-"""overview, handover: what goes on in a queue, in short, and all that is passed on with one task."""
+"""The `overview` and `handover` operations: task summaries, and the context of one task."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tessera.core.timestamps import rfc3339
 from tessera.handover.models import ListOverview, Overview, TaskLine
 from tessera.handover.rows import OverviewRow
 from tessera.lineage.lineages import successors
-from tessera.queue import handover as steps
+from tessera.queue import handover as task_handover
 from tessera.queue import queries, tasks
 from tessera.queue.models import Handover, ListTasks, Progress, TaskRef
 from tessera.queue.rows import TaskRow
@@ -22,43 +22,46 @@ from tessera.recall.plain_text import line
 from tessera.storage.port import Transaction
 
 
-def handover(tx: Transaction, runtime: Runtime, caller: Caller, ask: TaskRef) -> Handover:
-    """What others pass on to whoever works on a task: the queue's instructions, notes, questions with their
-    answers, how far the last attempt was, and its checkpoint.
+def handover(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> Handover:
+    """Get the context that a worker inherits with a task.
+
+    It contains the queue's instructions, notes, questions and answers, and the last attempt's progress and
+    checkpoint.
     """
-    task = tasks.known(tx, caller, ask.task_id)
+    task = tasks.known(tx, caller, request.task_id)
     queue = tasks.queue_of(tx, task)
     grants.covers_queue(caller, queue.name)
-    found = steps.of_task(tx, queue, task, steps.all_instructions(tx, queue, task.kind))
-    return found if tasks.shows_brief(caller, task) else steps.without_title(found, task)
+    found = task_handover.of_task(tx, queue, task, task_handover.all_instructions(tx, queue, task.kind))
+    return found if tasks.shows_brief(caller, task) else task_handover.without_title(found, task)
 
 
-def overview(tx: Transaction, runtime: Runtime, caller: Caller, ask: ListOverview) -> Overview:
-    """A page of the tasks in the queues that the caller covers, oldest first, in short: what each is called,
-    its state, who works on it since when and how far that is, the last note, the open question and the last
-    error.
+def overview(tx: Transaction, runtime: Runtime, caller: Caller, request: ListOverview) -> Overview:
+    """List task summaries in the queues that the caller can access, oldest first.
+
+    A summary has the task's title, state, worker and progress, the time it entered its state, and its last
+    note, open question and last error.
     """
-    which = ListTasks(ask.queue, ask.state, ask.kind, ask.limit, ask.after)
-    rows = queries.page_of_tasks(tx, caller, which)
-    page = rows[: ask.limit]
+    filters = ListTasks(request.queue, request.state, request.kind, request.limit, request.after)
+    rows = queries.page_of_tasks(tx, caller, filters)
+    page = rows[: request.limit]
     serials = json_text([task.serial for task in page])
-    told: dict[int, OverviewRow] = {row.serial: row for row in tx.all("overview_of", serials=serials)}
-    about = steps.titles_of(tx, [task.serial for task in page if tasks.shows_brief(caller, task)])
-    goes_on = successors(tx, page)
+    details: dict[int, OverviewRow] = {row.serial: row for row in tx.all("overview_of", serials=serials)}
+    titles = task_handover.titles_of(tx, [task.serial for task in page if tasks.shows_brief(caller, task)])
+    successor_ids = successors(tx, page)
     lines = [
         replace(
-            _line(tx, task, told[task.serial], about.get(task.serial) or task.kind),
-            requeued_as=goes_on.get(task.serial),
+            _summary(tx, task, details[task.serial], titles.get(task.serial) or task.kind),
+            requeued_as=successor_ids.get(task.serial),
         )
         for task in page
     ]
     return Overview(lines, page[-1].task_id if len(page) < len(rows) else None)
 
 
-def _line(tx: Transaction, task: TaskRow, told: OverviewRow, title: str) -> TaskLine:
+def _summary(tx: Transaction, task: TaskRow, details: OverviewRow, title: str) -> TaskLine:
     progress = None
-    if told.told_at is not None and told.fencing_token == task.fencing_token:
-        progress = Progress(told.line, told.fraction, rfc3339(told.told_at), task.fencing_token)
+    if details.told_at is not None and details.fencing_token == task.fencing_token:
+        progress = Progress(details.line, details.fraction, rfc3339(details.told_at), task.fencing_token)
     since = task.claimed_at if task.state == LEASED and task.claimed_at is not None else task.updated_at
     return TaskLine(
         task_id=task.task_id,
@@ -67,19 +70,19 @@ def _line(tx: Transaction, task: TaskRow, told: OverviewRow, title: str) -> Task
         title=title,
         state=STATES[task.state],
         wait_reason=None if task.wait_reason is None else WAIT_REASONS[task.wait_reason],
-        worker=task.worker or told.last_worker,
+        worker=task.worker or details.last_worker,
         since=rfc3339(since),
         progress=progress,
-        last_note=_beginning(told.note),
-        open_question=_beginning(told.question),
-        question_id=told.question_id,
-        last_error=_beginning(task.last_error),
+        last_note=_excerpt(details.note),
+        open_question=_excerpt(details.question),
+        question_id=details.question_id,
+        last_error=_excerpt(task.last_error),
     )
 
 
-def _beginning(text: str | None) -> str | None:
-    """The first words of a text, in one line."""
+def _excerpt(text: str | None) -> str | None:
+    """Collapse a text to one line and truncate it."""
     if text is None:
         return None
-    said = line(text[: 4 * OVERVIEW_CHARS_MAX])
-    return said if len(said) <= OVERVIEW_CHARS_MAX else f"{said[: OVERVIEW_CHARS_MAX - 1]}…"
+    collapsed = line(text[: 4 * OVERVIEW_CHARS_MAX])
+    return collapsed if len(collapsed) <= OVERVIEW_CHARS_MAX else f"{collapsed[: OVERVIEW_CHARS_MAX - 1]}…"

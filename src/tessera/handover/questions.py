@@ -1,4 +1,4 @@
-"""ask, answer, questions: ask without giving up the lease, and answer whenever it suits."""
+"""Operations that ask, answer and list questions about tasks."""
 
 from __future__ import annotations
 
@@ -28,27 +28,32 @@ from tessera.queue.rows import QuestionRow, TaskRow
 from tessera.storage.port import Transaction
 
 
-def ask(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskQuestion) -> Question:
-    """Ask a person or another agent something about a leased task, and go on working. The same question
-    again, while it is open and the lease lives, is the first one.
+def ask(tx: Transaction, runtime: Runtime, caller: Caller, request: AskQuestion) -> Question:
+    """Ask a person or another agent a question about a leased task, without giving up the lease.
+
+    Repeating an unanswered question under the same lease returns the original question.
     """
-    text_sizes.refuse_longer(ask.question, "question", REASON_BYTES_MAX)
+    text_sizes.refuse_longer(request.question, "question", REASON_BYTES_MAX)
     schema = None
-    if bytes(ask.answer_schema) != bytes(NULL):
-        schema = canonical(ask.answer_schema, "answer_schema", INPUT_SCHEMA_BYTES_MAX)
-        input_schema.refuse_bad_schema(schema, "answer_schema")
-    task, queue = leases.held(tx, caller, ask.task_id, ask.fencing_token)
+    if bytes(request.answer_schema) != bytes(NULL):
+        schema = canonical(request.answer_schema, "answer_schema", INPUT_SCHEMA_BYTES_MAX)
+        input_schema.validate_schema(schema, "answer_schema")
+    task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
     newest = tx.all(
         "question_numbers_of_task", serials=json_text([task.serial]), limit=QUESTIONS_WITH_LEASE_MAX
     )
     for known in handover.question_rows(tx, [row.value for row in newest]):
-        if (known.text, known.fencing_token, known.answered_at) == (ask.question, ask.fencing_token, None):
+        if (known.text, known.fencing_token, known.answered_at) == (
+            request.question,
+            request.fencing_token,
+            None,
+        ):
             return handover.question(known)
     question_id = runtime.new_id("q_")
     runtime.reach("ask.read")
 
-    asked = stored_questions.asked(task, caller, ask.question, schema, park=None)
-    tx.write("insert_question", question_id=question_id, now=tx.now, **asked)
+    values = stored_questions.question_values(task, caller, request.question, schema, park=None)
+    tx.write("insert_question", question_id=question_id, now=tx.now, **values)
     data = json_text({"question_id": question_id})
     tx.event("asked", task.queue, task.task_id, task.worker, task.fencing_token, caller.key_id, data)
     runtime.reach("ask.written")
@@ -57,7 +62,7 @@ def ask(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskQuestion) -> 
         task_id=task.task_id,
         queue=queue.name,
         kind=task.kind,
-        question=ask.question,
+        question=request.question,
         answer_schema=NULL if schema is None else Raw(schema.encode()),
         park=None,
         asked_by=task.worker,
@@ -70,88 +75,96 @@ def ask(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskQuestion) -> 
     )
 
 
-def answer(tx: Transaction, runtime: Runtime, caller: Caller, ask: AnswerQuestion) -> Question:
-    """Answer a question, whatever has become of its task. A task that is parked on it goes on. The key that
-    asked may not answer, unless it is an admin key. An answered question keeps its answer.
+def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQuestion) -> Question:
+    """Answer a question, regardless of its task's state.
+
+    If the task is parked on the question, it resumes. The API key that asked cannot answer, unless it is an
+    admin key. An answer cannot be changed.
     """
-    document = canonical(ask.answer, "answer", INPUT_BYTES_MAX)
-    row, task = _known(tx, caller, ask.question_id)
+    document = canonical(request.answer, "answer", INPUT_BYTES_MAX)
+    row, task = _get_question(tx, caller, request.question_id)
     grants.covers_task(caller, row.queue, task.kind)
     grants.may_start(caller, task.effect)
     question = handover.question(row)
     if question.answered_at is not None:
         if bytes(question.answer).decode() == document:
             return question
-        raise InvalidState(f"the question was answered before, at {question.answered_at}")
+        raise InvalidState(f"the question was already answered at {question.answered_at}")
     grants.may_answer(caller, row.key_id)
     resumption = None
     if task.state == WAITING and task.wait_reason == INPUT and task.parks == row.park:
         resumption = stored_questions.resumption(tx, runtime, task, document, "answer")
     elif row.answer_schema is not None:
-        input_schema.refuse_unless_valid(document, row.answer_schema, "answer")
-    by = ask.worker or _name_of(tx, caller)
+        input_schema.validate_input(document, row.answer_schema, "answer")
+    author = request.worker or _name_of(tx, caller)
     runtime.reach("answer.read")
 
     if resumption is not None:
-        stored_questions.write_resumption(tx, caller, resumption, ask.worker)
+        stored_questions.write_resumption(tx, caller, resumption, request.worker)
     else:
-        stored_questions.write_answer(tx, caller, ask.question_id, document, ask.worker)
-        data = json_text({"question_id": ask.question_id})
-        tx.event("answered", task.queue, task.task_id, ask.worker, key_id=caller.key_id, data=data)
+        stored_questions.write_answer(tx, caller, request.question_id, document, request.worker)
+        data = json_text({"question_id": request.question_id})
+        tx.event("answered", task.queue, task.task_id, request.worker, key_id=caller.key_id, data=data)
     runtime.reach("answer.written")
     return structs.replace(
-        question, answer=Raw(document.encode()), answered_by=by, answered_at=rfc3339(tx.now), timed_out=False
+        question,
+        answer=Raw(document.encode()),
+        answered_by=author,
+        answered_at=rfc3339(tx.now),
+        timed_out=False,
     )
 
 
-def question(tx: Transaction, runtime: Runtime, caller: Caller, ask: QuestionRef) -> Question:
-    """One question with its answer; `answered_at` is null until somebody has answered."""
-    row, _ = _known(tx, caller, ask.question_id)
+def question(tx: Transaction, runtime: Runtime, caller: Caller, request: QuestionRef) -> Question:
+    """Get a question and its answer. `answered_at` is null until it is answered."""
+    row, _ = _get_question(tx, caller, request.question_id)
     grants.covers_queue(caller, row.queue)
     return handover.question(row)
 
 
-def questions(tx: Transaction, runtime: Runtime, caller: Caller, ask: ListQuestions) -> Questions:
-    """A page of questions with their answers, oldest first, of one task or of every queue that the caller
-    covers; those of parks too. `open`: only those that wait for an answer.
+def questions(tx: Transaction, runtime: Runtime, caller: Caller, request: ListQuestions) -> Questions:
+    """List questions and their answers, oldest first, including the questions of parked tasks.
+
+    The list covers one task, or every queue that the caller can access. With `open`, it has only questions
+    that are waiting for an answer.
     """
-    queues = tasks.covered(tx, caller, ask.queue)
-    last = _known(tx, caller, ask.after)[0].question if ask.after else 0
-    which = dict(after=last, limit=ask.limit + 1)
-    if ask.task_id is not None:
-        task = tasks.known(tx, caller, ask.task_id)
+    queues = tasks.covered(tx, caller, request.queue)
+    last = _get_question(tx, caller, request.after)[0].question if request.after else 0
+    paging = dict(after=last, limit=request.limit + 1)
+    if request.task_id is not None:
+        task = tasks.known(tx, caller, request.task_id)
         grants.covers_queue(caller, tasks.queue_of(tx, task).name)
-        if ask.open:
-            of = dict(serial=task.serial, timed_out=TIMED_OUT)
-            numbers = tx.all("open_question_numbers_page_of_task", **of, **which)
+        if request.open:
+            of_task = dict(serial=task.serial, timed_out=TIMED_OUT)
+            numbers = tx.all("open_question_numbers_page_of_task", **of_task, **paging)
         else:
-            numbers = tx.all("question_numbers_page_of_task", serial=task.serial, **which)
-    elif ask.open:
-        some = queues or json_text([queue.queue for queue in tx.all("all_queues")])
-        numbers = tx.all("open_question_numbers_page_of", queues=some, timed_out=TIMED_OUT, **which)
+            numbers = tx.all("question_numbers_page_of_task", serial=task.serial, **paging)
+    elif request.open:
+        queue_numbers = queues or json_text([queue.queue for queue in tx.all("all_queues")])
+        numbers = tx.all("open_question_numbers_page_of", queues=queue_numbers, timed_out=TIMED_OUT, **paging)
     elif queues is not None:
-        numbers = tx.all("question_numbers_page_of", queues=queues, **which)
+        numbers = tx.all("question_numbers_page_of", queues=queues, **paging)
     else:
-        numbers = tx.all("question_numbers_page", **which)
+        numbers = tx.all("question_numbers_page", **paging)
     found = handover.questions(tx, [row.value for row in numbers])
-    page, after = page_of(found, ask.limit, "question_id")
+    page, after = page_of(found, request.limit, "question_id")
     return Questions(list(page), after)
 
 
-def _known(tx: Transaction, caller: Caller, question_id: str) -> tuple[QuestionRow, TaskRow]:
-    """A question and its task, or `not_found`: also for a workspace that the caller knows nothing of."""
+def _get_question(tx: Transaction, caller: Caller, question_id: str) -> tuple[QuestionRow, TaskRow]:
+    """Return a question and its task. Raise `NotFound` if it is missing or hidden from the caller."""
     numbered = tx.one("question_numbered", question_id=question_id)
     if numbered is None:
-        raise NotFound("no such question")
+        raise NotFound("the question does not exist")
     (row,) = handover.question_rows(tx, [numbered.value])
     task: TaskRow = tx.one("task_numbered", serial=row.serial)
     if not tasks.in_sight(tx, caller, task):
-        raise NotFound("no such question")
+        raise NotFound("the question does not exist")
     return row, task
 
 
 def _name_of(tx: Transaction, caller: Caller) -> str | None:
-    """What a caller's key is called; None for the store's owner."""
+    """Return the name of the caller's API key, its id if it has no name, or None for the store's owner."""
     if caller.key_id is None:
         return None
     named = tx.one("name_of_key", key_id=caller.key_id)

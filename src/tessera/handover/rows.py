@@ -1,4 +1,4 @@
-"""What statements about notes, questions, progress and instructions answer with."""
+"""Row types returned by the statements in `statements.sql`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 
 
 class OverviewRow(Row, frozen=True):
-    """What a short list tells of a task beside its own row."""
+    """The progress, last note, open question and last worker for a task's summary."""
 
     serial: int
     fencing_token: int | None

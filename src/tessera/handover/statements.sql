@@ -1,31 +1,31 @@
 -- name: insert_note
--- A note about a task, or about a queue where `serial` is null.
+-- Insert a note on a task, or on a queue if `serial` is null.
 insert into notes (note_id, queue, serial, worker, key_id, text, created_at)
 values (:note_id, :queue, :serial, :worker, :key_id, :text, :now);
 
 -- name: note_numbered
 -- row: Scalar
--- The place among all notes of one in some queues (null: all; a JSON array).
+-- Get a note's number, if it is in `queues` (a JSON array, or null for all).
 select note as value from notes
 where note_id = :note_id and (cast(:queues as text) is null or queue in (select value from json_each(:queues)));
 
 -- name: notes_of_task
 -- row: NoteRow
--- A page of a task's notes, oldest first.
+-- List a task's notes, oldest first.
 select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at
 from notes n cross join queues q on q.queue = n.queue cross join tasks t on t.serial = n.serial
 where n.serial = :serial and n.note > :after order by n.note limit :limit;
 
 -- name: notes_page
 -- row: NoteRow
--- A page of all notes, on tasks and on queues, oldest first.
+-- List all notes on tasks and queues, oldest first.
 select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at
 from notes n cross join queues q on q.queue = n.queue left join tasks t on t.serial = n.serial
 where n.note > :after order by n.note limit :limit;
 
 -- name: notes_page_of
 -- row: NoteRow
--- The same of those in some queues (a JSON array). Each queue gives as many as the page has room for.
+-- List the notes in `queues` (a JSON array), oldest first, reading at most one page per queue.
 select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at
 from notes n cross join queues q on q.queue = n.queue left join tasks t on t.serial = n.serial
 where n.note in (
@@ -36,17 +36,17 @@ order by n.note limit :limit;
 
 -- name: question_numbered
 -- row: Scalar
--- A question's place among all questions.
+-- Get a question's number by id.
 select question as value from questions where question_id = :question_id;
 
 -- name: question_numbers_page
 -- row: Scalar
--- A page of all questions, oldest first.
+-- List the numbers of all questions, oldest first.
 select question as value from questions where question > :after order by question limit :limit;
 
 -- name: question_numbers_page_of
 -- row: Scalar
--- The same of those in some queues (a JSON array). Each queue gives as many as the page has room for.
+-- List the numbers of the questions in `queues` (a JSON array), reading at most one page per queue.
 select i.value from json_each(:queues) u cross join json_each((
   select json_group_array(y.question) from (
     select question from questions where queue = u.value and question > :after order by question limit :limit) y)) i
@@ -54,13 +54,13 @@ order by i.value limit :limit;
 
 -- name: question_numbers_page_of_task
 -- row: Scalar
--- The same of those about one task.
+-- List the numbers of a task's questions, oldest first.
 select question as value from questions where serial = :serial and question > :after order by question limit :limit;
 
 -- name: open_question_numbers_page_of
 -- row: Scalar
--- The same of those in some queues that nobody has answered, about tasks that have not ended. A park whose time is up has
--- an input, but no answer.
+-- List the numbers of unanswered questions about unfinished tasks in `queues` (a JSON array). A park that timed out
+-- has an input but counts as unanswered.
 select i.value from json_each(:queues) u cross join json_each((
   select json_group_array(y.question) from (
     select q.question from questions q cross join tasks t on t.serial = q.serial
@@ -72,7 +72,7 @@ order by i.value limit :limit;
 
 -- name: open_question_numbers_page_of_task
 -- row: Scalar
--- The same of those about one task.
+-- List the numbers of an unfinished task's unanswered questions, oldest first.
 select q.question as value
 from questions q cross join tasks t on t.serial = q.serial
   left join task_inputs i on i.serial = q.serial and i.park = q.park
@@ -81,13 +81,13 @@ where q.serial = :serial and q.answered_at is null and t.state < 3 and (i.input 
 order by q.question limit :limit;
 
 -- name: insert_instructions
--- The next version of a queue's instructions.
+-- Insert the next version of a queue's instructions.
 insert into instructions (queue, kind, version, text, key_id, created_at)
 values (:queue, :kind, :version, :text, :key_id, :now);
 
 -- name: overview_of
 -- row: OverviewRow
--- What a short list tells of some tasks beside their rows: a JSON array of serials.
+-- Get the progress, last note, open question and last worker of each task in `serials` (a JSON array).
 select t.serial, p.fencing_token, p.line, p.fraction, p.told_at,
   (select n.text from notes n where n.serial = t.serial order by n.note desc limit 1) as note,
   q.text as question, q.question_id,
@@ -99,5 +99,5 @@ from json_each(:serials) j cross join tasks t on t.serial = j.value
 
 -- name: name_of_key
 -- row: OptionalText
--- What a key is called.
+-- Get an API key's name.
 select name as value from keys where key_id = :key_id;

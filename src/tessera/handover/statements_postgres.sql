@@ -1,13 +1,13 @@
 -- name: note_numbered
 -- row: Scalar
--- The place among all notes of one in some queues (null: all; a JSON array).
+-- Get a note's number, if it is in `queues` (a JSON array, or null for all).
 select note as value from notes
 where note_id = :note_id and (cast(:queues as text) is null
   or queue in (select json_array_elements_text(cast(:queues as json))::bigint));
 
 -- name: notes_page_of
 -- row: NoteRow
--- The same of those in some queues (a JSON array). Each queue gives as many as the page has room for.
+-- List the notes in `queues` (a JSON array), oldest first, reading at most one page per queue.
 select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at
 from json_array_elements_text(cast(:queues as json)) u (value)
   join lateral (select * from notes where queue = u.value::bigint and note > :after order by note limit :limit) n on true
@@ -16,7 +16,7 @@ order by n.note limit :limit;
 
 -- name: question_numbers_page_of
 -- row: Scalar
--- The same of those in some queues (a JSON array). Each queue gives as many as the page has room for.
+-- List the numbers of the questions in `queues` (a JSON array), reading at most one page per queue.
 select i.question as value
 from json_array_elements_text(cast(:queues as json)) u (value) join lateral (
   select question from questions where queue = u.value::bigint and question > :after
@@ -25,8 +25,8 @@ order by i.question limit :limit;
 
 -- name: open_question_numbers_page_of
 -- row: Scalar
--- The same of those in some queues that nobody has answered, about tasks that have not ended. A park whose time is up has
--- an input, but no answer.
+-- List the numbers of unanswered questions about unfinished tasks in `queues` (a JSON array). A park that timed out
+-- has an input but counts as unanswered.
 select o.question as value
 from json_array_elements_text(cast(:queues as json)) u (value) join lateral (
   select q.question from questions q join tasks t on t.serial = q.serial
@@ -38,7 +38,7 @@ order by o.question limit :limit;
 
 -- name: overview_of
 -- row: OverviewRow
--- What a short list tells of some tasks beside their rows: a JSON array of serials.
+-- Get the progress, last note, open question and last worker of each task in `serials` (a JSON array).
 select t.serial, p.fencing_token, p.line, p.fraction, p.told_at,
   (select n.text from notes n where n.serial = t.serial order by n.note desc limit 1) as note,
   q.text as question, q.question_id,

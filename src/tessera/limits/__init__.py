@@ -1,1 +1,1 @@
-"""Concurrency limits, rate limits, pauses and resource locks: what decides whether a ready task may start."""
+"""Concurrency limits, rate limits, pauses and resource locks, which decide when a ready task may start."""

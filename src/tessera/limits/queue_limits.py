@@ -1,4 +1,4 @@
-"""define_limit, limits, pause_starts: how much of a queue may start.
+"""Operations that define and show a queue's limits, and pause task starts.
 
 Why: docs/decisions/limits.md
 """
@@ -35,7 +35,7 @@ from tessera.storage.port import Transaction
 
 
 class Pause(Struct, frozen=True):
-    """Until when nothing of a thing starts."""
+    """A pause on a queue, a kind or a resource."""
 
     queue: int
     resource: str
@@ -44,29 +44,30 @@ class Pause(Struct, frozen=True):
     reason: str | None
 
 
-def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, ask: DefineLimit) -> QueueLimit:
-    """Limit a queue, a kind of its tasks or what they use; without a number, limit it no more. It counts
-    from now on: leases beyond a new limit live on.
+def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, request: DefineLimit) -> QueueLimit:
+    """Set the concurrency and rate limits of a queue, a kind or a resource.
+
+    Omit both numbers to remove the limit. A limit applies to new claims only, so existing leases continue.
     """
     grants.is_admin(caller)
-    _refuse_both(ask.kind, ask.resource)
-    queue = _queue(tx, caller, ask.queue)
-    kind, resource = ask.kind or "", ask.resource or ""
-    removes = ask.at_once is ask.per_minute is None
+    _check_single_target(request.kind, request.resource)
+    queue = _queue(tx, caller, request.queue)
+    kind, resource = request.kind or "", request.resource or ""
+    removes = request.at_once is request.per_minute is None
     known = any(
         row.kind == kind and row.resource == resource for row in tx.all("limits_page", queue=queue.queue)
     )
     runtime.reach("define_limit.read")
 
-    limit = QueueLimit(queue.name, ask.kind, ask.resource, ask.at_once, ask.per_minute)
+    limit = QueueLimit(queue.name, request.kind, request.resource, request.at_once, request.per_minute)
     if not removes:
         tx.write(
             "define_limit",
             queue=queue.queue,
             kind=kind,
             resource=resource,
-            at_once=ask.at_once,
-            per_minute=ask.per_minute,
+            at_once=request.at_once,
+            per_minute=request.per_minute,
         )
     elif known:
         tx.write("remove_limit", queue=queue.queue, kind=kind, resource=resource)
@@ -79,45 +80,56 @@ def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, ask: DefineL
         _relax(tx, queue.queue)
     tx.save_any("open_all_groups", [Known(queue.queue, "")])
     tx.ready(queue.queue)
-    said = {"kind": ask.kind, "resource": ask.resource, "at_once": ask.at_once, "per_minute": ask.per_minute}
-    tx.event("limit_defined", queue.queue, key_id=caller.key_id, data=json_text(said))
+    data = {
+        "kind": request.kind,
+        "resource": request.resource,
+        "at_once": request.at_once,
+        "per_minute": request.per_minute,
+    }
+    tx.event("limit_defined", queue.queue, key_id=caller.key_id, data=json_text(data))
     runtime.reach("define_limit.written")
     return limit
 
 
-def pause_starts(tx: Transaction, runtime: Runtime, caller: Caller, ask: PauseStarts) -> PausedStarts:
-    """Let nothing of a queue, of a kind or of a resource start for some seconds, as when a provider has
-    said "too many requests". Leases live on. A pause that would end earlier than the one there is changes
-    nothing, unless an admin key asks; so does 0, which ends it.
+def pause_starts(tx: Transaction, runtime: Runtime, caller: Caller, request: PauseStarts) -> PausedStarts:
+    """Stop the tasks of a queue, a kind or a resource from starting for a number of seconds.
+
+    Use this when a provider reports a rate limit. Existing leases continue. Only an admin key can shorten a
+    pause, or end it with 0. For other keys, a shorter pause has no effect.
     """
-    text_sizes.refuse_longer(ask.reason, "reason", REASON_BYTES_MAX)
-    _refuse_both(ask.kind, ask.resource)
-    queue = _queue(tx, caller, ask.queue)
-    if ask.kind is not None:
-        grants.covers_task(caller, queue.name, ask.kind)
-    elif caller.kinds is not None and ask.resource is None:
-        raise Forbidden("the key does not cover every kind of this queue: name one")
-    refuse_long(caller, ask.seconds)
-    if not ask.seconds:
+    text_sizes.refuse_longer(request.reason, "reason", REASON_BYTES_MAX)
+    _check_single_target(request.kind, request.resource)
+    queue = _queue(tx, caller, request.queue)
+    if request.kind is not None:
+        grants.covers_task(caller, queue.name, request.kind)
+    elif caller.kinds is not None and request.resource is None:
+        raise Forbidden("the API key is restricted to some kinds and cannot pause the queue: specify a kind")
+    check_pause_length(caller, request.seconds)
+    if not request.seconds:
         grants.is_admin(caller)
-    pauses = planned(tx, caller, queue, [(ask.kind or "", ask.resource or "")], ask.seconds, ask.reason)
+    pauses = planned(
+        tx, caller, queue, [(request.kind or "", request.resource or "")], request.seconds, request.reason
+    )
     runtime.reach("pause_starts.read")
 
     write(tx, caller, queue, pauses)
     runtime.reach("pause_starts.written")
     until = pauses[0].paused_until
-    return PausedStarts(queue.name, ask.kind, ask.resource, rfc3339(until) if until > tx.now else None)
+    return PausedStarts(
+        queue.name, request.kind, request.resource, rfc3339(until) if until > tx.now else None
+    )
 
 
-def refuse_long(caller: Caller, seconds: float) -> None:
-    """Refuse a pause that is an operator's to make."""
+def check_pause_length(caller: Caller, seconds: float) -> None:
+    """Raise `ScopeDenied` if a pause is too long for a caller without an admin key."""
     if seconds > WORKER_PAUSE_SECONDS_MAX and not caller.admin:
         raise ScopeDenied(f"a pause of more than {WORKER_PAUSE_SECONDS_MAX:,} seconds needs an admin key")
 
 
-def things_of(task: TaskRow, resource: str | None) -> list[tuple[str, str]]:
-    """What a task's holder pauses, each a kind or a resource: the one that it names, else what the task uses
-    together with others, else its kind.
+def pause_targets(task: TaskRow, resource: str | None) -> list[tuple[str, str]]:
+    """Return the (kind, resource) targets that a release pauses.
+
+    These are the given resource, or else the task's shared resources, or else its kind.
     """
     shared = resources.named(task.uses, TOGETHER) if resource is None else [resource]
     return [("", name) for name in shared] or [(task.kind, "")]
@@ -127,14 +139,14 @@ def planned(
     tx: Transaction,
     caller: Caller,
     queue: QueueRow,
-    things: list[tuple[str, str]],
+    targets: list[tuple[str, str]],
     seconds: float,
     reason: str | None,
 ) -> list[Pause]:
-    """Pauses to be written: none ends earlier than before, unless an admin key says so."""
+    """Plan a pause for each target. Only an admin key can shorten an existing pause."""
     until = tx.now + int(seconds * SECOND_US)
     pauses = []
-    for kind, resource in things:
+    for kind, resource in targets:
         row: LimitStateRow | None = tx.one("limit_state", queue=queue.queue, resource=resource, kind=kind)
         before = 0 if row is None else row.paused_until or 0
         if before > until and not caller.admin:
@@ -146,19 +158,19 @@ def planned(
 
 
 def write(tx: Transaction, caller: Caller, queue: QueueRow, pauses: list[Pause]) -> None:
-    """Let pauses begin."""
+    """Save pauses and record their events."""
     limited = 1 if all(pause.resource for pause in pauses) else 2
     if queue.limited < limited:
         tx.write("limit_queue", queue=queue.queue, limited=limited)
     tx.save_all("pause_starts", pauses)
     for pause in pauses:
         tx.alarm(queue.queue, pause.paused_until)
-        said = {
+        data = {
             "kind": pause.kind or None,
             "resource": pause.resource or None,
             "until": rfc3339(pause.paused_until),
         }
-        tx.event("starts_paused", queue.queue, key_id=caller.key_id, data=json_text(said))
+        tx.event("starts_paused", queue.queue, key_id=caller.key_id, data=json_text(data))
     if queue.limited == reservations.LOCKING:
         reservations.recheck(tx, queue.queue)
     if any(pause.paused_until <= tx.now for pause in pauses):
@@ -166,7 +178,7 @@ def write(tx: Transaction, caller: Caller, queue: QueueRow, pauses: list[Pause])
 
 
 def settle(tx: Transaction, queue: int, due: list[LimitStateRow]) -> None:
-    """Time lets something start again: what waited for it is looked at."""
+    """Process pauses and rate limit windows that have ended, and reopen the groups they blocked."""
     for row in due:
         tx.write("end_pause", queue=queue, resource=row.resource, kind=row.kind, now=tx.now)
         if row.resource:
@@ -183,18 +195,19 @@ def _relax(tx: Transaction, queue: int) -> None:
     tx.save_any("relax_queue", [reservations.Moment(queue, tx.now)])
 
 
-def limits(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskLimits) -> Limits:
-    """The limits of a queue, and how far they are used. The queue and its kinds come first, on the first
-    page only.
+def limits(tx: Transaction, runtime: Runtime, caller: Caller, request: AskLimits) -> Limits:
+    """Get a queue's limits and current usage.
+
+    Resources are paginated. The usage of the queue and its kinds appears at the start of the first page.
     """
-    queue = _queue(tx, caller, ask.queue)
+    queue = _queue(tx, caller, request.queue)
     rules = Rules(tx, queue.queue)
-    rows: list[LimitStateRow] = [] if ask.after else tx.all("states_of_queue", queue=queue.queue)
+    rows: list[LimitStateRow] = [] if request.after else tx.all("states_of_queue", queue=queue.queue)
     page: list[LimitStateRow] = tx.all(
-        "states_page", queue=queue.queue, after=ask.after or "", now=tx.now, limit=ask.limit + 1
+        "states_page", queue=queue.queue, after=request.after or "", now=tx.now, limit=request.limit + 1
     )
-    more = len(page) > ask.limit
-    page = page[: ask.limit]
+    more = len(page) > request.limit
+    page = page[: request.limit]
     return Limits(
         queue=queue.name,
         limits=[
@@ -208,7 +221,7 @@ def limits(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskLimits) ->
 
 
 def held_back(tx: Transaction, queue: QueueRow) -> int:
-    """How many ready tasks of a queue may not start because of a limit or a pause, counted up to a bound."""
+    """Count a queue's ready tasks that are blocked by a limit or a pause, up to a bound."""
     return waiting.held_back(tx, queue)
 
 
@@ -233,10 +246,10 @@ def _queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
     queue = tasks.queue_known(tx, caller, name)
     grants.covers_queue(caller, name)
     if queue.workspace_id is not None:
-        raise Forbidden("a workspace's queue has no limits: its tasks are won by claim-next")
+        raise Forbidden("limits do not apply to workspace queues, whose tasks are assigned by claim-next")
     return queue
 
 
-def _refuse_both(kind: str | None, resource: str | None) -> None:
+def _check_single_target(kind: str | None, resource: str | None) -> None:
     if kind is not None and resource is not None:
-        raise InvalidRequest("resource: give either kind or resource")
+        raise InvalidRequest("resource: specify kind or resource, but not both")

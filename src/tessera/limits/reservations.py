@@ -1,8 +1,8 @@
-"""Reservations keep a task that needs an exclusive lock from starving.
+"""Prevent starvation of tasks that need an exclusive lock.
 
-Every ready task has a request for each lock that it needs. A task that conflicts with a request of an earlier
-rank does not start. A request counts only while its task is not paused and a worker claims its lane, so a
-task that nobody will run reserves nothing.
+Every ready task has a request for each lock that it needs. A task does not start if it conflicts with a
+request of an earlier rank. A request counts only while its task is not paused and a worker is claiming from
+its lane, so a task that no worker accepts reserves nothing.
 
 Why: docs/decisions/limits.md#a-waiting-lock-is-reserved
 """
@@ -22,11 +22,12 @@ from tessera.limits.rows import LaneRow, NamedRank
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Transaction
 
-LOCKING: Final = 3  # `limited` of a queue that has had a task with an exclusive lock
-LANE: Final = "*"  # with a lane's number: the resource name under which its last claim is recorded
+LOCKING: Final = 3  # the `limited` value of a queue that has had a task with an exclusive lock
+LANE: Final = "*"  # followed by a lane number: the resource name that records the lane's last claim
 LAST: Final = "~"  # sorts after every rank
 NAMES_PER_STATEMENT_MAX: Final = 1_000  # keeps a JSON parameter below the size that D1 accepts
-CLAIM_RECORD_US: Final = 90 * SECOND_US  # when the record of a claim expires, and blocked groups are reopened
+# Lifetime of a claim record. When it expires, blocked groups are reopened.
+CLAIM_RECORD_US: Final = 90 * SECOND_US
 CLAIM_REFRESH_US: Final = 20 * SECOND_US  # a more recent record is not rewritten
 # A record stops counting this long before it expires, so that no claim still relies on it at that moment.
 CLAIM_MARGIN_US: Final = 10 * SECOND_US
@@ -62,12 +63,12 @@ class _Lines(Struct, frozen=True):
 
 
 def rank(task: TaskRow) -> str:
-    """Return a text that sorts tasks by priority, age and id. SQL statements build the same text."""
+    """Return a string that sorts tasks by priority, age and id. SQL statements build the same string."""
     return f"{priority_rank(task.priority)}{task.created_at:020}{task.task_id}"
 
 
 def priority_rank(priority: int) -> str:
-    """Return the beginning of the ranks of a priority, which sorts after all ranks of higher priorities."""
+    """Return the rank prefix of a priority. It sorts after the ranks of all higher priorities."""
     return f"{PRIORITY_MAX - priority:04}"
 
 
@@ -78,7 +79,7 @@ def in_parts(items: Sequence[object]) -> Iterable[str]:
 
 
 class Reservations:
-    """The lock requests of one queue that count, as one transaction sees them."""
+    """The active lock requests of one queue, loaded on demand within a transaction."""
 
     def __init__(self, tx: Transaction, queue: QueueRow, paused_kinds: Collection[str]) -> None:
         self._tx = tx
@@ -93,24 +94,26 @@ class Reservations:
         self._first: dict[str, str] = {}  # by marked resource
 
     def note_claim(self, lanes: Collection[int]) -> None:
-        """Note that a worker is claiming from some lanes, so that their requests count."""
+        """Record that a worker is claiming from these lanes, which activates their lock requests."""
         self._claimed.update(lane.lane for lane in self._requesting if lane.lane in lanes)
         if new := self._claimed - self._counting - self._paused:
             self._counting |= new
             self._read(sorted(self._first))
 
     def read(self, used: Iterable[tuple[str, str]]) -> None:
-        """Read the requests that conflict with some uses, each a mark and a resource."""
+        """Load the requests that conflict with the given (mark, resource) pairs."""
         if self._requesting:
-            wanted = {one for mark, name in used for one in _conflicting(mark, name)}
+            wanted = {conflict for mark, name in used for conflict in _conflicting(mark, name)}
             self._read(sorted(wanted - self._first.keys()))
 
     def first(self, mark: str, name: str) -> str:
-        """Return the rank of the first request that conflicts with a use that was read, or `LAST`."""
-        return min(self._first[one] for one in _conflicting(mark, name)) if self._requesting else LAST
+        """Return the rank of the first request that conflicts with a loaded pair, or `LAST`."""
+        return (
+            min(self._first[conflict] for conflict in _conflicting(mark, name)) if self._requesting else LAST
+        )
 
     def write(self) -> None:
-        """Record the claims that were noted."""
+        """Save the claims recorded by `note_claim`."""
         due = self._tx.now + CLAIM_RECORD_US
         for lane in self._requesting:
             if lane.lane in self._claimed and (lane.claimed_until or 0) <= due - CLAIM_REFRESH_US:
@@ -129,22 +132,20 @@ class Reservations:
 
 
 def request(tx: Transaction, tasks: Iterable[Requesting]) -> None:
-    """Record the locks that some tasks need. Their rows are written, and they are claimable."""
+    """Add lock requests for claimable tasks whose rows are already written."""
     requests = [(task.task_id, mark + name) for task in tasks for mark, name in _locks(task)]
     for part in in_parts(requests):
         tx.write("add_lock_requests", requests=part)
 
 
 def fulfil(tx: Transaction, tasks: Iterable[Requesting]) -> None:
-    """Remove the requests of tasks that have been leased, and so hold their locks now."""
+    """Remove the lock requests of tasks that were leased and now hold their locks."""
     if requests := [_Request(task.task_id, mark + name) for task in tasks for mark, name in _locks(task)]:
         tx.save_any("remove_lock_requests", requests)
 
 
 def withdraw(tx: Transaction, tasks: Sequence[Requesting]) -> None:
-    """Remove the requests of ready tasks that end or are edited, and reopen the groups that waited behind
-    them.
-    """
+    """Remove the lock requests of ready tasks that end or are edited, and reopen the groups they blocked."""
     locked: dict[int, set[str]] = {}
     for task in tasks:
         for _, name in _locks(task):
@@ -154,14 +155,15 @@ def withdraw(tx: Transaction, tasks: Sequence[Requesting]) -> None:
     fulfil(tx, tasks)
     for queue, names in sorted(locked.items()):
         for part in in_parts(sorted(names)):
-            # On PostgreSQL the first statement waits for concurrent claims; the others then see their lines.
+            # On PostgreSQL, the first statement waits for concurrent claims, so the other two see those
+            # claims' wait lines.
             for statement in ("flag_lines", "flag_lines", "reopen_lines"):
                 tx.save_any(statement, [_Lines(queue, part)])
         tx.ready(queue)
 
 
 def recheck(tx: Transaction, queue: int) -> None:
-    """Have the next claim reopen every line of a queue, because requests may have stopped counting."""
+    """Make the next claim reopen all of a queue's wait lines, because requests may have become inactive."""
     tx.save_any("recheck_lines", [Moment(queue, tx.now)])
     tx.alarm(queue, tx.now)
     tx.ready(queue)

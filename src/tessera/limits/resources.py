@@ -1,7 +1,8 @@
-"""What a task uses: names of resources, as its row keeps them.
+"""Encode and decode the resources in a task's `uses` column.
 
-A mark before each name tells how it is used: together with other tasks (`+`), alone (`!`), or only because
-the task names something inside it (`/`). So a lock on `path:src` excludes every task in `path:src/api`.
+Each name is prefixed with a mark: `+` for shared use, `!` for an exclusive lock, or `/` for an ancestor of a
+resource that the task uses. Ancestor marks make a lock on `path:src` exclude every task that uses
+`path:src/api`.
 """
 
 from __future__ import annotations
@@ -17,50 +18,50 @@ from tessera.core.canonical_json import json_text
 TOGETHER: Final = "+"
 ALONE: Final = "!"
 INSIDE: Final = "/"
-USED_INSIDE: Final = "~"  # stored as `INSIDE`: the task shares, and does not lock, what it names inside
+USED_INSIDE: Final = "~"  # stored as `INSIDE`: an ancestor of a resource that is shared, not locked
 
 
 def kept(uses: Sequence[str], alone: Sequence[str]) -> str | None:
-    """What a task's row keeps of the names that it was given; None if it uses nothing."""
+    """Encode shared and exclusive resources for the `uses` column. Return None if there are none."""
     if not uses and not alone:
         return None
-    by_itself = {_bare(name) for name in alone}
-    by_itself = {name for name in by_itself if by_itself.isdisjoint(_around(name))}
-    together = {_bare(name) for name in uses} - by_itself
-    around = {outer for name in by_itself | together for outer in _around(name)}
+    exclusive = {_normalized(name) for name in alone}
+    exclusive = {name for name in exclusive if exclusive.isdisjoint(_ancestors(name))}
+    shared = {_normalized(name) for name in uses} - exclusive
+    ancestors = {ancestor for name in exclusive | shared for ancestor in _ancestors(name)}
     marked = (
-        *(TOGETHER + name for name in together),
-        *(ALONE + name for name in by_itself),
-        *(INSIDE + name for name in around),
+        *(TOGETHER + name for name in shared),
+        *(ALONE + name for name in exclusive),
+        *(INSIDE + name for name in ancestors),
     )
     return json_text(sorted(marked))
 
 
 @lru_cache(maxsize=4_096)
 def marked(uses: str) -> tuple[tuple[str, str], ...]:
-    """The resources of a task's row, each behind its mark."""
-    stored = [(one[0], one[1:]) for one in msgspec.json.decode(uses, type=list[str])]
-    locked_inside = {outer for mark, name in stored if mark == ALONE for outer in _around(name)}
+    """Decode a `uses` column into (mark, name) pairs."""
+    stored = [(entry[0], entry[1:]) for entry in msgspec.json.decode(uses, type=list[str])]
+    locked_inside = {ancestor for mark, name in stored if mark == ALONE for ancestor in _ancestors(name)}
     return tuple(
         (USED_INSIDE if mark == INSIDE and name not in locked_inside else mark, name) for mark, name in stored
     )
 
 
 def has_lock(uses: str | None) -> bool:
-    """Return whether a task's row names a resource that it needs alone."""
+    """Return True if a `uses` column contains an exclusive lock."""
     return uses is not None and uses.startswith('["' + ALONE)  # that mark sorts first
 
 
 def named(uses: str | None, mark: str) -> list[str]:
-    """The names of a task's row that have a certain mark."""
-    return [] if uses is None else [name for its_mark, name in marked(uses) if its_mark == mark]
+    """Return the names in a `uses` column that have the given mark."""
+    return [] if uses is None else [name for name_mark, name in marked(uses) if name_mark == mark]
 
 
-def _bare(name: str) -> str:
-    """A name without slashes at its end: a folder is the same place with and without."""
+def _normalized(name: str) -> str:
+    """Strip trailing slashes, so that `src/` and `src` are the same resource."""
     return name.rstrip("/") or name
 
 
-def _around(name: str) -> set[str]:
-    """What a place lies in: each beginning of its name that ends before a slash."""
-    return {_bare(name[:place]) for place, char in enumerate(name) if char == "/" and place} - {name}
+def _ancestors(name: str) -> set[str]:
+    """Return a resource's ancestors: every prefix of its name that ends before a slash."""
+    return {_normalized(name[:place]) for place, char in enumerate(name) if char == "/" and place} - {name}

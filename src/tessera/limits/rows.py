@@ -1,4 +1,4 @@
-"""Row types of the statements for limits."""
+"""Row types returned by the statements in `statements.sql`."""
 
 from __future__ import annotations
 
@@ -7,15 +7,15 @@ from tessera.queue.rows import ReadyRow
 
 
 class GroupedRow(ReadyRow, frozen=True):
-    """The first task of a group, with all that a claim of one task has to know of it."""
+    """A group's first task, with everything that a single claim needs to lease it."""
 
     task_group: int
-    is_second: int  # 1: a task that uses nothing goes before it
-    states: str  # `LimitStateRow`s of what it uses, as JSON
+    is_second: int  # 1 if a task without resources comes first
+    states: str  # the `LimitStateRow` of each of its resources, as JSON
 
 
 class GroupRow(Row, frozen=True):
-    """Tasks of one lane and priority that use the same."""
+    """A task group: the tasks that have the same lane, priority and resources."""
 
     task_group: int
     lane: int
@@ -32,24 +32,24 @@ class WaitingGroup(GroupRow, frozen=True):
 
 
 class NamedRank(Row, frozen=True):
-    """The rank of whatever is first for a name; None if nothing is."""
+    """The first rank for a resource or wait line, or None if nothing is waiting."""
 
     name: str
     rank: str | None
 
 
 class LaneRow(Row, frozen=True):
-    """A kind and effect class of a queue."""
+    """A lane: one combination of queue, kind and effect class."""
 
     lane: int
     kind: str
     effect: int
-    has_requests: int  # 1: one of its ready tasks needs a lock
+    has_requests: int  # 1 if one of its ready tasks needs a lock
     claimed_until: int | None  # when the record of its last claim expires
 
 
 class LimitStateRow(Row, frozen=True, array_like=True):
-    """How far a resource is used; a queue or a kind of its tasks has a row without a resource."""
+    """The usage and pause of a resource. For a queue or a kind, `resource` is empty."""
 
     queue: int
     resource: str
@@ -65,7 +65,7 @@ class LimitStateRow(Row, frozen=True, array_like=True):
 
 
 class LimitRow(Row, frozen=True):
-    """What an admin has said of a queue, a kind or a resource."""
+    """A limit defined for a queue, a kind or a resource."""
 
     queue: int
     kind: str

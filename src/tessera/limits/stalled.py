@@ -1,7 +1,7 @@
-"""The one definition of a stalled queue, shared by `health`, `doctor`, `top`, the web UI and alerts.
+"""Detect stalled queues for `health`, `doctor`, `top`, the web UI and alerts.
 
-A queue is stalled when it has a task that could be claimed, and no worker has claimed, sent a heartbeat or
-ended a lease for some time. Tasks that a pause, a limit or a lock holds back never make it stalled.
+A queue is stalled if it has a claimable task, but no worker has claimed a task, sent a heartbeat or ended a
+lease for some time. Tasks blocked by a pause, a limit or a lock are not claimable.
 """
 
 from __future__ import annotations
@@ -19,23 +19,24 @@ from tessera.storage.port import Transaction
 
 STALLED_SECONDS: Final = 300  # an alert rule sets its own duration
 EVENTS_SEARCHED_MAX: Final = 200_000
-# Events after which a queue has not been idle: a worker was there, or could not be until then.
+# Events that reset a queue's idle time: a worker was active, or the queue was paused until then.
 ACTIVITY: Final = frozenset(
     EVENT_NUMBER[name] for name in ("claimed", "submitted", "released", "parked", "split", "queue_resumed")
 )
 
 
 def idle_since(tx: Transaction, queue: QueueRow, health: HealthRow) -> int | None:
-    """Return since when a queue has had a claimable task and no heartbeat, or None if it has no such task.
+    """Return the time since which a queue has had a claimable task and no heartbeat.
 
-    The queue is stalled once both this instant and its last `ACTIVITY` are old enough.
+    Return None if no task is claimable. The queue is stalled once both this time and its last `ACTIVITY`
+    event are old enough.
     """
     since = _claimable_since(tx, queue, health)
     return None if since is None else max(since, _last_heartbeat(tx, queue, health))
 
 
 def _last_heartbeat(tx: Transaction, queue: QueueRow, health: HealthRow) -> int:
-    """Return the time of the last heartbeat of any lease, derived from the deadline that it set, or 0."""
+    """Return the time of a queue's latest heartbeat, derived from its lease deadlines, or 0."""
     deadline = tx.one("last_lease_deadline", queue=queue.queue).value if health.leased else None
     return 0 if deadline is None else deadline - queue.heartbeat_seconds * queue.miss_limit * SECOND_US
 
@@ -61,13 +62,13 @@ def _claimable_since(tx: Transaction, queue: QueueRow, health: HealthRow) -> int
 
 
 def stalled_queues(tx: Transaction, queues: Iterable[QueueRow], health: Mapping[str, HealthRow]) -> list[str]:
-    """Return the names of those queues that have been stalled for `STALLED_SECONDS`."""
+    """Return the names of the given queues that have been stalled for `STALLED_SECONDS`."""
     since = tx.now - STALLED_SECONDS * SECOND_US
     idle = [
         queue
         for queue in queues
         if (row := health.get(queue.name)) is not None
-        and _last_heartbeat(tx, queue, row) <= since  # first, because it is the cheaper question
+        and _last_heartbeat(tx, queue, row) <= since  # the cheaper check comes first
         and (_claimable_since(tx, queue, row) or tx.now) <= since
     ]
     if not idle:

@@ -1,31 +1,31 @@
 -- name: limits_of
 -- row: Text
 -- remembered until: define_limit, remove_limit
--- The limits of a queue, as a JSON array.
+-- Get a queue's limits as a JSON array.
 select json_group_array(json_array(kind, resource, at_once, per_minute)) as value from limits where queue = :queue;
 
 -- name: limits_page
 -- row: LimitRow
--- The same as rows: of the queue first, then of kinds, then of resources.
+-- List the limits of a queue, then of its kinds, then of its resources.
 select * from limits where queue = :queue order by resource, kind;
 
 -- name: define_limit
--- What an admin says of a queue, a kind or a resource.
+-- Create or update the limit of a queue, a kind or a resource.
 insert into limits (queue, kind, resource, at_once, per_minute)
 values (:queue, :kind, :resource, :at_once, :per_minute)
 on conflict (queue, kind, resource) do update set at_once = excluded.at_once, per_minute = excluded.per_minute;
 
 -- name: remove_limit
--- It is limited no more.
+-- Delete a limit.
 delete from limits where queue = :queue and kind = :kind and resource = :resource;
 
 -- name: limit_queue
--- From now on claims of the queue look at limits: 1 of what its tasks use, 2 also of itself and its kinds, 3 also
--- at reservations.
+-- Raise a queue's `limited` level. Claims check resources from level 1, the queue and its kinds from level 2, and
+-- lock reservations at level 3.
 update queues set limited = max(limited, :limited) where queue = :queue;
 
 -- name: relax_queue
--- They look only at what its tasks use, if neither the queue nor a kind (those without a `resource`) is limited or paused.
+-- Lower `limited` from 2 to 1 if neither the queue nor any kind (rows without a `resource`) is limited or paused.
 update queues set limited = 1
 where queue = :queue and limited = 2
   and not exists (select 1 from limits l where l.queue = :queue and l.resource = '')
@@ -33,36 +33,36 @@ where queue = :queue and limited = 2
     select 1 from limit_states s where s.queue = :queue and s.resource = '' and s.paused_until > :now);
 
 -- name: add_limit_state
--- A row for what may be limited, if there is none yet.
+-- Create the usage row of a queue, kind or resource, unless it exists.
 insert into limit_states (queue, resource, kind) values (:queue, :resource, :kind)
 on conflict (queue, resource, kind) do nothing;
 
 -- name: queue_states
 -- row: LimitStateRow
--- How far a queue and its kinds are limited: of those that are or were.
+-- Get the usage rows of a queue and its kinds. They exist for those that were ever limited.
 select * from limit_states where queue = :queue and resource = '' order by kind;
 
 -- name: resource_states
 -- row: LimitStateRow
--- How far some resources (a JSON array of names) are used.
+-- Get the usage rows of `resources` (a JSON array of names).
 select s.* from json_each(:resources) j
   cross join limit_states s on s.queue = :queue and s.resource = j.value and s.kind = '' order by s.resource;
 
 -- name: states_page
 -- row: LimitStateRow
--- Resources that are used or paused, and queue and kinds with a row, by name.
+-- List the resources that are in use or paused, by name.
 select * from limit_states
 where queue = :queue and resource > :after and (leased > 0 or alone > 0 or paused_until > :now)
 order by resource, kind limit :limit;
 
 -- name: save_limit_state
--- How far a resource is used from now on.
+-- Save a usage row.
 update limit_states set leased = :leased, alone = :alone, inside = :inside, started = :started,
   paused_until = :paused_until, reason = :reason, due = :due, more = :more
 where queue = :queue and resource = :resource and kind = :kind;
 
 -- name: free_resource
--- Leases that used a resource have ended. Whether more groups wait for it than are looked at next is kept.
+-- Subtract ended leases from a resource's usage. Set `more` if more groups wait than are reopened next.
 update limit_states set leased = leased - :leased, alone = alone - :alone, inside = inside - :inside,
   more = (select count(*) > 4 from (
     select 1 from task_groups where queue = :queue and held = :resource and held > '' limit 5) g)
@@ -71,7 +71,7 @@ where queue = :queue and resource = :resource and kind = '';
 
 -- name: resources_with_more
 -- row: LimitStateRow
--- Resources that may have room, and that hold a group above a priority.
+-- List the resources that may have spare capacity and hold a group with a priority higher than `above`.
 select * from limit_states s indexed by limit_states_more
 where queue = :queue and more = 1 and (
   select max((
@@ -82,8 +82,8 @@ order by resource;
 
 -- name: held_in_lanes
 -- row: NamedRank
--- The rank of the first group that is held under each of some keys (a JSON array), in some lanes (a JSON array; null: any).
--- It is null if there is no such group. For a key without a line it is only the part for the priority.
+-- Get the rank of the first group held under each of `keys` (a JSON array) in `lanes` (a JSON array, or null for
+-- all). The rank is null if there is no such group, and only the priority prefix if the key is not a wait line.
 select k.value as name, case when instr(k.value, '*') then (
     select g.rank from task_groups g where g.queue = :queue and g.held = k.value and g.held > '' and g.rank is not null
       and (:lanes is null or g.lane in (select value from json_each(:lanes))) order by g.rank limit 1)
@@ -93,7 +93,7 @@ select k.value as name, case when instr(k.value, '*') then (
 from json_each(:keys) k;
 
 -- name: look_again
--- Reopen the first groups that a resource holds, and the first of each of its lines.
+-- Reopen the first groups that a resource holds, and the first groups of each of its wait lines.
 update task_groups set held = null where task_group in (
   select task_group from (
     select task_group from task_groups where queue = :queue and held = :resource and held > ''
@@ -106,27 +106,27 @@ update task_groups set held = null where task_group in (
   where s.queue = :queue and s.resource = :resource and s.kind = '' and s.more = 1);
 
 -- name: reopen_held
--- Reopen the first groups that are held under a key without a line, in some lanes (a JSON array; null: any).
+-- Reopen the first groups held under a resource name, in `lanes` (a JSON array, or null for all).
 update task_groups set held = null where task_group in (
   select task_group from task_groups g where queue = :queue and held = :key and held > ''
     and (:lanes is null or g.lane in (select value from json_each(:lanes)))
   order by priority desc, turn, task_group limit :limit);
 
 -- name: reopen_line
--- Reopen the first groups of a line, up to a rank, in some lanes (a JSON array; null: any).
+-- Reopen the first groups of a wait line up to a rank, in `lanes` (a JSON array, or null for all).
 update task_groups set held = null where task_group in (
   select task_group from task_groups g where queue = :queue and held = :key and held > '' and rank <= :rank
     and (:lanes is null or g.lane in (select value from json_each(:lanes)))
   order by rank limit :limit);
 
 -- name: flag_lines
--- Set `more` for those of some resources (a JSON array) that have a line.
+-- Set `more` on each of `resources` (a sorted JSON array) that has a wait line.
 update limit_states set more = more or exists (
   select 1 from task_groups g where g.queue = :queue and g.held > limit_states.resource || '*' and g.held < limit_states.resource || '+' and g.held > '')
 where queue = :queue and kind = '' and resource in (select value from json_each(:resources));
 
 -- name: reopen_lines
--- Reopen the first groups of each line of some resources (a JSON array).
+-- Reopen the first groups of each wait line of `resources` (a JSON array).
 update task_groups set held = null where task_group in (
   select g.task_group from json_each(:resources) n cross join (values ('*!'), ('*/'), ('*+'), ('*~')) k
     cross join task_groups g on g.task_group in (
@@ -134,7 +134,7 @@ update task_groups set held = null where task_group in (
       where queue = :queue and held = n.value || k.column1 and held > '' and rank is not null order by rank limit :limit));
 
 -- name: recheck_lines
--- Make every resource of a queue that has a line due now.
+-- Mark each of a queue's resources that has a wait line as due now.
 update limit_states set due = :now where queue = :queue and kind = '' and resource in (
   select substr(held, 1, length(held) - 2) from task_groups
   where queue = :queue and held > '' and rank is not null and held like '%*_');
@@ -148,25 +148,25 @@ where queue = :queue and resource = :resource and kind = '';
 
 -- name: limits_due
 -- row: LimitStateRow
--- What time lets start again.
+-- List a queue's usage rows that are due, for example because a pause or rate limit window has ended.
 select * from limit_states where queue = :queue and due is not null and due <= :now order by due limit :limit;
 
 -- name: open_groups
 -- rows: as arrays
--- A task that uses something may be leased: its group, made if there is none, is looked at by the next claim.
+-- Create or reopen the group of a claimable task that uses resources.
 insert into task_groups (queue, lane, priority, uses, turn)
 select :queue, l.lane, :priority, :uses, :created_at
 from given_rows j cross join lanes l where l.queue = :queue and l.kind = :kind and l.effect = :effect
 on conflict (lane, priority, uses) do update set held = null;
 
 -- name: open_all_groups
--- Every group of a queue that a resource holds is looked at again, where `resource` is '': a limit has changed.
+-- Reopen all held groups of a queue after a limit has changed. `resource` is always ''.
 update task_groups set held = null where queue = :queue and held > :resource;
 
 -- name: next_groups
 -- row: GroupRow
--- The open groups of some lanes (a JSON array) that go first: priority, then whose turn was longest ago. `skip` (a JSON
--- array, or null) has pairs of a marked resource and a rank: groups that name it and rank after that are left out.
+-- Get the next open groups in `lanes` (a JSON array), by priority and then least recently served. `skip` is null or a
+-- JSON array of [marked resource, rank]. Groups that use such a resource and rank later are omitted.
 select g.task_group, g.lane, g.priority, g.uses, g.turn, (
     select printf('%04d%020d%s', 1000 - i.priority, i.created_at, i.task_id) from tasks i
     where i.lane = g.lane and i.uses = g.uses and i.priority = g.priority and i.state = 0 and i.due is null
@@ -185,7 +185,7 @@ order by g.priority desc, g.turn, g.task_group;
 
 -- name: first_in_groups
 -- row: TaskRow
--- The first ready tasks of some groups: a JSON array.
+-- Get the first ready tasks of each of `groups` (a JSON array).
 select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null as claimed_at,
   null as expires_at, null as hard_expires_at
 from json_each(:groups) j cross join task_groups g on g.task_group = j.value
@@ -198,8 +198,7 @@ order by t.priority desc, t.created_at, t.task_id;
 
 -- name: next_grouped
 -- row: GroupedRow
--- The first task of the group that goes first among some lanes (a JSON array), with all that a claim of one task has to
--- know of it.
+-- Get the first task of the next group in `lanes` (a JSON array), with its brief and the usage of its resources.
 select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null as claimed_at,
   null as expires_at, null as hard_expires_at, b.sha256, cast(b.brief as blob) as brief, b.traceparent, g.task_group,
   coalesce((
@@ -223,15 +222,15 @@ from (
   cross join lanes l on l.lane = t.lane left join briefs b on b.serial = t.serial;
 
 -- name: use_resource
--- A task starts that uses a resource, if its use is still what it was. `due` is when time lets more start.
+-- Add a started task to a resource's usage, unless that has changed. `due` is when more tasks may start.
 update limit_states set leased = leased + :leased, alone = alone + :alone, inside = inside + :inside,
   started = :started, due = :due
 where queue = :queue and resource = :resource and kind = '' and leased = :was_leased and alone = :was_alone
   and inside = :was_inside;
 
 -- name: mark_group
--- Where a group stands from now on: behind the others of its lane if it was served (`turn` is when), and passed over while
--- a resource holds it or none of its tasks is ready.
+-- Update a group after a claim. If it was served at `turn`, move it to the back of its lane. Close it if a resource
+-- holds it or it has no ready task.
 update task_groups set turn = case when :turn is null then turn else max(:turn, coalesce((
   select 1 + o.turn from task_groups o
   where o.lane = task_groups.lane and o.priority = task_groups.priority and o.held is null
@@ -242,7 +241,7 @@ update task_groups set turn = case when :turn is null then turn else max(:turn, 
 where task_group = :task_group;
 
 -- name: close_groups
--- Hold all open groups that name a marked resource and rank after `after`, under a key.
+-- Hold under `key` all open groups that use a marked resource and rank after `after`.
 update task_groups as g set held = :key, rank = (
     select printf('%04d%020d%s', 1000 - i.priority, i.created_at, i.task_id) from tasks i
     where i.lane = g.lane and i.uses = g.uses and i.priority = g.priority and i.state = 0 and i.due is null
@@ -254,7 +253,7 @@ where lane in (select lane from lanes where queue = :queue) and held is null
       and i.uses is not null order by i.created_at, i.task_id limit 1) > :after;
 
 -- name: line_up_group
--- Hold an open group in a line, by the rank of its first task.
+-- Put an open group in a wait line, ranked by its first task.
 update task_groups as g set held = :held, rank = (
     select printf('%04d%020d%s', 1000 - i.priority, i.created_at, i.task_id) from tasks i
     where i.lane = g.lane and i.uses = g.uses and i.priority = g.priority and i.state = 0 and i.due is null
@@ -263,47 +262,47 @@ where g.task_group = :task_group and g.held is null;
 
 -- name: groups_passed_over
 -- row: Scalar
--- Whether others hold a group just now, so that claims pass over it (1). Here nobody does.
+-- Return 1 if claims skip a group that another transaction has locked. Always 0 without row locks.
 select 0 as value;
 
 -- name: leased_of_kind
 -- row: Scalar
--- How many tasks of a queue are leased, of one kind or of all ('').
+-- Count a queue's leased tasks of one kind, or of all kinds if `kind` is ''.
 select count(*) as value from lanes l cross join tasks t on t.lane = l.lane and t.state = 1
 where l.queue = :queue and (:kind = '' or l.kind = :kind);
 
 -- name: states_of_queue
 -- row: LimitStateRow
--- The same as `queue_states`, for whoever only looks.
+-- Get the usage rows of a queue and its kinds, without locking them.
 select * from limit_states where queue = :queue and resource = '' order by kind;
 
 -- name: limit_state
 -- row: LimitStateRow
--- How far one thing is used, and whether it is paused.
+-- Get the usage row of a queue, a kind or a resource.
 select * from limit_states where queue = :queue and resource = :resource and kind = :kind;
 
 -- name: pause_starts
--- Nothing of it starts before an instant.
+-- Pause a queue, a kind or a resource until `paused_until`.
 insert into limit_states (queue, resource, kind, paused_until, reason, due)
 values (:queue, :resource, :kind, :paused_until, :reason, :paused_until)
 on conflict (queue, resource, kind) do update set
   paused_until = excluded.paused_until, reason = excluded.reason, due = excluded.due;
 
 -- name: end_pause
--- Time has come to look at what a limit or a pause has held back; a pause that was made longer goes on. The end of
--- the last pause is kept, because a queue is not stalled before it.
+-- Clear a usage row's timer, unless its pause was extended. `paused_until` is kept, because a queue does not count as
+-- stalled before that time.
 update limit_states set due = case when paused_until > :now then paused_until end,
   reason = case when paused_until > :now then reason end
 where queue = :queue and resource = :resource and kind = :kind;
 
 -- name: held_back
 -- row: Scalar
--- Whether ready tasks of a queue wait for a resource: how many groups, counted up to a bound.
+-- Count a queue's groups that are waiting for a resource, up to `limit`.
 select count(*) as value from (select 1 from task_groups where queue = :queue and held > '' limit :limit) found;
 
 -- name: open_groups_with_tasks
 -- row: WaitingGroup
--- The first open groups of some lanes (a JSON array) that have a ready task. For `skip` see `next_groups`.
+-- Get the first open groups in `lanes` (a JSON array) that have a ready task. For `skip`, see `next_groups`.
 select g.task_group, g.lane, g.priority, g.uses, g.turn, (
     select printf('%04d%020d%s', 1000 - i.priority, i.created_at, i.task_id) from tasks i
     where i.lane = g.lane and i.uses = g.uses and i.priority = g.priority and i.state = 0 and i.due is null
@@ -326,7 +325,7 @@ from (
 
 -- name: held_groups_with_tasks
 -- row: WaitingGroup
--- Some closed groups of some lanes (a JSON array) that have a ready task.
+-- Get up to `limit` held groups in `lanes` (a JSON array) that have a ready task.
 select g.task_group, g.lane, g.priority, g.uses, g.turn, (
     select printf('%04d%020d%s', 1000 - i.priority, i.created_at, i.task_id) from tasks i
     where i.lane = g.lane and i.uses = g.uses and i.priority = g.priority and i.state = 0 and i.due is null
@@ -342,8 +341,8 @@ limit :limit;
 
 -- name: tasks_held_back
 -- row: Scalar
--- How many claimable tasks are in some lanes (a JSON array), plus those in some groups (a JSON array of pairs: group and
--- rank) that rank after that rank. Each is counted up to a bound.
+-- Count the claimable tasks in `lanes` (a JSON array), plus those after the given rank in `groups` (a JSON array of
+-- [group, rank]). Each count stops at `limit`.
 select (select count(*) from (
     select 1 from json_each(:lanes) j cross join tasks t on t.lane = j.value and t.state = 0 and t.due is null
     limit :limit) k)
@@ -355,13 +354,13 @@ select (select count(*) from (
 
 -- name: states_named
 -- row: LimitStateRow
--- The usage of some resources (a JSON array of names), without locking them.
+-- Get the usage rows of `resources` (a JSON array of names), without locking them.
 select s.* from json_each(:resources) j
   cross join limit_states s on s.queue = :queue and s.resource = j.value and s.kind = '';
 
 -- name: lanes_of_queue
 -- row: LaneRow
--- The lanes of a queue, whether each has a lock request, and when its record of a recent claim expires.
+-- List a queue's lanes, each with a flag for lock requests and the expiry of its claim record.
 select l.lane, l.kind, l.effect,
   coalesce((select 1 from lock_requests r where r.lane = l.lane order by r.marked limit 1), 0) as has_requests,
   (select s.due from limit_states s
@@ -369,25 +368,25 @@ select l.lane, l.kind, l.effect,
 from lanes l where l.queue = :queue;
 
 -- name: note_lane_claimed
--- Record until when a lane counts as having a worker. `resource` is `*` and the lane's number.
+-- Record until when a lane counts as having a worker. `resource` is `*` followed by the lane's number.
 insert into limit_states (queue, resource, kind, due) values (:queue, :resource, '', :due)
 on conflict (queue, resource, kind) do update set due = excluded.due;
 
 -- name: add_lock_requests
--- Record the locks that ready tasks need: a JSON array of pairs of a task's id and a marked resource.
+-- Insert lock requests for ready tasks. `requests` is a JSON array of [task id, marked resource].
 insert into lock_requests (task_id, marked, lane, rank)
 select t.task_id, j.value ->> 1, t.lane, printf('%04d%020d%s', 1000 - t.priority, t.created_at, t.task_id)
 from json_each(:requests) j cross join tasks t on t.task_id = j.value ->> 0 where true
 on conflict (task_id, marked) do update set lane = excluded.lane, rank = excluded.rank;
 
 -- name: remove_lock_requests
--- Remove a lock request, if it exists.
+-- Delete a lock request, if it exists.
 delete from lock_requests where task_id = :task_id and marked = :marked;
 
 -- name: first_lock_requests
 -- row: NamedRank
--- The rank of the first request for each of some marked resources (a JSON array) in some lanes (a JSON array), or null.
--- Tasks that a paused resource holds back are left out.
+-- Get the rank of the first lock request in `lanes` for each resource in `marked` (both JSON arrays), or null. Tasks
+-- blocked by a paused resource are ignored.
 select k.value as name, (select min(f.rank) from (select (
     select r.rank from lock_requests r cross join tasks t on t.task_id = r.task_id
     where r.lane = n.value and r.marked = k.value and t.state = 0 and t.due is null and not exists (
@@ -401,7 +400,7 @@ from json_each(:marked) k;
 
 -- name: ready_in_lane_since
 -- row: Scalar
--- When the first claimable task of a lane that uses nothing became ready, or null.
+-- Get the time at which a lane's first claimable task without resources became ready, or null.
 select (
   select case when not_before > updated_at then not_before else updated_at end from tasks
   where lane = :lane and state = 0 and due is null and uses is null
@@ -409,7 +408,7 @@ select (
 
 -- name: queues_active
 -- row: Scalar
--- The queues that have an event of some types (a JSON array) after an instant, among the last `limit` events.
+-- List the queues with an event of one of `types` (a JSON array) after `since`, among the last `limit` events.
 select distinct e.queue as value from events e
 where e.type in (select value from json_each(:types)) and e.seq > coalesce((
   select seq from events where seq > (select max(seq) from events) - :limit and at <= :since order by seq desc limit 1),
@@ -417,11 +416,11 @@ where e.type in (select value from json_each(:types)) and e.seq > coalesce((
 
 -- name: resource_states_unless_locked
 -- row: LimitStateRow
--- The usage of those of some resources (a JSON array of names) that no other transaction has locked. Here none has.
+-- Get the usage rows of `resources` (a JSON array of names), skipping any that another transaction has locked.
 select s.* from json_each(:resources) j
   cross join limit_states s on s.queue = :queue and s.resource = j.value and s.kind = '';
 
 -- name: last_lease_deadline
 -- row: Scalar
--- The latest deadline among the leases of a queue, or null.
+-- Get the latest deadline among a queue's leases, or null.
 select (select expires_at from leases where queue = :queue order by expires_at desc limit 1) as value;

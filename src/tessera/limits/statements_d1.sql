@@ -1,12 +1,13 @@
 -- name: add_limit_state
 -- rows: as arrays
--- Rows for what may be limited, where there are none yet.
+-- Create the usage row of a queue, kind or resource, unless it exists.
 insert into limit_states (queue, resource, kind) select :queue, :resource, :kind from given_rows j where true
 on conflict (queue, resource, kind) do nothing;
 
 -- name: mark_group
 -- rows: as arrays
--- When groups were served last, and what lets none of them start (see the statement for one).
+-- Update a group after a claim. If it was served at `turn`, move it to the back of its lane. Close it if a resource
+-- holds it or it has no ready task.
 update task_groups set turn = case when :turn is null then turn else max(:turn, coalesce((
   select 1 + o.turn from task_groups o
   where o.lane = task_groups.lane and o.priority = task_groups.priority and o.held is null
@@ -18,7 +19,8 @@ from given_rows j where task_groups.task_group = :task_group;
 
 -- name: first_in_groups
 -- row: ReadyRow
--- The first ready tasks of some groups, each with its brief unless all of them may be too long.
+-- Get the first ready tasks of each of `groups` (a JSON array). Includes briefs, unless they could be too large in
+-- total.
 select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null as claimed_at,
   null as expires_at, null as hard_expires_at, b.sha256,
   case when octet_length(b.brief) * :limit * json_array_length(:groups) <= 4194304 then b.brief end as brief,
@@ -33,12 +35,12 @@ order by t.priority desc, t.created_at, t.task_id;
 
 -- name: remove_lock_requests
 -- rows: as arrays
--- Remove those of some lock requests that exist.
+-- Delete a lock request, if it exists.
 delete from lock_requests where (task_id, marked) in (select :task_id, :marked from given_rows j);
 
 -- name: line_up_group
 -- rows: as arrays
--- Hold some open groups in a line, each by the rank of its first task.
+-- Put an open group in a wait line, ranked by its first task.
 update task_groups as g set held = :held, rank = (
     select printf('%04d%020d%s', 1000 - i.priority, i.created_at, i.task_id) from tasks i
     where i.lane = g.lane and i.uses = g.uses and i.priority = g.priority and i.state = 0 and i.due is null

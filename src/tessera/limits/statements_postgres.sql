@@ -1,13 +1,13 @@
 -- name: limits_of
 -- row: Text
 -- remembered until: define_limit, remove_limit
--- The limits of a queue, as a JSON array.
+-- Get a queue's limits as a JSON array.
 select coalesce(json_agg(json_build_array(kind, resource, at_once, per_minute)), '[]')::text as value
 from limits where queue = :queue;
 
 -- name: add_limit_state
 -- rows: as arrays
--- Rows for what may be limited, where there are none yet.
+-- Create the usage row of a queue, kind or resource, unless it exists.
 with added as (
   insert into limit_states (queue, resource, kind)
   select distinct queue, resource, kind
@@ -17,19 +17,20 @@ select 1 as all_of_them;
 
 -- name: queue_states
 -- row: LimitStateRow
--- How far a queue and its kinds are limited: one claim at a time decides by that.
+-- Get the usage rows of a queue and its kinds. They exist for those that were ever limited. The row locks serialize
+-- claims.
 select * from limit_states where queue = :queue and resource = '' order by kind for no key update;
 
 -- name: resource_states
 -- row: LimitStateRow
--- How far some resources (a JSON array of names) are used: one claim at a time decides by that.
--- The names are sorted, so rows are locked in that order. Each is sought by its key, whatever the statistics say.
+-- Get the usage rows of `resources` (a JSON array of names). The row locks serialize claims, and are taken in order
+-- because the names are sorted. The lateral join forces a lookup by key, whatever the planner's statistics say.
 select s.* from json_array_elements_text(cast(:resources as json)) j (value) join lateral (
   select * from limit_states where queue = :queue and resource = j.value and kind = '' for no key update) s on true;
 
 -- name: free_resource
 -- rows: as arrays
--- Leases that used resources have ended.
+-- Subtract ended leases from a resource's usage. Set `more` if more groups wait than are reopened next.
 with changed as (
   update limit_states s set leased = s.leased - v.leased, alone = s.alone - v.alone, inside = s.inside - v.inside,
     more = ((select count(*) > 4 from (
@@ -44,7 +45,8 @@ select 1 / (count(*) = cardinality(:queue::bigint[]))::int as all_of_them from c
 
 -- name: held_in_lanes
 -- row: NamedRank
--- The rank of the first group that is held under each of some keys, in some lanes.
+-- Get the rank of the first group held under each of `keys` (a JSON array) in `lanes` (a JSON array, or null for
+-- all). The rank is null if there is no such group, and only the priority prefix if the key is not a wait line.
 select k.value as name, case when strpos(k.value, '*') > 0 then (
     select g.rank from task_groups g where g.queue = :queue and g.held = k.value and g.held > '' and g.rank is not null
       and (cast(:lanes as text) is null or g.lane in (select json_array_elements_text(cast(:lanes as json))::bigint))
@@ -56,7 +58,8 @@ select k.value as name, case when strpos(k.value, '*') > 0 then (
 from json_array_elements_text(cast(:keys as json)) k (value);
 
 -- name: look_again
--- Reopen the first groups that a resource holds, and the first of each of its lines. A locked group is being examined.
+-- Reopen the first groups that a resource holds, and the first groups of each of its wait lines. Skips locked groups,
+-- which a claim is already examining.
 update task_groups set held = null where task_group = any (array(
   select task_group from task_groups where queue = :queue and held = :resource and held > ''
   order by priority desc, turn, task_group limit :limit for no key update skip locked) || array(
@@ -68,22 +71,22 @@ update task_groups set held = null where task_group = any (array(
   where s.queue = :queue and s.resource = :resource and s.kind = '' and s.more = 1));
 
 -- name: reopen_held
--- Reopen the first groups that are held under a key without a line, in some lanes.
+-- Reopen the first groups held under a resource name, in `lanes` (a JSON array, or null for all).
 update task_groups set held = null where task_group = any (array(
   select task_group from task_groups g where queue = :queue and held = :key and held > ''
     and (cast(:lanes as text) is null or g.lane in (select json_array_elements_text(cast(:lanes as json))::bigint))
   order by priority desc, turn, task_group limit :limit for no key update skip locked));
 
 -- name: reopen_line
--- Reopen the first groups of a line, up to a rank, in some lanes.
+-- Reopen the first groups of a wait line up to a rank, in `lanes` (a JSON array, or null for all).
 update task_groups set held = null where task_group = any (array(
   select task_group from task_groups g where queue = :queue and held = :key and held > '' and rank <= :rank
     and (cast(:lanes as text) is null or g.lane in (select json_array_elements_text(cast(:lanes as json))::bigint))
   order by rank limit :limit for no key update skip locked));
 
 -- name: flag_lines
--- Lock some resources (a sorted JSON array), and set `more` for those that have a line. A row that it had to wait for is
--- only locked.
+-- Set `more` on each of `resources` (a sorted JSON array) that has a wait line. Locks the rows. If it has to wait for
+-- a row, it only locks that row.
 update limit_states set more = coalesce((
   select 1 from task_groups g where g.queue = :queue and g.held > limit_states.resource || '*' and g.held < limit_states.resource || '+' and g.held > ''
   limit 1), more)
@@ -92,7 +95,7 @@ where ctid = any (array(
     select ctid from limit_states where queue = :queue and resource = j.value and kind = '' for no key update) s on true));
 
 -- name: reopen_lines
--- Reopen the first groups of each line of some resources (a JSON array).
+-- Reopen the first groups of each wait line of `resources` (a JSON array).
 update task_groups set held = null where task_group = any (array(
   select g.task_group from json_array_elements_text(cast(:resources as json)) n (value)
     join (values ('*!'), ('*/'), ('*+'), ('*~')) k (mark) on true
@@ -102,14 +105,14 @@ update task_groups set held = null where task_group = any (array(
       order by rank limit :limit for no key update skip locked) g on true));
 
 -- name: recheck_lines
--- Make every resource of a queue that has a line due now.
+-- Mark each of a queue's resources that has a wait line as due now.
 update limit_states set due = :now where queue = :queue and kind = '' and resource = any (array(
   select distinct left(held, -2) from task_groups
   where queue = :queue and held > '' and rank is not null and held like '%*_'));
 
 -- name: open_groups
 -- rows: as arrays
--- Tasks that use something may be leased: their groups, made if there are none, are looked at by the next claim.
+-- Create or reopen the group of a claimable task that uses resources.
 with changed as (
   insert into task_groups (queue, lane, priority, uses, turn)
   select v.queue, l.lane, v.priority, v.uses, v.created_at
@@ -123,8 +126,8 @@ select 1 / (count(*) = cardinality(:queue::bigint[]))::int as all_of_them from c
 
 -- name: next_groups
 -- row: GroupRow
--- The open groups of some lanes (a JSON array) that go first: priority, then whose turn was longest ago. `skip` (a JSON
--- array, or null) has pairs of a marked resource and a rank: groups that name it and rank after that are left out.
+-- Get the next open groups in `lanes` (a JSON array), by priority and then least recently served. `skip` is null or a
+-- JSON array of [marked resource, rank]. Groups that use such a resource and rank later are omitted.
 select g.task_group, g.lane, g.priority, g.uses, g.turn, (
     select lpad((1000 - i.priority)::text, 4, '0') || lpad(i.created_at::text, 20, '0') || i.task_id from tasks i
     where i.lane + 0 = g.lane and (md5(i.uses), i.uses) = (md5(g.uses), g.uses) and i.priority = g.priority and i.state = 0 and i.due is null
@@ -143,7 +146,7 @@ order by g.priority desc, g.turn, g.task_group;
 
 -- name: first_in_groups
 -- row: ReadyRow
--- The first ready tasks of some groups (a JSON array) with their briefs; but for those that somebody is about to change.
+-- Get the first ready tasks of each of `groups` (a JSON array). Includes briefs, and skips locked tasks.
 select r.*, b.sha256, convert_to(b.brief, 'UTF8') as brief, b.traceparent
 from (
   select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null::bigint as claimed_at,
@@ -159,7 +162,8 @@ order by r.priority desc, r.created_at, r.task_id;
 
 -- name: mark_group
 -- rows: as arrays
--- When groups were served last, and what lets none of them start (see the statement for one).
+-- Update a group after a claim. If it was served at `turn`, move it to the back of its lane. Close it if a resource
+-- holds it or it has no ready task.
 with changed as (
   update task_groups g set turn = case when v.turn is null then g.turn else greatest(v.turn, (
     select 1 + o.turn from task_groups o where o.lane = g.lane and o.priority = g.priority and o.held is null
@@ -173,8 +177,8 @@ select 1 / (count(*) = cardinality(:task_group::bigint[]))::int as all_of_them f
 
 -- name: groups_passed_over
 -- row: Scalar
--- Whether others hold a group of some lanes (a JSON array) just now, so that a claim which found none has passed over it;
--- `seen` is a JSON array of the groups that this transaction has looked at. For `skip` see `next_groups`.
+-- Return 1 if a claim that found nothing skipped a group in `lanes` that another transaction has locked. `seen` is a
+-- JSON array of the groups that this transaction has read. For `skip`, see `next_groups`.
 select count(*) as value from (
   select from json_array_elements_text(cast(:lanes as json)) j (value)
     join lateral (
@@ -188,7 +192,8 @@ select count(*) as value from (
     on g.task_group not in (select json_array_elements_text(cast(:seen as json))::bigint) limit 1) p;
 
 -- name: close_groups
--- Hold all open groups that name a marked resource and rank after `after`, under a key. A locked group is being examined.
+-- Hold under `key` all open groups that use a marked resource and rank after `after`. Skips locked groups, which a
+-- claim is already examining.
 update task_groups g set held = :key, rank = (
     select lpad((1000 - i.priority)::text, 4, '0') || lpad(i.created_at::text, 20, '0') || i.task_id from tasks i
     where i.lane + 0 = g.lane and (md5(i.uses), i.uses) = (md5(g.uses), g.uses) and i.priority = g.priority and i.state = 0 and i.due is null
@@ -204,7 +209,8 @@ where task_group = any (array(
 
 -- name: line_up_group
 -- rows: as arrays
--- Hold some open groups in a line, each by the rank of its first task. (`held is null` would walk the index of open groups.)
+-- Put an open group in a wait line, ranked by its first task. `num_nulls` is used because `held is null` would scan
+-- the index of open groups.
 with changed as (
   update task_groups g set held = v.held, rank = (
     select lpad((1000 - i.priority)::text, 4, '0') || lpad(i.created_at::text, 20, '0') || i.task_id from tasks i
@@ -216,12 +222,12 @@ select 1 as all_of_them;
 
 -- name: limit_state
 -- row: LimitStateRow
--- How far one thing is used, and whether it is paused: one verb at a time decides by that.
+-- Get the usage row of a queue, a kind or a resource. The row lock serializes operations.
 select * from limit_states where queue = :queue and resource = :resource and kind = :kind for no key update;
 
 -- name: open_groups_with_tasks
 -- row: WaitingGroup
--- The first open groups of some lanes (a JSON array) that have a ready task. For `skip` see `next_groups`.
+-- Get the first open groups in `lanes` (a JSON array) that have a ready task. For `skip`, see `next_groups`.
 select g.task_group, g.lane, g.priority, g.uses, g.turn, (
     select lpad((1000 - i.priority)::text, 4, '0') || lpad(i.created_at::text, 20, '0') || i.task_id from tasks i
     where i.lane + 0 = g.lane and (md5(i.uses), i.uses) = (md5(g.uses), g.uses) and i.priority = g.priority and i.state = 0 and i.due is null
@@ -244,7 +250,7 @@ from (
 
 -- name: held_groups_with_tasks
 -- row: WaitingGroup
--- Some closed groups of some lanes (a JSON array) that have a ready task.
+-- Get up to `limit` held groups in `lanes` (a JSON array) that have a ready task.
 select g.task_group, g.lane, g.priority, g.uses, g.turn, (
     select lpad((1000 - i.priority)::text, 4, '0') || lpad(i.created_at::text, 20, '0') || i.task_id from tasks i
     where i.lane + 0 = g.lane and (md5(i.uses), i.uses) = (md5(g.uses), g.uses) and i.priority = g.priority and i.state = 0 and i.due is null
@@ -261,7 +267,8 @@ limit :limit;
 
 -- name: tasks_held_back
 -- row: Scalar
--- How many claimable tasks are in some lanes, plus those in some groups that rank after a rank, each up to a bound.
+-- Count the claimable tasks in `lanes` (a JSON array), plus those after the given rank in `groups` (a JSON array of
+-- [group, rank]). Each count stops at `limit`.
 select (select count(*) from (
     select from json_array_elements_text(cast(:lanes as json)) j (value)
       join lateral (select from tasks where lane = j.value::bigint and state = 0 and due is null limit :limit) t on true
@@ -278,19 +285,18 @@ select (select count(*) from (
 
 -- name: states_named
 -- row: LimitStateRow
--- The usage of some resources (a JSON array of names), without locking them.
+-- Get the usage rows of `resources` (a JSON array of names), without locking them.
 select s.* from json_array_elements_text(cast(:resources as json)) j (value) join lateral (
   select * from limit_states where queue = :queue and resource = j.value and kind = '' limit 1) s on true;
 
 -- name: limit_queue
--- From now on claims of the queue look at limits: 1 of what its tasks use, 2 also of itself and its kinds, 3 also
--- at reservations.
+-- Raise a queue's `limited` level. Claims check resources from level 1, the queue and its kinds from level 2, and
+-- lock reservations at level 3.
 update queues set limited = greatest(limited, :limited) where queue = :queue;
 
 -- name: next_grouped
 -- row: GroupedRow
--- The first task of the group that goes first among some lanes (a JSON array), with all that a claim of one task has to
--- know of it.
+-- Get the first task of the next group in `lanes` (a JSON array), with its brief and the usage of its resources.
 select r.*, b.sha256, convert_to(b.brief, 'UTF8') as brief, b.traceparent, g.task_group,
   coalesce((
     select (o.priority > t.priority or (o.priority = t.priority and o.created_at < t.created_at))::int from tasks o
@@ -319,7 +325,7 @@ from (
   left join briefs b on b.serial = t.serial;
 
 -- name: add_lock_requests
--- Record the locks that ready tasks need: a JSON array of pairs of a task's id and a marked resource.
+-- Insert lock requests for ready tasks. `requests` is a JSON array of [task id, marked resource].
 insert into lock_requests (task_id, marked, lane, rank)
 select t.task_id, j.value ->> 1, t.lane, lpad((1000 - t.priority)::text, 4, '0') || lpad(t.created_at::text, 20, '0') || t.task_id
 from json_array_elements(cast(:requests as json)) j (value)
@@ -328,7 +334,7 @@ on conflict (task_id, marked) do update set lane = excluded.lane, rank = exclude
 
 -- name: remove_lock_requests
 -- rows: as arrays
--- Remove those of some lock requests that exist.
+-- Delete a lock request, if it exists.
 with removed as (
   delete from lock_requests where ctid = any (array(
     select (select ctid from lock_requests where task_id = v.task_id and marked = v.marked)
@@ -337,7 +343,8 @@ select 1 as all_of_them;
 
 -- name: first_lock_requests
 -- row: NamedRank
--- The rank of the first request for each of some marked resources in some lanes, or null. Paused tasks are left out.
+-- Get the rank of the first lock request in `lanes` for each resource in `marked` (both JSON arrays), or null. Tasks
+-- blocked by a paused resource are ignored.
 select k.value as name, (
   select min(f.rank) from json_array_elements_text(cast(:lanes as json)) n (value) join lateral (
     select r.rank from lock_requests r
@@ -354,7 +361,7 @@ from json_array_elements_text(cast(:marked as json)) k (value);
 
 -- name: groups_wrong
 -- row: Wrong
--- Ready tasks that no claim would find, because their group is missing or passes for empty.
+-- List ready tasks that no claim can find, because their group is missing or marked as empty.
 select 'task ' || t.task_id as thing, 'is ready, and no claim looks at it' as says
 from tasks t
 where t.state = 0 and t.due is null and t.uses is not null and (
@@ -363,7 +370,7 @@ where t.state = 0 and t.due is null and t.uses is not null and (
 
 -- name: resources_with_more
 -- row: LimitStateRow
--- Resources that may have room, and that hold a group above a priority.
+-- List the resources that may have spare capacity and hold a group with a priority higher than `above`.
 select * from limit_states s
 where queue = :queue and more = 1 and (
   select max((
@@ -374,7 +381,7 @@ order by resource;
 
 -- name: queues_active
 -- row: Scalar
--- The queues that have an event of some types (a JSON array) after an instant, among the last `limit` events.
+-- List the queues with an event of one of `types` (a JSON array) after `since`, among the last `limit` events.
 select distinct e.queue as value from events e
 where e.type = any (array(select json_array_elements_text(cast(:types as json))::bigint)) and e.seq > coalesce((
   select seq from events where seq > (select max(seq) from events) - :limit and at <= :since order by seq desc limit 1),
@@ -382,7 +389,8 @@ where e.type = any (array(select json_array_elements_text(cast(:types as json)):
 
 -- name: resource_states_unless_locked
 -- row: LimitStateRow
--- Lock and return the usage of those of some resources (a JSON array of names) that no other transaction has locked.
+-- Get the usage rows of `resources` (a JSON array of names), skipping any that another transaction has locked. Locks
+-- the rows that it returns.
 select s.* from json_array_elements_text(cast(:resources as json)) j (value) join lateral (
   select * from limit_states where queue = :queue and resource = j.value and kind = ''
   for no key update skip locked) s on true;

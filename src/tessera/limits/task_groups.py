@@ -1,8 +1,8 @@
-"""Groups of tasks that use the same, and the resources that ended leases leave free.
+"""Maintain task groups: sets of tasks with the same lane, priority and resources.
 
-A claim looks only at groups that are open. It closes one when it sees that none of its tasks may start.
-Whoever makes a start possible opens it again: `ready` when a task may be leased, `freed` when leases have
-ended. An open group is never wrong, for a claim looks whether its tasks may start.
+A claim reads only open groups, and closes a group whose tasks cannot start. Any change that may unblock a
+group must reopen it: call `ready` when a task becomes claimable, and `freed` when leases end. Opening a group
+is always safe, because claims check the limits again.
 
 Why: docs/decisions/limits.md#a-claim-looks-at-groups
 """
@@ -22,7 +22,7 @@ from tessera.storage.port import Transaction
 
 
 class ReadyTask(Protocol):
-    """A task that may be leased, new or not."""
+    """The fields of a new or stored task that determine its group."""
 
     @property
     def task_id(self) -> str: ...
@@ -41,7 +41,7 @@ class ReadyTask(Protocol):
 
 
 class Using(Protocol):
-    """A task, as far as what it uses goes."""
+    """The fields of a task that identify its resources."""
 
     @property
     def queue(self) -> int: ...
@@ -50,7 +50,7 @@ class Using(Protocol):
 
 
 class Opened(Struct, frozen=True):
-    """A group that has a task to lease."""
+    """A group to open because it has a claimable task."""
 
     queue: int
     kind: str
@@ -61,7 +61,7 @@ class Opened(Struct, frozen=True):
 
 
 class Known(Struct, frozen=True, order=True):
-    """A resource that some task uses."""
+    """The key of a row in `limit_states`."""
 
     queue: int
     resource: str
@@ -69,9 +69,7 @@ class Known(Struct, frozen=True, order=True):
 
 
 class Freed(Struct, frozen=True):
-    """How many leases that have ended used a resource, and how; then the groups that wait for it are looked
-    at again, the first of them.
-    """
+    """The usage that ended leases return to a resource. `limit` is the number of groups to reopen."""
 
     queue: int
     resource: str
@@ -82,9 +80,7 @@ class Freed(Struct, frozen=True):
 
 
 def unlimited(tx: Transaction, new: Iterable[Using]) -> list[tuple[int, int]]:
-    """Return the queues whose claims have to check more because of some new tasks, each with the value that
-    its `limited` must have.
-    """
+    """Return (queue, level) pairs for the queues whose `limited` level the new tasks raise."""
     needed: dict[int, int] = {}
     for task in new:
         if resources.has_lock(task.uses):
@@ -98,13 +94,13 @@ def unlimited(tx: Transaction, new: Iterable[Using]) -> list[tuple[int, int]]:
 
 
 def limit(tx: Transaction, queues: Iterable[tuple[int, int]]) -> None:
-    """Write what `unlimited` returned."""
+    """Save the `limited` levels that `unlimited` returned."""
     for queue, limited in queues:
         tx.write("limit_queue", queue=queue, limited=limited)
 
 
 def added(tx: Transaction, new: Iterable[ReadyTask]) -> None:
-    """Make known what new tasks use."""
+    """Create the usage rows for the resources of new tasks."""
     used = {
         Known(task.queue, name)
         for task in new
@@ -116,8 +112,10 @@ def added(tx: Transaction, new: Iterable[ReadyTask]) -> None:
 
 
 def ready(tx: Transaction, tasks: Sequence[ReadyTask]) -> None:
-    """Some tasks may be leased from now on: to be said of each that becomes ready and has no delay, or that
-    moves to another queue, kind or priority while it is.
+    """Open the groups of tasks that have become claimable, and add their lock requests.
+
+    Call this when a task becomes ready without a delay, and when a claimable task changes queue, kind or
+    priority.
     """
     opened: dict[tuple[object, ...], Opened] = {}
     for task in tasks:
@@ -130,7 +128,7 @@ def ready(tx: Transaction, tasks: Sequence[ReadyTask]) -> None:
 
 
 def freed(tx: Transaction, tasks: Iterable[Using]) -> None:
-    """Leases of some tasks have ended: to be said once of each, in the transaction that ends it."""
+    """Free the resources of ended leases. Call this once per lease, in the transaction that ends it."""
     counts: dict[tuple[int, str], dict[str, int]] = {}
     for task in tasks:
         if task.uses is not None:
@@ -139,8 +137,8 @@ def freed(tx: Transaction, tasks: Iterable[Using]) -> None:
                 count[INSIDE if mark == USED_INSIDE else mark] += 1
     if counts:
         rows = [
-            Freed(queue, name, one[TOGETHER], one[ALONE], one[INSIDE])
-            for (queue, name), one in sorted(counts.items())
+            Freed(queue, name, by_mark[TOGETHER], by_mark[ALONE], by_mark[INSIDE])
+            for (queue, name), by_mark in sorted(counts.items())
         ]
         tx.save_all("free_resource", rows)
         tx.save_any("look_again", rows)

@@ -1,4 +1,4 @@
-"""The limits of a queue, and how much of each queue, kind and resource is in use."""
+"""Track the usage of a queue, its kinds and its resources against their limits."""
 
 from __future__ import annotations
 
@@ -14,12 +14,13 @@ from tessera.limits.resources import ALONE, INSIDE, USED_INSIDE
 from tessera.limits.rows import LimitStateRow
 from tessera.storage.port import Transaction
 
-Thing = tuple[str, str]  # what may be limited: a kind and a resource; one of them is empty, for a queue both
+# The target of a limit: (kind, "") or ("", resource), or ("", "") for the whole queue.
+Target = tuple[str, str]
 MINUTE_US = 60 * SECOND_US
 
 
 class Rule(Struct, frozen=True, array_like=True):
-    """How many may be leased at once, and how many may start in a minute; None: any number."""
+    """A concurrency limit (`at_once`) and a rate limit (`per_minute`). None means unlimited."""
 
     kind: str
     resource: str
@@ -31,22 +32,24 @@ UNLIMITED = Rule("", "", None, None)
 
 
 @lru_cache(maxsize=256)
-def _rules(text: str) -> tuple[Mapping[Thing, Rule], Sequence[Rule]]:
-    """The limits of a queue by what they are about, and those of every resource whose name begins in a
-    certain way, the longest beginning first.
-    """
+def _rules(text: str) -> tuple[Mapping[Target, Rule], Sequence[Rule]]:
+    """Parse a queue's limits into exact rules by target, and wildcard rules, longest prefix first."""
     found = msgspec.json.decode(text, type=list[Rule])
-    exact = {(one.kind, one.resource): one for one in found}
-    wide = sorted((one for one in found if one.resource.endswith("*")), key=lambda one: -len(one.resource))
-    return exact, wide
+    exact = {(rule.kind, rule.resource): rule for rule in found}
+    wildcards = sorted(
+        (rule for rule in found if rule.resource.endswith("*")), key=lambda rule: -len(rule.resource)
+    )
+    return exact, wildcards
 
 
 @lru_cache(maxsize=65_536)
 def _rule(text: str, kind: str, resource: str) -> Rule:
-    exact, wide = _rules(text)
+    exact, wildcards = _rules(text)
     if (found := exact.get((kind, resource))) is not None:
         return found
-    return next((one for one in wide if resource and resource.startswith(one.resource[:-1])), UNLIMITED)
+    return next(
+        (rule for rule in wildcards if resource and resource.startswith(rule.resource[:-1])), UNLIMITED
+    )
 
 
 class Rules:
@@ -56,12 +59,12 @@ class Rules:
         self._text: str = tx.one("limits_of", queue=queue).value
 
     def of(self, kind: str, resource: str) -> Rule:
-        """What counts for a kind, a resource or, without either, for the queue."""
+        """Return the rule for a kind or a resource, or for the whole queue if both are empty."""
         return _rule(self._text, kind, resource)
 
 
 class Usage:
-    """How far one thing is used, with what this transaction has started."""
+    """The usage of one queue, kind or resource, including tasks started in this transaction."""
 
     __slots__ = ("alone", "due", "inside", "leased", "limit", "more", "row", "starts")
 
@@ -76,7 +79,7 @@ class Usage:
             self.starts = [(at, tasks) for at, tasks in found if now < at + MINUTE_US]
 
     def copy(self) -> Usage:
-        """The same, to try on it what would come of a start."""
+        """Return a copy for trying out starts without changing this usage."""
         other = Usage.__new__(Usage)
         for name in Usage.__slots__:
             setattr(other, name, getattr(self, name))
@@ -84,7 +87,7 @@ class Usage:
         return other
 
     def opens_at(self, mark: str, now: int) -> int:
-        """When a task that uses it in a certain way may start: 0: now; `NEVER_US`: once a lease has ended."""
+        """Return when a task with this mark may start: 0 for now, `NEVER_US` if a lease must end first."""
         if mark == USED_INSIDE:
             return NEVER_US if self.alone else 0
         if self.row.paused_until is not None and now < self.row.paused_until:
@@ -106,7 +109,7 @@ class Usage:
         return 0
 
     def start(self, mark: str, now: int) -> None:
-        """One more task starts that uses it."""
+        """Count the start of a task with this mark."""
         if mark in (INSIDE, USED_INSIDE):
             self.inside += 1
             return
@@ -116,18 +119,18 @@ class Usage:
             self.leased += 1
         if self.limit.per_minute is not None:
             last, tasks = self.starts[-1] if self.starts else (0, 0)
-            if last // SECOND_US == now // SECOND_US:  # so a minute has no more than 61 entries
+            if last // SECOND_US == now // SECOND_US:  # one entry per second, so at most 61 entries
                 self.starts[-1] = now, tasks + 1
             else:
                 self.starts.append((now, 1))
 
     def recheck_at(self, instant: int) -> None:
-        """Reopen the groups that it holds at this instant, unless that is 0 (now) or `NEVER_US`."""
+        """Schedule the reopening of held groups, unless `instant` is 0 or `NEVER_US`."""
         if 0 < instant < NEVER_US and (self.due is None or instant < self.due):
             self.due = instant
 
     def used(self) -> Used:
-        """What one start has changed."""
+        """Return the change since the row was read."""
         row = self.row
         started = json_text(self.starts) if self.limit.per_minute is not None else "[]"
         return Used(
@@ -144,7 +147,7 @@ class Usage:
         )
 
     def after(self) -> LimitStateRow:
-        """The row as it becomes. The leases of a queue and of its kinds are counted, not kept."""
+        """Return the updated row. Lease counts of queues and kinds are computed on demand, not stored."""
         counted = not self.row.resource
         started = json_text(self.starts) if self.limit.per_minute is not None else "[]"
         return structs.replace(
@@ -159,9 +162,7 @@ class Usage:
 
 
 def usage_of(tx: Transaction, rules: Rules, row: LimitStateRow) -> Usage:
-    """How far something is used. The leases of a queue and of its kinds are counted, if their number
-    matters.
-    """
+    """Build the usage for a row. For a queue or kind with a concurrency limit, count its leases."""
     limit, leased = rules.of(row.kind, row.resource), row.leased
     if not row.resource and limit.at_once is not None:
         leased = tx.one("leased_of_kind", queue=row.queue, kind=row.kind).value
@@ -169,7 +170,7 @@ def usage_of(tx: Transaction, rules: Rules, row: LimitStateRow) -> Usage:
 
 
 class Used(Struct, frozen=True):
-    """One more task that uses a resource, and how far that was used before."""
+    """A change in a resource's usage, and the previous values for a compare-and-swap."""
 
     queue: int
     resource: str

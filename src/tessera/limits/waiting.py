@@ -1,7 +1,6 @@
-"""Read-only figures about the ready tasks of a limited queue: how many are held back, and since when one
-could be claimed.
+"""Read-only statistics about the ready tasks of a limited queue, such as how many are blocked.
 
-They apply the rules of a claim to the first groups, so they do not depend on an earlier claim.
+The queries apply the same rules as a claim to the first groups, so they do not depend on an earlier claim.
 """
 
 from __future__ import annotations
@@ -34,11 +33,11 @@ def held_back(tx: Transaction, queue: QueueRow) -> int:
         group.task_group: "" if capacity.hold(group) else capacity.last_admitted(group.uses)
         for group in groups
     }
-    return _count(tx, [lane.lane for lane in blocked], [one for one in after.items() if one[1] != LAST])
+    return _count(tx, [lane.lane for lane in blocked], [pair for pair in after.items() if pair[1] != LAST])
 
 
 def needing_effects(tx: Transaction, caller: Caller, queue: QueueRow) -> dict[str, int]:
-    """Count the ready tasks of the caller's kinds by each effect class that its key lacks, up to a bound."""
+    """Count ready tasks of the caller's kinds for each effect class that its key lacks, up to a bound."""
     if caller.effects is None:
         return {}
     lanes: dict[int, list[int]] = {}
@@ -50,7 +49,7 @@ def needing_effects(tx: Transaction, caller: Caller, queue: QueueRow) -> dict[st
 
 
 def _count(tx: Transaction, lanes: list[int], groups: list[tuple[int, str]]) -> int:
-    """Count the tasks of some lanes, and those of some groups that rank after a given rank."""
+    """Count the tasks in the given lanes, plus those after a rank in each (group, rank) pair."""
     bound = HELD_BACK_COUNTED_MAX
     count: int = tx.one(
         "tasks_held_back", lanes=json_text(lanes), groups=json_text(groups), limit=bound
@@ -59,10 +58,10 @@ def _count(tx: Transaction, lanes: list[int], groups: list[tuple[int, str]]) -> 
 
 
 def oldest_ready_at(tx: Transaction, queue: QueueRow, health: HealthRow) -> int | None:
-    """Return when the oldest task that no resource blocks became ready, or None. `health` has that instant
-    for the tasks that use nothing.
+    """Return when the oldest task that no resource blocks became ready, or None.
 
-    A pause or a limit of the whole queue or of a kind does not hide the age of its backlog.
+    `health` already has that time for tasks without resources. Pauses and limits of the whole queue or of a
+    kind are ignored, so that they do not hide the age of the backlog.
     """
     if not queue.limited or not health.ready:
         return health.oldest_ready_at
@@ -72,16 +71,16 @@ def oldest_ready_at(tx: Transaction, queue: QueueRow, health: HealthRow) -> int 
 
 
 def split_lanes(tx: Transaction, queue: QueueRow, capacity: Capacity) -> tuple[list[LaneRow], list[LaneRow]]:
-    """Return the lanes that the limits and pauses of the queue and its kinds leave free, and the others."""
+    """Split a queue's lanes into free and blocked, by the limits and pauses of the queue and its kinds."""
     lanes: list[LaneRow] = tx.all("lanes_of_queue", queue=queue.queue)
     if capacity.opens_at([(TOGETHER, QUEUE)]):
         return [], lanes
     kinds = capacity.blocked_kinds()
-    return [one for one in lanes if one.kind not in kinds], [one for one in lanes if one.kind in kinds]
+    return [lane for lane in lanes if lane.kind not in kinds], [lane for lane in lanes if lane.kind in kinds]
 
 
 def claimable(tx: Transaction, queue: QueueRow, capacity: Capacity, lanes: str) -> list[WaitingGroup]:
-    """Return the first groups of some lanes (a JSON array) that no resource blocks."""
+    """Return the first groups in `lanes` (a JSON array) that no resource blocks."""
     limit = HELD_BACK_COUNTED_MAX
     while True:
         groups: list[WaitingGroup] = tx.all(

@@ -1,1 +1,3 @@
-"""Requeue lineage: a failed task stays as it is, and a successor takes its place in the workflow."""
+"""Requeue failed tasks. The failed task is kept, and a new task (its successor) replaces it in the
+workflow.
+"""

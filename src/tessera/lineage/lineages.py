@@ -1,4 +1,4 @@
-"""Find the lineage of a task: the task, the ones it was requeued from, and the ones it was requeued as.
+"""Find a task's lineage: the task and all its predecessors and successors through requeues.
 
 Only `tasks.requeued_from` is stored. A requeue always extends the current task, so a lineage is a chain, but
 stores written by earlier releases can contain branches.
@@ -19,7 +19,7 @@ from tessera.storage.port import Transaction
 
 
 class Lineages:
-    """The lineages of some tasks. A task that was never requeued has no members."""
+    """A cache of task lineages. The lineage of a task that was never requeued is empty."""
 
     def __init__(self, tx: Transaction, serials: Iterable[int] = ()) -> None:
         self._tx = tx
@@ -42,7 +42,7 @@ class Lineages:
 
     def serials(self, serial: int) -> list[int]:
         """Return the serials of this task's lineage, which always include its own."""
-        return [one.serial for one in self.members(serial)] or [serial]
+        return [member.serial for member in self.members(serial)] or [serial]
 
     def origin(self, serial: int) -> int:
         """Return the serial of the first task, which identifies the lineage."""
@@ -50,21 +50,21 @@ class Lineages:
         return members[0].serial if members else serial
 
     def current(self, serial: int) -> int:
-        """Return the serial of the lineage's unfinished task if there is one, else of its newest.
+        """Return the serial of the lineage's unfinished task, or of its newest task if all have ended.
 
-        A success is not hidden by a later run that was cancelled.
+        A successful task takes precedence over later tasks that were cancelled.
         """
         members = self.members(serial)
         if not members:
             return serial
-        kept = [one for one in reversed(members) if one.state != CANCELLED]
-        newest = kept[0] if kept and kept[0].state == DONE else members[-1]
-        return next((one for one in kept if one.state not in ENDED), newest).serial
+        uncancelled = [member for member in reversed(members) if member.state != CANCELLED]
+        newest = uncancelled[0] if uncancelled and uncancelled[0].state == DONE else members[-1]
+        return next((member for member in uncancelled if member.state not in ENDED), newest).serial
 
     def successor(self, serial: int) -> Member | None:
-        """Return the newest later task that is not cancelled. Without one, a failure is still unresolved."""
-        later = (one for one in reversed(self.members(serial)) if one.serial > serial)
-        return next((one for one in later if one.state != CANCELLED), None)
+        """Return the newest successor that is not cancelled, or None if the failure is unresolved."""
+        later = (member for member in reversed(self.members(serial)) if member.serial > serial)
+        return next((member for member in later if member.state != CANCELLED), None)
 
     def with_dependencies(self, task: TaskRow) -> int:
         """Return the serial of the task whose dependencies apply to this one, normally its own.
@@ -73,8 +73,8 @@ class Lineages:
         """
         if task.dependencies:
             return task.serial
-        earlier = (one for one in reversed(self.members(task.serial)) if one.serial < task.serial)
-        return next((one.serial for one in earlier if one.dependencies), task.serial)
+        earlier = (member for member in reversed(self.members(task.serial)) if member.serial < task.serial)
+        return next((member.serial for member in earlier if member.dependencies), task.serial)
 
 
 class Listed(Protocol):
@@ -91,10 +91,10 @@ L = TypeVar("L", bound=Listed)
 
 
 def in_place(tx: Transaction, rows: list[L], *, children: bool) -> list[L]:
-    """Sort children or dependencies, given oldest first, so that a successor has its predecessor's position.
+    """Sort children or dependencies, given oldest first, so that successors keep the original positions.
 
     Handlers match these lists to their inputs by index. A replaced child keeps its parent, so it is dropped
-    here; a replaced dependency is no longer linked.
+    here. A replaced dependency is already unlinked.
     """
     if all(row.requeued_from is None for row in rows):
         return rows
@@ -105,7 +105,7 @@ def in_place(tx: Transaction, rows: list[L], *, children: bool) -> list[L]:
 
 
 def successors(tx: Transaction, rows: Iterable[TaskRow | NamedTask]) -> dict[int, str]:
-    """Return the ids of the tasks that continue the work of dead and cancelled ones, by the old serial."""
+    """Return the successor's id for each requeued dead or cancelled task, by the original serial."""
     failed = [row.serial for row in rows if row.state in FAILED]
     lineages = Lineages(tx, failed)
     return {serial: later.task_id for serial in failed if (later := lineages.successor(serial))}

@@ -1,4 +1,4 @@
-"""Read what tasks wait for and what waits for them, following requeues.
+"""Load the parent and dependency links of tasks, following requeues.
 
 A *prerequisite* is a child or a dependency. A *waiter* is a parent or a dependent.
 """
@@ -26,7 +26,7 @@ class Prerequisite(Struct, frozen=True):
 
 
 class Links:
-    """The current tasks of some lineages, with their prerequisites."""
+    """A cache of each lineage's current task and its prerequisites."""
 
     def __init__(self, tx: Transaction) -> None:
         self._tx = tx
@@ -37,7 +37,7 @@ class Links:
         self._without_output: set[int] = set()
 
     def load(self, serials: Iterable[int]) -> list[TaskRow]:
-        """Load the current tasks of some tasks' lineages, and return those that were not loaded before."""
+        """Load the current task of each given task's lineage, and return the newly loaded ones."""
         named = list(serials)
         self.lineages.load(named)
         new = sorted({self.lineages.current(serial) for serial in named} - self._links.keys())
@@ -63,22 +63,24 @@ class Links:
             row = self.rows[link.prerequisite]
             if row.state in FAILED:
                 row = self.current(row.serial)
-            # Of the children in one lineage only the newest counts.
+            # Among the children in one lineage, only the newest counts.
             key = self.lineages.origin(row.serial) if link.is_child else row.serial
             found[key] = Prerequisite(row, bool(link.is_child))
         return list(found.values())
 
     def lacks_input(self, task: TaskRow, needed: Sequence[Prerequisite]) -> bool:
-        """Return whether retention has removed a prerequisite of a task, or the output of a needed one."""
+        """Return True if retention has removed a task's prerequisite, or the output of one in `needed`."""
         sources = [task.serial] if task.dependencies else self.lineages.serials(task.serial)
         return not self._incomplete.isdisjoint(sources) or any(
-            one.task.serial in self._without_output for one in needed
+            prerequisite.task.serial in self._without_output for prerequisite in needed
         )
 
     def _load_prerequisites(self, serials: list[int]) -> None:
         tx, rows = self._tx, [self.rows[serial] for serial in serials]
-        lineages = sorted({one for serial in serials for one in self.lineages.serials(serial)})
-        self._incomplete |= {one.value for one in tx.all("with_missing_inputs", serials=json_text(lineages))}
+        lineages = sorted({item for serial in serials for item in self.lineages.serials(serial)})
+        self._incomplete |= {
+            item.value for item in tx.all("with_missing_inputs", serials=json_text(lineages))
+        }
         heirs = {self.lineages.with_dependencies(row): row.serial for row in rows}
         if not any(row.children or row.dependencies or row.serial not in heirs for row in rows):
             return
@@ -92,20 +94,20 @@ class Links:
         linked |= set(map(self.lineages.current, linked))
         self.load_rows(linked)
         emptied = tx.all("with_removed_output", serials=json_text(sorted(linked)))
-        self._without_output |= {one.value for one in emptied}
+        self._without_output |= {item.value for item in emptied}
 
 
 def waiters_of(
     tx: Transaction, lineages: Lineages, serials: Iterable[int], *waiter_states: int
 ) -> dict[int, list[Link]]:
-    """Return the links from tasks in some states to the failed tasks of some lineages, by origin.
+    """Return the links from waiters in the given states to the lineages' failed tasks, by origin.
 
-    A task outside any lineage is taken to have failed. A child that was already replaced is left out.
+    A task without a lineage is assumed to have failed. Children that were already replaced are omitted.
     """
     states: dict[int, int] = {}
     wanted: set[int] = set()
     for serial in serials:
-        states |= {one.serial: one.state for one in lineages.members(serial)}
+        states |= {member.serial: member.state for member in lineages.members(serial)}
         wanted.update(lineages.serials(serial))
     mask = sum(1 << state for state in waiter_states)
     links: list[Link] = tx.all("waiters_of", serials=json_text(sorted(wanted)), states=mask)
@@ -121,7 +123,7 @@ def waiters_of(
 
 
 def has_dead_waiter(tx: Transaction, failed: TaskRow) -> bool:
-    """Return whether a parent or dependent of a failed task's lineage is dead and was not requeued."""
+    """Return True if a parent or dependent of a failed task's lineage is dead and was not requeued."""
     lineages = Lineages(tx, [failed.serial])
     dead = [
         link.waiter for links in waiters_of(tx, lineages, [failed.serial], DEAD).values() for link in links

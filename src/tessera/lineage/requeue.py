@@ -19,27 +19,29 @@ from tessera.queue.models import Requeue, Successor
 from tessera.storage.port import Transaction
 
 
-def requeue(tx: Transaction, runtime: Runtime, caller: Caller, ask: Requeue) -> Successor:
-    """Create a successor that takes a dead task's place in its workflow; the dead task stays dead. While the
-    successor is unfinished, requeuing again returns its id and creates no other.
+def requeue(tx: Transaction, runtime: Runtime, caller: Caller, request: Requeue) -> Successor:
+    """Run a dead task again by creating a successor that replaces it in its workflow.
+
+    The original task stays dead. While the successor is unfinished, requeuing again returns its id and
+    creates no new task.
     """
     grants.is_admin(caller)
-    dead = tasks.known(tx, caller, ask.task_id)
+    dead = tasks.known(tx, caller, request.task_id)
     grants.covers_task(caller, tasks.queue_of(tx, dead).name, dead.kind)
     grants.may_start(caller, dead.effect)
     if dead.state != DEAD:
         raise InvalidState("only a dead task can be requeued")
     selection = Selection(tx, runtime, caller, [dead])
     current = selection.current(dead)
-    is_requeued = current.state not in ENDED or (ask.downstream and current.state == DONE)
+    is_requeued = current.state not in ENDED or (request.downstream and current.state == DONE)
     if not is_requeued:
-        selection.add(dead, from_scratch=ask.from_scratch)
-    if ask.downstream:
+        selection.add(dead, from_scratch=request.from_scratch)
+    if request.downstream:
         selection.add_downstream([dead])
     selection.add_cancelled_children()
     if selection.refused:  # this response cannot report a partial requeue
-        task_id, refusal = next(iter(selection.refused.items()))
-        raise InvalidState(f"task {task_id} would have to be requeued too, but: {refusal}")
+        task_id, reason = next(iter(selection.refused.items()))
+        raise InvalidState(f"task {task_id} must also be requeued, but cannot be: {reason}")
     succession, warnings = Succession(tx, selection), selection.warnings()
     runtime.reach("requeue.read")
 

@@ -1,4 +1,4 @@
-"""Row types of the statements for lineage."""
+"""Row types returned by the statements in `statements.sql`."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Link(Row, frozen=True):
 
 
 class SavedState(Row, frozen=True):
-    """What a task has saved for its next attempt."""
+    """The number of resume inputs and checkpoints that a task has saved for its next attempt."""
 
     serial: int
     inputs: int

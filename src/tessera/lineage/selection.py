@@ -1,6 +1,7 @@
-"""Decide which tasks a requeue covers, and refuse those that could not run correctly again.
+"""Select the tasks that a requeue covers, and reject those that could not run correctly again.
 
-The number of queries does not depend on the number of tasks: each step loads what it needs for a whole set.
+Each step loads data for a whole set of tasks, so the number of queries does not depend on the number of
+tasks.
 """
 
 from __future__ import annotations
@@ -25,19 +26,19 @@ from tessera.queue.transitions import NewTask
 from tessera.storage.port import Transaction
 
 _INPUTS_REMOVED: Final = (
-    "retention has removed a child or dependency that it needs, or its output: enqueue the work again"
+    "retention has removed a required child, dependency or output: enqueue the work again"
 )
 
 
 class Selected(Struct, frozen=True):
-    """A task to requeue: the id it is reported under, the task to continue, and the successor."""
+    """A task selected for requeue: the id to report, the task to replace (`source`), and its successor."""
 
     task_id: str
     source: TaskRow
     new: NewTask
     prerequisites: list[Prerequisite]
     from_scratch: bool
-    is_listed: bool  # False for a child that comes back with its parent, as it was cancelled with it
+    is_listed: bool  # false for a child that is included only because it was cancelled with its parent
 
 
 class Selection:
@@ -47,7 +48,7 @@ class Selection:
         self._tx, self._runtime, self._caller = tx, runtime, caller
         self.links = Links(tx)
         self.selected: dict[int, Selected] = {}  # by the lineage's origin
-        self.refused: dict[str, str] = {}  # why tasks that the caller did not name are left out, by id
+        self.refused: dict[str, str] = {}  # rejection reasons by id, for tasks selected implicitly
         self._briefs: dict[int, briefs.Brief] = {}
         self._titles: dict[int, str] = {}
         self._keys = unique_tasks.Inheritance(tx)
@@ -56,14 +57,18 @@ class Selection:
     @property
     def new_ids(self) -> dict[str, str]:
         """The successors' ids by the ids of the requeued tasks."""
-        return {one.task_id: one.new.task_id for one in self.selected.values() if one.is_listed}
+        return {
+            selected.task_id: selected.new.task_id
+            for selected in self.selected.values()
+            if selected.is_listed
+        }
 
     def current(self, task: TaskRow) -> TaskRow:
         """Return the current task of a task's lineage."""
         return self.links.current(task.serial)
 
     def continued_as(self, task: TaskRow) -> str | None:
-        """Return the id of the task that already continues a failed task's work, if there is one."""
+        """Return the id of a failed task's existing or planned successor, or None."""
         if selected := self.selected.get(self.links.lineages.origin(task.serial)):
             return selected.new.task_id
         if (current := self.current(task)).state not in ENDED:
@@ -72,15 +77,16 @@ class Selection:
         return None if later is None else later.task_id
 
     def failed_prerequisites(self) -> dict[str, list[str]]:
-        """Return each selected task's failed children and dependencies with their lineages, all by id."""
+        """Map each selected task's id to the ids in the lineages of its failed prerequisites."""
         members = self.links.lineages.members
         refused: dict[str, list[str]] = {task_id: [] for task_id in self.refused}
         return refused | {
             selected.task_id: [
                 task_id
-                for one in selected.prerequisites
-                if one.task.state in FAILED
-                for task_id in [member.task_id for member in members(one.task.serial)] or [one.task.task_id]
+                for prerequisite in selected.prerequisites
+                if prerequisite.task.state in FAILED
+                for task_id in [member.task_id for member in members(prerequisite.task.serial)]
+                or [prerequisite.task.task_id]
             ]
             for selected in self.selected.values()
         }
@@ -88,16 +94,16 @@ class Selection:
     def add(self, task: TaskRow, *, from_scratch: bool = False, is_listed: bool = True) -> None:
         """Select a task whose lineage has ended.
 
-        Raises:
-            TesseraError: The caller may not start it, its brief or inputs are gone, or its key is taken.
+        Raise `TesseraError` if the caller may not start it, its brief or inputs are gone, or its unique key
+        is taken.
         """
         source = self.current(task)
         grants.covers_task(self._caller, tasks.queue_of(self._tx, source).name, source.kind)
         grants.may_start(self._caller, source.effect)
         brief = self._briefs.get(source.serial)
         if brief is None:
-            raise InvalidState("the stored brief is damaged: enqueue the work anew")
-        needed = [one for one in self.links.prerequisites(source) if not (from_scratch and one.is_child)]
+            raise InvalidState("the stored brief is damaged: enqueue the task again")
+        needed = [link for link in self.links.prerequisites(source) if not (from_scratch and link.is_child)]
         if self.links.lacks_input(source, needed):
             raise InvalidState(_INPUTS_REMOVED)
         lineage = self.links.lineages.serials(source.serial)
@@ -105,17 +111,17 @@ class Selection:
         self.selected[lineage[0]] = Selected(task.task_id, source, new, needed, from_scratch, is_listed)
 
     def add_downstream(self, named: Sequence[TaskRow]) -> None:
-        """Select the dead tasks that ran without the result of a named task, or of a task selected here."""
+        """Select the dead tasks that ran without the result of a named task, transitively."""
         resolved = [row.serial for row in named if self.continued_as(row) is not None]
         if not resolved:
             return
-        seeds = sorted({one for serial in resolved for one in self.links.lineages.serials(serial)})
-        reachable = [one.value for one in self._tx.all("failed_downstream", serials=json_text(seeds))]
+        seeds = sorted({item for serial in resolved for item in self.links.lineages.serials(serial)})
+        reachable = [item.value for item in self._tx.all("failed_downstream", serials=json_text(seeds))]
         self._load(reachable)
         lineages = self.links.lineages
         waiters = waiters_of(self._tx, lineages, reachable, DEAD)
-        self._load(one.waiter for several in waiters.values() for one in several)
-        self.links.load_rows(one.waiter for several in waiters.values() for one in several)
+        self._load(item.waiter for links in waiters.values() for item in links)
+        self.links.load_rows(item.waiter for links in waiters.values() for item in links)
         todo = deque(map(lineages.origin, resolved))
         while todo:
             for link in waiters.pop(todo.popleft(), ()):
@@ -125,16 +131,14 @@ class Selection:
                     todo.append(lineages.origin(row.serial))
 
     def add_cancelled_children(self) -> None:
-        """Select the children that were cancelled with a selected parent, which would otherwise resume
-        without their results.
-        """
+        """Select children that were cancelled with a selected parent, so that it gets their results."""
         parents = list(self.selected.values())
         while parents:
             children = [
-                one.task
+                link.task
                 for parent in parents
-                for one in parent.prerequisites
-                if one.is_child and _cancelled_together(parent.source, one.task)
+                for link in parent.prerequisites
+                if link.is_child and _cancelled_together(parent.source, link.task)
             ]
             self._load(child.serial for child in children)
             origin = self.links.lineages.origin
@@ -145,19 +149,19 @@ class Selection:
             ]
 
     def warnings(self) -> dict[str, str]:
-        """Return a warning, by id, for each task that misses a result although this requeue succeeds."""
+        """Return a warning, by task id, for each task that will still lack a result after this requeue."""
         return self._without_prerequisite() | self._left_behind()
 
     def _without_prerequisite(self) -> dict[str, str]:
         origin = self.links.lineages.origin
         return {
             selected.new.task_id: (
-                f"The successor of {selected.task_id} runs without the result of {one.task.task_id}, "
-                f"which is {STATES[one.task.state]}. If it needs that result, cancel it and requeue both."
+                f"The successor of {selected.task_id} runs without the result of {link.task.task_id}, "
+                f"which is {STATES[link.task.state]}. If it needs that result, cancel it and requeue both."
             )
             for selected in self.selected.values()
-            for one in selected.prerequisites
-            if one.task.state in FAILED and origin(one.task.serial) not in self.selected
+            for link in selected.prerequisites
+            if link.task.state in FAILED and origin(link.task.serial) not in self.selected
         }
 
     def _left_behind(self) -> dict[str, str]:
@@ -181,8 +185,8 @@ class Selection:
     def _add_unnamed(self, task: TaskRow, *, is_listed: bool = True) -> bool:
         try:
             self.add(task, is_listed=is_listed)
-        except TesseraError as refusal:
-            self.refused[task.task_id] = refusal.detail
+        except TesseraError:
+            self.refused[task.task_id] = error.detail
             return False
         return True
 
@@ -192,7 +196,7 @@ class Selection:
             self._briefs |= briefs.each_intact(self._tx, sources)
             self._titles |= handover.titles_of(self._tx, [row.serial for row in sources])
             lineages = self.links.lineages
-            self._keys.load({one: row.queue for row in sources for one in lineages.serials(row.serial)})
+            self._keys.load({serial: row.queue for row in sources for serial in lineages.serials(row.serial)})
 
     def _successor(self, source: TaskRow, brief: briefs.Brief) -> NewTask:
         now = self._tx.now

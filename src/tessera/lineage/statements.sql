@@ -1,6 +1,6 @@
 -- name: lineages_of
 -- row: Member
--- The lineages of some tasks (a JSON array of serials), oldest task first. Tasks that were never requeued are omitted.
+-- Get the lineages of the tasks in `serials` (a JSON array), oldest first. Omits tasks that were never requeued.
 with recursive earlier (serial, requeued_from) as (
   select t.serial, t.requeued_from from json_each(:serials) j cross join tasks t on t.serial = j.value
   union select t.serial, t.requeued_from from earlier x cross join tasks t on t.serial = x.requeued_from
@@ -15,7 +15,7 @@ order by t.serial;
 
 -- name: prerequisites_of
 -- row: Link
--- The children and dependencies of some tasks (a JSON array of serials), oldest first.
+-- List the children and dependencies of the tasks in `serials` (a JSON array), oldest first.
 select t.parent as waiter, t.serial as prerequisite, 1 as is_child
 from json_each(:serials) j cross join tasks t on t.parent = j.value
 union all
@@ -24,7 +24,8 @@ order by 2, 1;
 
 -- name: waiters_of
 -- row: Link
--- The parents and dependents of some tasks (a JSON array of serials) in some states (a bit mask), oldest prerequisite first.
+-- List the parents and dependents of the tasks in `serials` (a JSON array) whose state is in the bit mask `states`,
+-- oldest prerequisite first.
 select w.waiter, w.prerequisite, w.is_child from (
   select t.parent as waiter, t.serial as prerequisite, 1 as is_child
   from json_each(:serials) j cross join tasks t on t.serial = j.value
@@ -35,8 +36,8 @@ order by w.prerequisite, w.waiter;
 
 -- name: failed_downstream
 -- row: Scalar
--- Some tasks (a JSON array of serials) and, transitively, their lineages and their dead or cancelled parents and
--- dependents.
+-- List the tasks in `serials` (a JSON array) and, transitively, their lineages and their dead or cancelled parents
+-- and dependents.
 with recursive found (serial) as (
   select value from json_each(:serials)
   union select t.serial from found f cross join tasks c on c.serial = f.serial
@@ -50,36 +51,37 @@ select serial as value from found;
 
 -- name: with_missing_inputs
 -- row: Scalar
--- Those of some tasks (a JSON array of serials) that lost a child or dependency to retention.
+-- List the tasks in `serials` (a JSON array) that lost a child or dependency to retention.
 select m.serial as value from json_each(:serials) j cross join missing_inputs m on m.serial = j.value;
 
 -- name: with_removed_output
 -- row: Scalar
--- Those of some tasks (a JSON array of serials) whose successful output retention has removed.
+-- List the tasks in `serials` (a JSON array) whose successful output was removed by retention.
 select r.serial as value from json_each(:serials) j cross join results r on r.serial = j.value
 where r.ok = 1 and r.output = '';
 
 -- name: inherit_checkpoints
--- Copy their predecessors' checkpoints to some successors (a JSON array of ids).
+-- Give each successor in `task_ids` (a JSON array) its predecessor's checkpoint.
 insert into progress (serial, fencing_token, checkpoint, saved_at)
 select t.serial, p.fencing_token, p.checkpoint, p.saved_at
 from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join progress p on p.serial = t.requeued_from;
 
 -- name: inherit_inputs
--- Copy their predecessors' resume inputs to some successors (a JSON array of ids).
+-- Give each successor in `task_ids` (a JSON array) its predecessor's resume inputs.
 insert into task_inputs (serial, park, input, key_id, resumed_at)
 select t.serial, i.park, i.input, i.key_id, i.resumed_at
 from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join task_inputs i on i.serial = t.requeued_from;
 
 -- name: saved_state_of
 -- row: SavedState
--- How many resume inputs and checkpoints each of some tasks (a JSON array of serials) has.
+-- Count the resume inputs and checkpoints of each task in `serials` (a JSON array).
 select j.value as serial, (select count(*) from task_inputs i where i.serial = j.value) as inputs,
   (select count(*) from progress p where p.serial = j.value and p.checkpoint is not null) as checkpoints
 from json_each(:serials) j;
 
 -- name: place_successors
--- Set what `insert_task` does not: a JSON array of [id, parent's id, pending children, parks]. The parent may be new too.
+-- Complete the rows of successors after `insert_task`, since a parent may be new too. `places` is a JSON array of
+-- [id, parent id, pending children, parks].
 update tasks set parent = (select p.serial from tasks p where p.task_id = j.value ->> 1),
   pending_children = j.value ->> 2, parks = j.value ->> 3
 from json_each(:places) j where tasks.task_id = j.value ->> 0;
@@ -92,11 +94,11 @@ select p.serial, t.serial, :is_child
 from given_rows j cross join tasks p cross join tasks t where p.task_id = :prerequisite_id and t.task_id = :waiter_id;
 
 -- name: unlink_dependencies
--- Remove replaced dependencies: a JSON array of [dependency, dependent].
+-- Delete replaced dependencies. `links` is a JSON array of [dependency, dependent].
 delete from task_deps where (dependency, dependent) in (select value ->> 0, value ->> 1 from json_each(:links));
 
 -- name: count_links
--- Recount the relatives of some tasks (a JSON array of ids) after their links have changed.
+-- Recount the relatives of the tasks in `task_ids` (a JSON array) after their links have changed.
 update tasks set revision = revision + 1,
   children = (select count(*) from tasks c where c.parent = tasks.serial)
     + (select count(*) from task_deps d where d.dependent = tasks.serial and d.is_child = 1),
@@ -106,7 +108,7 @@ where task_id in (select value from json_each(:task_ids));
 
 -- name: succeeded_since
 -- row: Scalar
--- Whether the work of a dead task was requeued, once or again and again, and has succeeded.
+-- Count the successful tasks among a task and its successors.
 with recursive again (serial, state) as (
   select serial, state from tasks where task_id = :task_id
   union all

@@ -1,6 +1,6 @@
 -- name: lineages_of
 -- row: Member
--- The lineages of some tasks (a JSON array of serials), oldest task first. Tasks that were never requeued are omitted.
+-- Get the lineages of the tasks in `serials` (a JSON array), oldest first. Omits tasks that were never requeued.
 with recursive earlier (serial, requeued_from) as (
   select t.serial, t.requeued_from from json_array_elements_text(cast(:serials as json)) j (value)
   join tasks t on t.serial = j.value::bigint
@@ -16,7 +16,7 @@ order by t.serial;
 
 -- name: prerequisites_of
 -- row: Link
--- The children and dependencies of some tasks (a JSON array of serials), oldest first.
+-- List the children and dependencies of the tasks in `serials` (a JSON array), oldest first.
 select t.parent as waiter, t.serial as prerequisite, 1::bigint as is_child
 from json_array_elements_text(cast(:serials as json)) j (value)
   join tasks t on t.parent = j.value::bigint
@@ -27,25 +27,25 @@ order by 2, 1;
 
 -- name: with_missing_inputs
 -- row: Scalar
--- Those of some tasks (a JSON array of serials) that lost a child or dependency to retention.
+-- List the tasks in `serials` (a JSON array) that lost a child or dependency to retention.
 select m.serial as value from json_array_elements_text(cast(:serials as json)) j (value)
   join missing_inputs m on m.serial = j.value::bigint;
 
 -- name: with_removed_output
 -- row: Scalar
--- Those of some tasks (a JSON array of serials) whose successful output retention has removed.
+-- List the tasks in `serials` (a JSON array) whose successful output was removed by retention.
 select r.serial as value from results r
 where r.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint)) and r.ok = 1 and r.output = '';
 
 -- name: inherit_checkpoints
--- Copy their predecessors' checkpoints to some successors (a JSON array of ids).
+-- Give each successor in `task_ids` (a JSON array) its predecessor's checkpoint.
 insert into progress (serial, fencing_token, checkpoint, saved_at)
 select t.serial, p.fencing_token, p.checkpoint, p.saved_at
 from json_array_elements_text(cast(:task_ids as json)) j (value)
   join tasks t on t.task_id = j.value join progress p on p.serial = t.requeued_from;
 
 -- name: inherit_inputs
--- Copy their predecessors' resume inputs to some successors (a JSON array of ids).
+-- Give each successor in `task_ids` (a JSON array) its predecessor's resume inputs.
 insert into task_inputs (serial, park, input, key_id, resumed_at)
 select t.serial, i.park, i.input, i.key_id, i.resumed_at
 from json_array_elements_text(cast(:task_ids as json)) j (value)
@@ -53,13 +53,13 @@ from json_array_elements_text(cast(:task_ids as json)) j (value)
 
 -- name: saved_state_of
 -- row: SavedState
--- How many resume inputs and checkpoints each of some tasks (a JSON array of serials) has.
+-- Count the resume inputs and checkpoints of each task in `serials` (a JSON array).
 select j.value::bigint as serial, (select count(*) from task_inputs i where i.serial = j.value::bigint) as inputs,
   (select count(*) from progress p where p.serial = j.value::bigint and p.checkpoint is not null) as checkpoints
 from json_array_elements_text(cast(:serials as json)) j (value);
 
 -- name: count_links
--- Recount the relatives of some tasks (a JSON array of ids) after their links have changed.
+-- Recount the relatives of the tasks in `task_ids` (a JSON array) after their links have changed.
 update tasks set revision = revision + 1,
   children = (select count(*) from tasks c where c.parent = tasks.serial)
     + (select count(*) from task_deps d where d.dependent = tasks.serial and d.is_child = 1),
@@ -69,8 +69,8 @@ where task_id = any (array(select json_array_elements_text(cast(:task_ids as jso
 
 -- name: waiters_of
 -- row: Link
--- The parents and dependents of some tasks (a JSON array of serials) in some states (a bit mask), oldest prerequisite first.
--- (The offset keeps the planner from scanning the tasks in those states instead.)
+-- List the parents and dependents of the tasks in `serials` (a JSON array) whose state is in the bit mask `states`,
+-- oldest prerequisite first. The offset stops the planner from scanning all tasks in those states.
 select w.waiter, w.prerequisite, w.is_child from (
   select t.parent as waiter, t.serial as prerequisite, 1 as is_child
   from json_array_elements_text(cast(:serials as json)) j (value)
@@ -84,8 +84,8 @@ order by w.prerequisite, w.waiter;
 
 -- name: failed_downstream
 -- row: Scalar
--- Some tasks (a JSON array of serials) and, transitively, their lineages and their dead or cancelled parents and
--- dependents.
+-- List the tasks in `serials` (a JSON array) and, transitively, their lineages and their dead or cancelled parents
+-- and dependents.
 with recursive found (serial) as (
   select json_array_elements_text(cast(:serials as json))::bigint
   union select n.serial from found f join lateral (
@@ -100,14 +100,15 @@ with recursive found (serial) as (
 select serial as value from found;
 
 -- name: place_successors
--- Set what `insert_task` does not: a JSON array of [id, parent's id, pending children, parks]. The parent may be new too.
+-- Complete the rows of successors after `insert_task`, since a parent may be new too. `places` is a JSON array of
+-- [id, parent id, pending children, parks].
 update tasks t set parent = (select p.serial from tasks p where p.task_id = j.value ->> 1),
   pending_children = (j.value ->> 2)::bigint, parks = (j.value ->> 3)::bigint
 from json_array_elements(cast(:places as json)) j (value) where t.task_id = j.value ->> 0;
 
 -- name: link_task
 -- rows: as arrays
--- Give tasks dependencies or inherited children.
+-- Give a task a dependency or an inherited child.
 with changed as (
   insert into task_deps (dependency, dependent, is_child)
   select p.serial, t.serial, v.is_child
@@ -117,6 +118,6 @@ with changed as (
 select 1 / (count(*) = cardinality(:waiter_id::text[]))::int as all_of_them from changed;
 
 -- name: unlink_dependencies
--- Remove replaced dependencies: a JSON array of [dependency, dependent].
+-- Delete replaced dependencies. `links` is a JSON array of [dependency, dependent].
 delete from task_deps d using json_array_elements(cast(:links as json)) j (value)
 where d.dependency = (j.value ->> 0)::bigint and d.dependent = (j.value ->> 1)::bigint;

@@ -1,4 +1,4 @@
-"""Put successors into the places of the tasks that they continue.
+"""Create successors and link them into the workflows of the tasks they replace.
 
 Why: docs/decisions/leases-and-claims.md#a-successor-takes-the-failed-tasks-place
 """
@@ -27,44 +27,44 @@ class _NewLink(NamedTuple):
 
 
 class Succession:
-    """Everything that a requeue changes. The constructor only reads; `write` applies it."""
+    """A planned requeue. The constructor only reads, and `write` applies the changes."""
 
     def __init__(self, tx: Transaction, selection: Selection) -> None:
         self._links = selection.links
         self._selected = dict(sorted(selection.selected.items()))  # parents before their children
         self._new_links: set[_NewLink] = set()
         self._old_links: list[tuple[int, int]] = []  # (dependency, dependent)
-        self._parents: dict[str, str] = {}  # a successor's parent, both by id
+        self._parents: dict[str, str] = {}  # parent id by successor id
         self._depths: dict[str, int] = {}
         self._pending: Counter[tuple[str, bool]] = Counter()  # added waits, by (waiter's id, is_child)
         self._waiters: set[int] = set()
         if self._selected:
             self._replace_in_waiting_tasks(tx)
         selected = self._selected.values()
-        self._new = [self._inherit(one) for one in selected]
-        continued = {one.source.serial: one.new.task_id for one in selected if not one.from_scratch}
+        self._new = [self._inherit(item) for item in selected]
+        continued = {item.source.serial: item.new.task_id for item in selected if not item.from_scratch}
         saved: list[SavedState] = (
             tx.all("saved_state_of", serials=json_text([*continued])) if continued else []
         )
-        self._inputs = {continued[one.serial]: one.inputs for one in saved if one.inputs}
-        self._with_checkpoint = [continued[one.serial] for one in saved if one.checkpoints]
+        self._inputs = {continued[item.serial]: item.inputs for item in saved if item.inputs}
+        self._with_checkpoint = [continued[item.serial] for item in saved if item.checkpoints]
 
     def write(self, tx: Transaction, key_id: str | None, **event_data: object) -> None:
         """Create the successors and link them. `event_data` is added to the events of listed tasks."""
         if not self._new:
             return
         rows, selected = self._links.rows, self._selected.values()
-        # The new revision makes a concurrent removal of the source start over.
-        changed = [replace(one.source, revision=one.source.revision + 1) for one in selected]
+        # Bumping the revision forces a concurrent removal of the source task to retry.
+        changed = [replace(item.source, revision=item.source.revision + 1) for item in selected]
         for row in map(rows.__getitem__, sorted(self._waiters)):
             added = self._pending[row.task_id, True], self._pending[row.task_id, False]
             changed.append(transitions.held_back(row, *added))
         tx.save_all("save_task", changed)
         data = {
-            one.new.task_id: json_text(
-                {**(event_data if one.is_listed else {}), "requeued_from": one.task_id}
+            item.new.task_id: json_text(
+                {**(event_data if item.is_listed else {}), "requeued_from": item.task_id}
             )
-            for one in selected
+            for item in selected
         }
         tasks.add_all(tx, self._new, "requeued", key_id, data)
         if self._with_checkpoint:
@@ -92,12 +92,14 @@ class Succession:
 
     def _inherit(self, selected: Selected) -> NewTask:
         new_id = selected.new.task_id
-        for one in selected.prerequisites:
-            later = self._selected.get(self._links.lineages.origin(one.task.serial))
-            if later is None or not (one.is_child or one.task.serial == later.source.serial):
-                link = _NewLink(new_id, one.task.task_id, int(one.is_child))
-                self._link(link, is_pending=one.task.state not in ENDED)
-            elif one.is_child:
+        for prerequisite in selected.prerequisites:
+            later = self._selected.get(self._links.lineages.origin(prerequisite.task.serial))
+            if later is None or not (
+                prerequisite.is_child or prerequisite.task.serial == later.source.serial
+            ):
+                link = _NewLink(new_id, prerequisite.task.task_id, int(prerequisite.is_child))
+                self._link(link, is_pending=prerequisite.task.state not in ENDED)
+            elif prerequisite.is_child:
                 self._adopt(new_id, later.new.task_id)
             else:
                 self._link(_NewLink(new_id, later.new.task_id, 0), is_pending=True)
@@ -109,7 +111,8 @@ class Succession:
         )
 
     def _adopt(self, parent_id: str, child_id: str) -> None:
-        if child_id in self._parents or child_id in self._depths:  # it already has its place in a family
+        # the child's position in a task tree is already fixed
+        if child_id in self._parents or child_id in self._depths:
             self._link(_NewLink(parent_id, child_id, 1), is_pending=True)
             return
         self._parents[child_id] = parent_id

@@ -1,1 +1,1 @@
-"""Queues, tasks and leases. (Specification §5.)"""
+"""Queues, tasks and leases."""

@@ -1,5 +1,6 @@
-"""What a workspace's task is about: title, brief and input, kept as the document that is its Tessera brief,
-so that one hash guards them and one place hands them out.
+"""Parse the brief of a workspace task into its title, text and input.
+
+All three are stored as one JSON brief, so one hash protects them and one code path hands them out.
 """
 
 from __future__ import annotations
@@ -12,16 +13,14 @@ from tessera.queue.models import Details
 
 
 def of_brief(brief: str, place: str) -> Details:
-    """The details that a brief holds; refuses any other brief with its place, and says nothing of what it
-    holds.
-    """
+    """Parse a workspace brief, or raise `InvalidRequest` naming `place` but none of the brief's content."""
     try:
         return msgspec.json.decode(brief, type=Details)
     except msgspec.MsgspecError as error:
-        detail = f"{place}.brief: in a workspace it has title, brief (both text) and input, and no more"
+        detail = f"{place}.brief: a workspace task accepts only title (string), brief (string) and input"
         raise InvalidRequest(detail[:DETAIL_CHARS_MAX]) from error
 
 
 def or_nothing(brief: str) -> Details:
-    """The same for a stored brief; of a damaged one (`null`) nothing."""
+    """Parse a stored workspace brief. Return empty details if the brief is corrupt (`null`)."""
     return Details(title="", brief="") if brief == "null" else msgspec.json.decode(brief, type=Details)

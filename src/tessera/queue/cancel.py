@@ -1,4 +1,4 @@
-"""cancel: end a task that is to be done no more, and everything under it."""
+"""The `cancel` operation, which ends a task and its unfinished descendants."""
 
 from __future__ import annotations
 
@@ -24,53 +24,57 @@ from tessera.storage.port import Transaction
 
 
 class Cancellation(Struct, frozen=True):
-    """Tasks that are about to be cancelled, all that is unfinished under them, and whatever that moves."""
+    """A planned cancellation: the tasks, their unfinished descendants, and the tasks waiting for them."""
 
     roots: list[TaskRow]
-    under: dict[int, list[Descendant]]  # by the root's serial
-    family: dict[int, TaskRow | Descendant]  # all of them, by serial
+    under: dict[int, list[Descendant]]  # descendants by the root's serial
+    family: dict[int, TaskRow | Descendant]  # roots and descendants by serial
     waiters: list[Waiter]
-    running: dict[int, int]  # model jobs by the task's serial
+    running: dict[int, int]  # number of running model jobs by task serial
 
 
-def cancel(tx: Transaction, runtime: Runtime, caller: Caller, ask: Cancel) -> TaskView:
-    """Cancel a task that has not ended, and its unfinished descendants, in one transaction. Tasks that waited
-    for one of them count it as ended. Their running model jobs are asked to stop.
+def cancel(tx: Transaction, runtime: Runtime, caller: Caller, request: Cancel) -> TaskView:
+    """Cancel an unfinished task and its unfinished descendants in one transaction.
+
+    Tasks that depend on a cancelled task treat it as finished. Running model jobs are asked to stop.
     """
-    text_sizes.refuse_longer(ask.reason, "reason", REASON_BYTES_MAX)
-    task = tasks.known(tx, caller, ask.task_id)
+    text_sizes.refuse_longer(request.reason, "reason", REASON_BYTES_MAX)
+    task = tasks.known(tx, caller, request.task_id)
     grants.covers_task(caller, tasks.queue_of(tx, task).name, task.kind)
     grants.holds_effect(caller, task.effect)
     if task.state in ENDED:
-        raise InvalidState(f"the task is {STATES[task.state]} already")
+        raise InvalidState(f"the task is already {STATES[task.state]}")
     planned = plan_cancellation(tx, [task])
-    view = tasks.view(tx, caller, transitions.cancelled(task, tx.now, ask.reason))
+    view = tasks.view(tx, caller, transitions.cancelled(task, tx.now, request.reason))
     runtime.reach("cancel.read")
 
-    carry_out(tx, planned, ask.reason, caller.key_id)
+    carry_out(tx, planned, request.reason, caller.key_id)
     runtime.reach("cancel.written")
     return view
 
 
 def plan_cancellation(tx: Transaction, rows: Sequence[TaskRow]) -> Cancellation:
-    """What ends with some tasks that have not ended. One that is under another goes with that one."""
+    """Plan the cancellation of unfinished tasks. A descendant of another given task is not a root."""
     under = {row.serial: tx.all("unfinished_under", serial=row.serial) for row in rows}
-    below = {one.serial for several in under.values() for one in several}
+    below = {task.serial for descendants in under.values() for task in descendants}
     roots = [row for row in rows if row.serial not in below]
-    family: dict[int, TaskRow | Descendant] = {one.serial: one for row in roots for one in under[row.serial]}
-    # A descendant's parent ends with it, and one that was never leased has no model job.
+    family: dict[int, TaskRow | Descendant] = {
+        task.serial: task for row in roots for task in under[row.serial]
+    }
+    # Skip needless lookups: a descendant's parent is cancelled too, and a task that was never leased has no
+    # model jobs.
     named = [row.serial for row in roots]
-    awaited = sorted([*named, *(one.serial for one in family.values() if one.dependents)])
-    begun = sorted([*named, *(one.serial for one in family.values() if one.fencing_token)])
+    awaited = sorted([*named, *(task.serial for task in family.values() if task.dependents)])
+    ever_leased = sorted([*named, *(task.serial for task in family.values() if task.fencing_token)])
     family |= {row.serial: row for row in roots}
-    waiters = [one for one in dependencies.awaiting_any(tx, awaited) if one.task.serial not in family]
-    return Cancellation(roots, under, family, waiters, cancelled_jobs.running(tx, begun))
+    waiters = [task for task in dependencies.awaiting_any(tx, awaited) if task.task.serial not in family]
+    return Cancellation(roots, under, family, waiters, cancelled_jobs.running(tx, ever_leased))
 
 
 def carry_out(
     tx: Transaction, planned: Cancellation, reason: str, key_id: str | None, **data: object
 ) -> None:
-    """Cancel the tasks, and all that is unfinished under them."""
+    """Write a planned cancellation."""
     for row in planned.roots:
         tasks.move(tx, row, transitions.cancelled(row, tx.now, reason), "cancelled", key_id, **data)
         if planned.under[row.serial]:
@@ -82,15 +86,15 @@ def carry_out(
 def _cancel_under(
     tx: Transaction, key_id: str | None, under: list[Descendant], reason: str, root: str
 ) -> None:
-    """Descendants are cancelled by sets, whatever their number; each gets its own event, like a move's."""
-    tx.write("cancel_tasks", serials=json_text([one.serial for one in under]), reason=reason, now=tx.now)
-    if leased := [one.serial for one in under if one.state == LEASED]:
+    """Cancel descendants with set-based statements, and record one event for each."""
+    tx.write("cancel_tasks", serials=json_text([task.serial for task in under]), reason=reason, now=tx.now)
+    if leased := [task.serial for task in under if task.state == LEASED]:
         tx.write("end_leases", serials=json_text(leased))
-        task_groups.freed(tx, [one for one in under if one.state == LEASED])
-    reservations.withdraw(tx, [one for one in under if one.state == READY])
-    for (queue, state), number in Counter((one.queue, one.state) for one in under).items():
+        task_groups.freed(tx, [task for task in under if task.state == LEASED])
+    reservations.withdraw(tx, [task for task in under if task.state == READY])
+    for (queue, state), number in Counter((task.queue, task.state) for task in under).items():
         tx.count(queue, state, CANCELLED, number)
     data = json_text({"under": root})
-    for one in under:
-        token = one.fencing_token or None
-        tx.event("cancelled", one.queue, one.task_id, one.worker, token, key_id, data)
+    for task in under:
+        token = task.fencing_token or None
+        tx.event("cancelled", task.queue, task.task_id, task.worker, token, key_id, data)

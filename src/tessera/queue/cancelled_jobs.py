@@ -1,6 +1,6 @@
-"""Model jobs of tasks whose lease has ended: they are asked to stop. (Specification §6.)
+"""Ask a task's model jobs to stop when its lease ends.
 
-Two halves, because a verb reads before it writes: `running` first, `ask_to_stop` after.
+Operations read before they write, so call `running` in the read phase and `ask_to_stop` in the write phase.
 
 Why: docs/decisions/leases-and-claims.md#model-jobs
 """
@@ -16,14 +16,14 @@ from tessera.storage.port import Transaction
 
 
 def running(tx: Transaction, serials: list[int]) -> dict[int, int]:
-    """How many jobs each of some tasks has running; tasks without any are left out."""
+    """Return the number of running jobs by task serial, omitting tasks that have none."""
     if not serials:
         return {}
     return {row.serial: row.jobs for row in tx.all("jobs_running", serials=json_text(serials))}
 
 
 def running_beside(tx: Transaction, job: JobRow) -> dict[int, int]:
-    """The same for the task of a job that is about to end: that job is left out."""
+    """Count the other running jobs of a job's task, in the format of `running`."""
     jobs = running(tx, [job.serial]).get(job.serial, 0) - (job.status in JOB_RUNNING)
     return {job.serial: jobs} if jobs else {}
 
@@ -31,8 +31,9 @@ def running_beside(tx: Transaction, job: JobRow) -> dict[int, int]:
 def ask_to_stop(
     tx: Transaction, jobs: Mapping[int, int], tasks: Mapping[int, TaskRow | Descendant], key_id: str | None
 ) -> None:
-    """Mark the running jobs of these tasks `cancel_requested`; one event a task, which names the lease that
-    has ended.
+    """Mark the tasks' running jobs as `cancel_requested`.
+
+    Each task gets one event, which identifies the lease that ended.
     """
     if not jobs:
         return

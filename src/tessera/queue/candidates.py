@@ -11,8 +11,8 @@ from msgspec import Struct, field
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import RETRY_AFTER_SECONDS_MAX, RETRY_HELD_SECONDS
-from tessera.limits.openings import Filters, Openings, Start, first_start
 from tessera.limits.rows import GroupedRow
+from tessera.limits.startable_tasks import Filters, Start, StartableTasks, first_start
 from tessera.queue import briefs, retry_after, similar_claims
 from tessera.queue.briefs import Brief
 from tessera.queue.models import Claim
@@ -26,7 +26,7 @@ class LimitCapacity(Struct):
     """The capacity that claims use up in queues with concurrency limits, rate limits or resource locks."""
 
     tx: Transaction
-    _by_queue: dict[int, Openings] = field(default_factory=dict)
+    _by_queue: dict[int, StartableTasks] = field(default_factory=dict)
     _fast_starts: dict[int, Start] = field(default_factory=dict)  # by task serial
     _fast_start_taken: Start | None = None
 
@@ -42,7 +42,7 @@ class LimitCapacity(Struct):
             if single and queue.limited == 1 and (start := first_start(self.tx, queue, filters)):
                 self._fast_starts[start.task.serial] = start
                 return [start.task]
-            startable = self._by_queue[queue.queue] = Openings(self.tx, queue)
+            startable = self._by_queue[queue.queue] = StartableTasks(self.tx, queue)
         return startable.first(filters, limit, demand, taken)
 
     def take(self, task: TaskRow) -> None:

@@ -18,7 +18,7 @@ from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import RETRY_AFTER_SECONDS_MAX
 from tessera.core.many_callers import refusal_or
-from tessera.limits.openings import Filters
+from tessera.limits.startable_tasks import Filters
 from tessera.queue import (
     briefs,
     handover,
@@ -222,7 +222,7 @@ def _lease(item: Assignment | Lease) -> Lease:
 def _queue_names(request: Claim) -> list[str]:
     """Return the distinct queue names of a request, which must set exactly one of `queue` and `queues`."""
     if (request.queue is None) == (request.queues is None):
-        raise InvalidRequest("queue: give either queue or queues")
+        raise InvalidRequest("queue: specify exactly one of queue and queues")
     return [request.queue] if request.queue is not None else list(dict.fromkeys(request.queues or []))
 
 

@@ -1,5 +1,7 @@
-"""What the pages for people show beyond what the verbs of the surface answer: looks without a door of their
-own, since they are made for eyes and change with them. What a page does, it does by the surface's verbs.
+"""Read-only queries that only the web UI uses.
+
+They change with the UI and are not part of the public API. The UI makes all its writes through public
+operations.
 """
 
 from __future__ import annotations
@@ -26,20 +28,21 @@ from tessera.queue import queries, stored_results
 from tessera.queue import tasks as task_rows
 from tessera.queue.define_queue import shown
 from tessera.queue.models import AskTask, Event, QueueConfig, Result, TaskRef, TaskView
-from tessera.queue.resume import refuse_unless_parked
+from tessera.queue.resume import require_parked
 from tessera.queue.rows import EdgeRow, EventMark, EventRow, InputRow, ParkedRow, Relative, TaskRow
 from tessera.storage.port import Transaction
 
 
 class AskParked(Struct, frozen=True):
-    """Which parked tasks to list: all that the key may answer, or those of one queue."""
+    """A request for the parked tasks that the caller may resume, optionally in one queue."""
 
     queue: str | None = None
 
 
 class ParkedTasks(Struct, frozen=True):
-    """Parked tasks that a key may answer, the longest parked first; `more` says that there are others. `now`
-    is the look's instant in microseconds, as are the rows' times.
+    """The parked tasks that an API key may resume, longest parked first.
+
+    `more` is true if the list was truncated. `now` is the time of the query. All times are in microseconds.
     """
 
     tasks: list[ParkedRow]
@@ -48,9 +51,7 @@ class ParkedTasks(Struct, frozen=True):
 
 
 class ParkedTask(Struct, frozen=True):
-    """One of them, whole: the task, the name of the key that parked it if it has one, what it was answered
-    before, and what its input must look like.
-    """
+    """A parked task with its earlier inputs, its input schema, and the name of the API key that parked it."""
 
     view: TaskView
     parked_by: str | None
@@ -61,22 +62,23 @@ class ParkedTask(Struct, frozen=True):
 
 
 class Checked(Struct, frozen=True):
-    """A result, and whether its receipt is the hash of what is stored."""
+    """A result, with a flag that is true if the stored data matches the receipt's hash."""
 
     result: Result
     intact: bool
 
 
 class Holder(Struct, frozen=True):
-    """Who holds a task's live lease, and until when at the latest."""
+    """The API key that holds a live lease, and the lease's hard deadline."""
 
     key_id: str | None
     hard_expires_at: str | None
 
 
 class Family(Struct, frozen=True):
-    """A task's parent, dependencies, descendants and dependents, up to a number of each, and who among them
-    depends on whom. `whole` says that none is missing.
+    """A task's parent, dependencies, descendants and dependents, and the dependency edges among them.
+
+    Each group is limited in size. `whole` is true if no relative was omitted.
     """
 
     serial: int
@@ -86,9 +88,10 @@ class Family(Struct, frozen=True):
 
 
 class Story(Struct, frozen=True):
-    """All that the store knows of one task: of its inputs and results the latest, `earlier` saying how many
-    results came before them. The log is told of in stretches: `next` is where the following
-    one begins, None at the end.
+    """The data for a task's detail page.
+
+    Only the latest inputs and results are included, and `earlier` counts the omitted results. Events are
+    paginated: `next` is the cursor of the next page, or None on the last page.
     """
 
     view: TaskView
@@ -102,22 +105,20 @@ class Story(Struct, frozen=True):
 
 
 class AskStory(Struct, frozen=True):
-    """Names a task, and from where on its log is to be told; None: from the task's beginning."""
+    """A request for a task's detail page. `since` is an event cursor, or None to start at the beginning."""
 
     task_id: str
     since: int | None = None
 
 
-def every_queue(tx: Transaction, runtime: Runtime, caller: Caller, ask: Nothing) -> list[QueueConfig]:
-    """The settings of all queues that exist for the caller, by name and as of one instant: what pages and
-    figures show beside counts that come whole as well.
-    """
+def every_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> list[QueueConfig]:
+    """Return the settings of every queue visible to the caller, sorted by name and not paginated."""
     return [shown(row) for row in task_rows.queues_in_sight(tx, caller)]
 
 
-def parked(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskParked) -> ParkedTasks:
-    """The parked tasks that the caller may answer, by the rules of `resume`."""
-    queues = task_rows.covered(tx, caller, ask.queue)
+def parked(tx: Transaction, runtime: Runtime, caller: Caller, request: AskParked) -> ParkedTasks:
+    """List the parked tasks that the caller is allowed to resume."""
+    queues = task_rows.covered(tx, caller, request.queue)
     if queues is None:
         queues = json_text([row.queue for row in task_rows.queues_in_sight(tx, caller)])
     effects = caller.effects
@@ -135,15 +136,15 @@ def parked(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskParked) ->
     return ParkedTasks(rows[:PARKED_SHOWN_MAX], len(rows) > PARKED_SHOWN_MAX, tx.now)
 
 
-def parked_task(tx: Transaction, runtime: Runtime, caller: Caller, ask: TaskRef) -> ParkedTask:
-    """One parked task, for whoever may answer it; the refusals are those of `resume`."""
-    task = task_rows.known(tx, caller, ask.task_id)
+def parked_task(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> ParkedTask:
+    """Return one parked task. Raise the same errors that `resume` would raise for this caller."""
+    task = task_rows.known(tx, caller, request.task_id)
     grants.covers_task(caller, task_rows.queue_of(tx, task).name, task.kind)
     grants.may_start(caller, task.effect)
-    refuse_unless_parked(tx, task)
+    require_parked(tx, task)
     grants.may_resume(caller, task.parked_by)
     if task.due is not None and task.due <= tx.now:
-        raise InvalidState("the time to answer is up")
+        raise InvalidState("the deadline for answering has passed")
     schema = tx.one("schema_of_park", serial=task.serial, park=task.parks)
     key = None if task.parked_by is None else tx.one("key_named", key_id=task.parked_by)
     return ParkedTask(
@@ -156,17 +157,17 @@ def parked_task(tx: Transaction, runtime: Runtime, caller: Caller, ask: TaskRef)
     )
 
 
-def story(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskStory) -> Story:
-    """Everything about one task, for a key that covers its queue."""
-    view = queries.task(tx, runtime, caller, AskTask(task_id=ask.task_id))
-    task = task_rows.known(tx, caller, ask.task_id)
-    results = queries.results(tx, runtime, caller, TaskRef(task_id=ask.task_id)).results
-    events, after = _told(tx, runtime, caller, task, ask.since)
+def story(tx: Transaction, runtime: Runtime, caller: Caller, request: AskStory) -> Story:
+    """Return the data for a task's detail page. The API key must have access to the task's queue."""
+    view = queries.task(tx, runtime, caller, AskTask(task_id=request.task_id))
+    task = task_rows.known(tx, caller, request.task_id)
+    results = queries.results(tx, runtime, caller, TaskRef(task_id=request.task_id)).results
+    events, after = _task_events(tx, runtime, caller, task, request.since)
     return Story(
         view=view,
         holder=None if view.worker is None else Holder(task.key_id, rfc3339_or_none(task.hard_expires_at)),
         inputs=tx.all("inputs_of", serial=task.serial)[-RESULTS_SHOWN_MAX:],
-        results=[Checked(one, _is_intact(one)) for one in results[-RESULTS_SHOWN_MAX:]],
+        results=[Checked(result, _is_intact(result)) for result in results[-RESULTS_SHOWN_MAX:]],
         earlier=max(0, len(results) - RESULTS_SHOWN_MAX),
         family=_family(tx, caller, task),
         events=events,
@@ -175,7 +176,7 @@ def story(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskStory) -> S
 
 
 def _is_intact(result: Result) -> bool:
-    """Whether a receipt is the hash of what is stored under it, or was of an output that was removed."""
+    """Return True if a result matches its receipt's hash, or if retention removed its output."""
     if result.error == stored_results.REMOVED:
         return True
     try:
@@ -186,12 +187,14 @@ def _is_intact(result: Result) -> bool:
     return found == result.sha256
 
 
-def _told(
+def _task_events(
     tx: Transaction, runtime: Runtime, caller: Caller, task: TaskRow, since: int | None
 ) -> tuple[list[Event], int | None]:
-    """What a stretch of the log tells of a task, and where the next begins. The log has no index by task,
-    which every verb would pay for: the first line of the task is found by its instant, and from there a
-    bounded number of lines is looked through. A restore leaves a gap in their numbers, which is passed over.
+    """Return a page of a task's events and the cursor of the next page.
+
+    The event log has no index by task, because that would slow every write. Instead, find the first event by
+    the task's creation time and scan a bounded number of events from there. Skip the gaps that a restore
+    leaves in the sequence numbers.
     """
     last = tx.one("last_seq").value or 0
     first = first_line_at(tx, task.created_at, last) if since is None else since
@@ -212,13 +215,16 @@ def _told(
 
 
 def next_line(tx: Transaction, seq: int) -> int | None:
-    """The number of the first line of the log from a number on; None at its end."""
+    """Return the first existing event sequence number at or after `seq`, or None if there is none."""
     mark: EventMark | None = tx.one("event_from", seq=seq)
     return None if mark is None else mark.seq
 
 
 def first_line_at(tx: Transaction, instant: int, last: int) -> int:
-    """The number of the first line at or after an instant. Instants in the log never fall."""
+    """Return the sequence number of the first event at or after a time.
+
+    Event times never decrease, so a binary search works.
+    """
     low, high = 0, last + 1
     while low < high:
         middle = (low + high) // 2
@@ -231,21 +237,21 @@ def first_line_at(tx: Transaction, instant: int, last: int) -> int:
 
 
 def _family(tx: Transaction, caller: Caller, task: TaskRow) -> Family:
-    """The task's relatives in queues that the caller covers."""
-    beside: list[Relative] = tx.all(
+    """Return the task's relatives in the queues that the caller can access."""
+    adjacent: list[Relative] = tx.all(
         "relatives_beside", serial=task.serial, parent=task.parent, limit=RELATIVES_MAX + 1
     )
     under: list[Relative] = tx.all("relatives_under", serial=task.serial, limit=RELATIVES_MAX + 1)
     relatives = [
-        *[one for one in beside if one.place < 0][:RELATIVES_MAX],
+        *[relative for relative in adjacent if relative.place < 0][:RELATIVES_MAX],
         *under[:RELATIVES_MAX],
-        *[one for one in beside if one.place > 0][:RELATIVES_MAX],
+        *[relative for relative in adjacent if relative.place > 0][:RELATIVES_MAX],
     ]
-    seen = [one for one in relatives if grants.sees_queue(caller, one.queue)]
-    serials = [task.serial, *(one.serial for one in seen)]
+    visible = [relative for relative in relatives if grants.sees_queue(caller, relative.queue)]
+    serials = [task.serial, *(relative.serial for relative in visible)]
     return Family(
         serial=task.serial,
-        relatives=seen,
+        relatives=visible,
         edges=tx.all("dependencies_among", serials=json_text(serials)),
-        whole=len(seen) == len(beside) + len(under),
+        whole=len(visible) == len(adjacent) + len(under),
     )

@@ -1,4 +1,4 @@
-"""define_queue, pause_queue, resume_queue: make a queue, change its settings."""
+"""Operations that create, configure, pause and resume queues."""
 
 from __future__ import annotations
 
@@ -26,15 +26,18 @@ DEFAULTS = QueueConfig(
 )
 
 
-def define_queue(tx: Transaction, runtime: Runtime, caller: Caller, ask: DefineQueue) -> QueueConfig:
-    """Make a queue, or change the given settings of one that exists. Live leases keep their hard deadline."""
+def define_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: DefineQueue) -> QueueConfig:
+    """Create a queue, or update the given settings of an existing one.
+
+    Live leases keep their hard deadline.
+    """
     grants.is_admin(caller)
-    grants.covers_queue(caller, ask.name)
-    queue: QueueRow | None = tx.one("queue_named", name=ask.name)
+    grants.covers_queue(caller, request.name)
+    queue: QueueRow | None = tx.one("queue_named", name=request.name)
     number = tx.one("next_queue").value if queue is None else queue.queue
     before = DEFAULTS if queue is None else shown(queue)
-    given = {name: value for name, value in asdict(ask).items() if value is not UNSET}
-    after = QueueConfig(**{**asdict(before), **given})
+    changes = {name: value for name, value in asdict(request).items() if value is not UNSET}
+    after = QueueConfig(**{**asdict(before), **changes})
     runtime.reach("define_queue.read")
 
     tx.write("define_queue", queue=number, **asdict(after))
@@ -47,18 +50,24 @@ def define_queue(tx: Transaction, runtime: Runtime, caller: Caller, ask: DefineQ
     return after
 
 
-def pause_queue(tx: Transaction, runtime: Runtime, caller: Caller, ask: QueueRef) -> QueueConfig:
-    """Give no more leases from a queue. Everything else goes on. Pausing twice changes nothing."""
-    return _set_paused(tx, runtime, caller, ask.name, paused=True)
+def pause_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: QueueRef) -> QueueConfig:
+    """Pause a queue, so that none of its tasks can be claimed.
+
+    All other operations keep working. Pausing a paused queue has no effect.
+    """
+    return _set_paused(tx, runtime, caller, request.name, paused=True)
 
 
-def resume_queue(tx: Transaction, runtime: Runtime, caller: Caller, ask: QueueRef) -> QueueConfig:
-    """Give leases from a queue again. Resuming one that is not paused changes nothing."""
-    return _set_paused(tx, runtime, caller, ask.name, paused=False)
+def resume_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: QueueRef) -> QueueConfig:
+    """Resume a paused queue, so that its tasks can be claimed again.
+
+    Resuming a queue that is not paused has no effect.
+    """
+    return _set_paused(tx, runtime, caller, request.name, paused=False)
 
 
 def shown(queue: QueueRow) -> QueueConfig:
-    """A queue's settings as the wire has them."""
+    """Convert a queue row to its API model."""
     settings = asdict(queue)
     del settings["queue"], settings["workspace_id"], settings["limited"]
     return QueueConfig(**{**settings, "paused": bool(queue.paused)})

@@ -1,6 +1,6 @@
-"""A task has ended: what waited for it counts one less, and starts when nothing is left to wait for.
+"""Unblock waiting tasks when their children and dependencies finish.
 
-Two halves, because a verb reads before it writes: `awaiting` first, `release` after.
+Operations read before they write, so call `awaiting` in the read phase and `release` in the write phase.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from tessera.storage.port import Transaction
 
 
 class Waiter(Struct, frozen=True):
-    """A waiting task, and how much of its wait is about to be over."""
+    """A waiting task, and the number of its children and dependencies that are about to finish."""
 
     task: TaskRow
     children: int
@@ -25,21 +25,21 @@ class Waiter(Struct, frozen=True):
 
 
 def awaiting(tx: Transaction, ended: Iterable[TaskRow]) -> list[Waiter]:
-    """The waiting tasks that some tasks, about to end, hold back. Most tasks hold back none, and know it."""
+    """Return the tasks waiting for the given ones. No query runs if none has a parent or dependents."""
     return awaiting_any(tx, [task.serial for task in ended if task.parent is not None or task.dependents])
 
 
 def awaiting_any(tx: Transaction, serials: list[int]) -> list[Waiter]:
-    """The same for tasks known by their serials only."""
+    """Return the tasks waiting for the tasks with the given serials."""
     if not serials:
         return []
     held: list[HeldBack] = tx.all("awaiting", serials=json_text(serials))
-    rows = tasks.numbered(tx, (one.serial for one in held))
-    return [Waiter(rows[one.serial], one.children, one.dependencies) for one in held]
+    rows = tasks.numbered(tx, (row.serial for row in held))
+    return [Waiter(rows[row.serial], row.children, row.dependencies) for row in held]
 
 
 def release(tx: Transaction, waiters: list[Waiter]) -> None:
-    """Count what has ended for each of them; make ready those that nothing holds back any more."""
+    """Decrease each waiter's pending counts, and make it ready if nothing else blocks it."""
     for waiter in waiters:
         task = waiter.task
         after = transitions.resolved(task, tx.now, waiter.children, waiter.dependencies)

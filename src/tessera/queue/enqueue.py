@@ -1,4 +1,4 @@
-"""enqueue, enqueue_batch: put tasks on queues. Written once, for any number."""
+"""The `enqueue` and `enqueue_batch` operations, which share one implementation."""
 
 from __future__ import annotations
 
@@ -32,12 +32,14 @@ from tessera.queue.transitions import NewTask
 from tessera.storage.port import Transaction
 
 
-def enqueue(tx: Transaction, runtime: Runtime, caller: Caller, ask: TaskSpec) -> Enqueued:
-    """Add a task, which is ready or waits for its dependencies. If its id exists in this queue, or another
-    task stands for its `unique_key`, nothing changes: the answer names that task, and says whether its brief
-    is another one.
+def enqueue(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskSpec) -> Enqueued:
+    """Add a task to a queue.
+
+    The task is ready, or waiting if it has unfinished dependencies. If its id already exists in the queue, or
+    another task holds its `unique_key`, nothing changes: the response identifies the existing task and
+    reports whether its brief differs.
     """
-    planned = plan(tx, runtime, caller, [ask])
+    planned = plan(tx, runtime, caller, [request])
     runtime.reach("enqueue.read")
 
     add(tx, caller, planned)
@@ -48,14 +50,17 @@ def enqueue(tx: Transaction, runtime: Runtime, caller: Caller, ask: TaskSpec) ->
     return Enqueued(task_id=task_id) if planned.tasks else EnqueuedBefore(task_id=task_id)
 
 
-def enqueue_batch(tx: Transaction, runtime: Runtime, caller: Caller, ask: TaskBatch) -> EnqueuedBatch:
-    """Add several tasks, all or none. A task may depend on an earlier one of the batch by its id. All count
-    as equally old: with one priority they are claimed by their ids, and ids that the store makes rise in the
-    order given. An id that is given twice is one task, and is refused if the briefs differ. Tasks with one
-    `unique_key` are one task, and the answer names it in the place of each. A refusal names the task by its
-    place, counted from 0.
+def enqueue_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskBatch) -> EnqueuedBatch:
+    """Add several tasks atomically.
+
+    A task may depend on an earlier task of the batch by id. All tasks get the same creation time, so tasks of
+    equal priority are claimed in id order. Generated ids increase in the order given.
+
+    Entries with the same id are deduplicated, and the batch is rejected if their briefs differ. Entries with
+    the same `unique_key` also become one task, whose id is returned for each of them. Errors identify an
+    entry by its zero-based index.
     """
-    planned = plan(tx, runtime, caller, ask.tasks, is_batch=True)
+    planned = plan(tx, runtime, caller, request.tasks, is_batch=True)
     runtime.reach("enqueue.read")
 
     add(tx, caller, planned)
@@ -66,18 +71,18 @@ def enqueue_batch(tx: Transaction, runtime: Runtime, caller: Caller, ask: TaskBa
 
 
 class NewTasks(Struct, frozen=True):
-    """What comes of some specs: the tasks to add, and the ids that the specs are answered with."""
+    """A planned enqueue: the tasks to insert, and the task id to return for each spec."""
 
     task_ids: list[str]
     tasks: list[NewTask]
-    lanes: list[tuple[int, str, int]]  # that are missing
+    lanes: list[tuple[int, str, int]]  # lanes that must be created
     unlimited: list[tuple[int, int]]  # see `task_groups.unlimited`
-    said: dict[str, str]  # by their events
-    other_briefs: list[int]  # places of specs whose tasks are there with other briefs
+    event_data: dict[str, str]  # JSON event data by task id
+    other_briefs: list[int]  # indexes of specs whose task already exists with a different brief
 
 
-class _Known:
-    """What the store has, and what the batch has added to it so far."""
+class _BatchState:
+    """The existing tasks that a batch refers to, and the tasks it has added so far."""
 
     def __init__(self, tx: Transaction, specs: Sequence[TaskSpec]) -> None:
         named: set[str] = set()
@@ -90,25 +95,26 @@ class _Known:
             if spec.unique_key is not None:
                 unique.append(spec)
         self.tasks = tasks.named(tx, named) if named else {}
-        # An id stays taken when its task is removed: what has run under it does not run twice.
+        # The id of a removed task stays reserved, so that its work does not run twice.
         self.removed = removed_tasks.named(tx, named - self.tasks.keys()) if named else {}
-        # A task that was requeued is replaced by its successor, as a dependency only.
+        # A dependency on a requeued task refers to its successor instead.
         failed = [task for task in self.tasks.values() if task.state in FAILED]
         self.replaced = tasks.replacements(tx, failed) if failed else {}
         self.holders = unique_tasks.holders(tx, unique) if unique else {}
         self.added: dict[tuple[int, str], NewTask] = {}  # by queue and unique key
-        self.queues: dict[tuple[str, str, str], QueueRow] = {}  # by the queue, kind and effect class allowed
+        # authorized queues by (name, kind, effect class)
+        self.queues: dict[tuple[str, str, str], QueueRow] = {}
 
     def named(self, task_id: str) -> NamedTask | None:
-        """The task that has an id, or had it until it was removed."""
+        """Return the task with this id, even if retention has removed it."""
         return self.tasks.get(task_id) or self.removed.get(task_id)
 
     def dependency(self, task_id: str) -> NamedTask | None:
-        """The task to wait for when a spec depends on an id."""
+        """Return the task to wait for when a spec depends on this id."""
         return self.replaced.get(task_id) or self.tasks.get(task_id)
 
     def add(self, task: NewTask, queue_name: str) -> None:
-        """Later tasks of the batch may name this one."""
+        """Register a new task so that later specs of the batch can refer to it."""
         self.tasks[task.task_id] = NamedTask(0, task.task_id, task.queue, task.state, queue_name, None)
         if task.unique_key is not None:
             self.added[task.queue, task.unique_key] = task
@@ -117,13 +123,14 @@ class _Known:
 def plan(
     tx: Transaction, runtime: Runtime, caller: Caller, specs: Sequence[TaskSpec], *, is_batch: bool = False
 ) -> NewTasks:
-    """What comes of some specs, or a refusal, which in a batch begins with the place of the spec."""
-    known = _Known(tx, specs)
+    """Validate task specs and plan their insertion. In a batch, errors start with the spec's index."""
+    known = _BatchState(tx, specs)
     new: list[NewTask] = []
-    said: dict[str, str] = {}
-    # The ids that were chosen, each with its place and its brief's hash.
-    given: dict[str, tuple[int, str]] = {}
-    there: dict[int, tuple[int, str]] = {}  # the same of the tasks that the store had, by serial
+    event_data: dict[str, str] = {}
+    # Index and brief hash of each spec that has a caller-supplied id.
+    explicit_ids: dict[str, tuple[int, str]] = {}
+    # index and brief hash of specs that match a stored task, by serial
+    existing: dict[int, tuple[int, str]] = {}
     task_ids: list[str] = []
     for index, spec in enumerate(specs):
         try:
@@ -132,65 +139,69 @@ def plan(
             if spec.task_id is not None or not isinstance(task, NewTask):
                 sha256 = task.sha256 if isinstance(task, NewTask) else briefs.digest(brief)
                 if spec.task_id is not None and task.task_id == spec.task_id:
-                    first, its_sha256 = given.setdefault(spec.task_id, (index, sha256))
-                    if its_sha256 != sha256:
-                        raise InvalidRequest(f"task_id: tasks[{first}] has the same one, and another brief")
+                    first, first_sha256 = explicit_ids.setdefault(spec.task_id, (index, sha256))
+                    if first_sha256 != sha256:
+                        raise InvalidRequest(f"task_id: tasks[{first}] has the same id but a different brief")
                 if not isinstance(task, NewTask) and task.serial:
-                    there.setdefault(task.serial, (index, sha256))
-        except TesseraError as refusal:
-            place = f"tasks[{index}]: " if is_batch else ""
-            raise type(refusal)(f"{place}{refusal.detail}"[:DETAIL_CHARS_MAX]) from refusal
+                    existing.setdefault(task.serial, (index, sha256))
+        except TesseraError:
+            prefix = f"tasks[{index}]: " if is_batch else ""
+            raise type(error)(f"{prefix}{error.detail}"[:DETAIL_CHARS_MAX]) from error
         if isinstance(task, NewTask):
             new.append(task)
             if spec.task_id is not None or spec.unique_key is not None:
                 known.add(task, spec.queue)
             if spec.traceparent:
-                said[task.task_id] = json_text({"traceparent": spec.traceparent})
+                event_data[task.task_id] = json_text({"traceparent": spec.traceparent})
         elif spec.task_id is not None:
-            # What depends on this id waits for the task that stands.
+            # Later specs that depend on this id wait for the existing task.
             known.tasks.setdefault(spec.task_id, task)
         task_ids.append(task.task_id)
     lanes = tasks.missing_lanes(tx, {(task.queue, task.kind, task.effect) for task in new})
-    return NewTasks(task_ids, new, lanes, task_groups.unlimited(tx, new), said, _elsewise(tx, there))
+    return NewTasks(
+        task_ids, new, lanes, task_groups.unlimited(tx, new), event_data, _differing_briefs(tx, existing)
+    )
 
 
-def _elsewise(tx: Transaction, there: dict[int, tuple[int, str]]) -> list[int]:
-    """The places of specs whose tasks the store has with other briefs."""
-    if not there:
+def _differing_briefs(tx: Transaction, existing: dict[int, tuple[int, str]]) -> list[int]:
+    """Return the indexes of specs whose task is already stored with a different brief."""
+    if not existing:
         return []
-    stored = briefs.hashes(tx, list(there))
-    return [place for serial, (place, sha256) in there.items() if stored.get(serial) != sha256]
+    stored = briefs.hashes(tx, list(existing))
+    return [index for serial, (index, sha256) in existing.items() if stored.get(serial) != sha256]
 
 
 def add(tx: Transaction, caller: Caller, planned: NewTasks) -> None:
-    """Add the new ones."""
+    """Insert the planned tasks."""
     tasks.add_lanes(tx, planned.lanes)
     task_groups.limit(tx, planned.unlimited)
-    tasks.add_all(tx, planned.tasks, "enqueued", caller.key_id, planned.said)
+    tasks.add_all(tx, planned.tasks, "enqueued", caller.key_id, planned.event_data)
 
 
 def queue_for(tx: Transaction, caller: Caller, spec: TaskSpec) -> QueueRow:
-    """The queue of a task that the caller may enqueue; or a refusal."""
+    """Return the spec's queue, or raise an error if the caller may not enqueue this task there."""
     queue = tasks.queue_known(tx, caller, spec.queue)
     grants.covers_task(caller, spec.queue, spec.kind)
     if queue.workspace_id is not None:
-        raise Forbidden("a workspace's queue takes the tasks that an admin key defines for an agent's role")
+        raise Forbidden("cannot enqueue in a workspace queue: use define_lite_task with an admin key")
     grants.may_start(caller, EFFECT_RANK[spec.effect_class])
     return queue
 
 
 def _planned(
-    tx: Transaction, runtime: Runtime, caller: Caller, spec: TaskSpec, brief: str, known: _Known
+    tx: Transaction, runtime: Runtime, caller: Caller, spec: TaskSpec, brief: str, known: _BatchState
 ) -> NewTask | NamedTask:
-    """The task to add, or the one that is there already or stands for its unique key; or a refusal."""
+    """Return the task to insert, or the existing task that has the spec's id or unique key."""
     unique_tasks.refuse_unclear(spec)
-    asked = spec.queue, spec.kind, spec.effect_class
-    if (queue := known.queues.get(asked)) is None:
-        queue = known.queues[asked] = queue_for(tx, caller, spec)
-    if spec.task_id is not None and (there := known.named(spec.task_id)) is not None:
-        if there.queue != queue.queue and not tx.one("was_in_queue", serial=there.serial, queue=queue.queue):
-            raise IdempotencyConflict("the task id is in use: choose another")
-        return there
+    target = spec.queue, spec.kind, spec.effect_class
+    if (queue := known.queues.get(target)) is None:
+        queue = known.queues[target] = queue_for(tx, caller, spec)
+    if spec.task_id is not None and (existing := known.named(spec.task_id)) is not None:
+        if existing.queue != queue.queue and not tx.one(
+            "was_in_queue", serial=existing.serial, queue=queue.queue
+        ):
+            raise IdempotencyConflict("the task id is already in use: choose a different id")
+        return existing
     holder: KeyHolder | None = None
     if spec.unique_key is not None:
         if (added := known.added.get((queue.queue, spec.unique_key))) is not None:
@@ -224,26 +235,31 @@ def _planned(
     )
 
 
-def _dependencies(caller: Caller, spec: TaskSpec, there: _Known) -> tuple[tuple[str, ...], int]:
-    """The tasks that a spec depends on, and how many of them have not ended. Every one must exist, in a queue
-    the key covers. Those of a workspace do not, not even for an admin key: a lease would hand out their
-    outputs.
+def _dependencies(caller: Caller, spec: TaskSpec, known: _BatchState) -> tuple[tuple[str, ...], int]:
+    """Return the ids of a spec's dependencies, and the number that are unfinished.
+
+    Each dependency must exist in a queue that the API key can access. Workspace tasks are treated as missing,
+    even for an admin key, because a lease would expose their outputs.
     """
     named = spec.depends_on
-    known = {one: task for one in named if (task := there.dependency(one)) and task.workspace_id is None}
-    if not all(grants.sees_queue(caller, task.queue_name) for task in known.values()):
-        raise Forbidden("depends_on: the key does not cover the queue of every dependency")
-    for place, one in enumerate(named):
-        if one in there.removed:
-            raise NotFound(f"depends_on[{place}]: the task has ended and was removed: leave it out")
-        if one not in known:
-            raise NotFound(f"depends_on[{place}]: no such task: enqueue it first")
-    waited_for = {task.task_id: task.state for task in known.values()}
+    found = {
+        task_id: task
+        for task_id in named
+        if (task := known.dependency(task_id)) and task.workspace_id is None
+    }
+    if not all(grants.sees_queue(caller, task.queue_name) for task in found.values()):
+        raise Forbidden("depends_on: the API key cannot access the queue of one of the dependencies")
+    for index, task_id in enumerate(named):
+        if task_id in known.removed:
+            raise NotFound(f"depends_on[{index}]: the task finished and was removed by retention: omit it")
+        if task_id not in found:
+            raise NotFound(f"depends_on[{index}]: the task does not exist: enqueue it first")
+    waited_for = {task.task_id: task.state for task in found.values()}
     return tuple(waited_for), sum(state not in ENDED for state in waited_for.values())
 
 
 def _cancel_at(tx: Transaction, spec: TaskSpec) -> int:
-    """When the task ends by itself. It must be possible to start it before."""
+    """Return the time at which the task is cancelled automatically, which must be after its delay."""
     if spec.cancel_after_seconds <= spec.delay_seconds:
-        raise InvalidRequest("cancel_after_seconds: the task would end before its delay is over")
+        raise InvalidRequest("cancel_after_seconds: must be greater than delay_seconds")
     return tx.now + int(spec.cancel_after_seconds * SECOND_US)

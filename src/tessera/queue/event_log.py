@@ -1,5 +1,6 @@
-"""Lines of the event log. `data` names things; it never holds a brief, an input, an output, an error or a
-reason. (Specification §5.5.)
+"""Append task events to the event log.
+
+An event's `data` holds identifiers only, never a brief, input, output, error or reason.
 """
 
 from __future__ import annotations
@@ -9,7 +10,5 @@ from tessera.storage.port import Transaction
 
 
 def note(tx: Transaction, event: str, task: TaskRow, key_id: str | None, data: str | None = None) -> None:
-    """One line about a task, under the worker and token of its row and the key of whoever acted; `data` is a
-    JSON text.
-    """
+    """Record an event with the task's worker and fencing token and the acting API key. `data` is JSON."""
     tx.event(event, task.queue, task.task_id, task.worker, task.fencing_token or None, key_id, data)

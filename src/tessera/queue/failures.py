@@ -1,6 +1,10 @@
-"""A lease has failed, or a task cannot be handed out: tried again later, or dead with a tombstone.
+"""Handle a failed task: schedule a retry, or dead-letter it and write a tombstone.
 
-Two halves, because a verb reads before it writes: `foreseen` (or `unreadable`) first, `write` after.
+Operations read before they write, so call `plan` or `unreadable` in the read phase and `write` in the
+write phase.
+
+`tessera.recall.index` is imported only when a task is dead-lettered, to keep it out of the start-up time of
+`claim`, `heartbeat` and `submit`.
 """
 
 from __future__ import annotations
@@ -19,29 +23,29 @@ from tessera.storage.port import Transaction
 
 
 class Failure(Struct, frozen=True):
-    """A task before and after it fails, and the tombstone it leaves if that is its end."""
+    """A task's row before and after a failure, and its tombstone if it is dead-lettered."""
 
     before: TaskRow
     after: TaskRow
     tombstone: str | None
-    brief: str = ""  # the first words of what it was asked to do, if it is dead
+    brief: str = ""  # the start of the brief, for indexing the tombstone
 
 
-def foreseen(tx: Transaction, runtime: Runtime, task: TaskRow, error: str | None) -> Failure:
-    """What becomes of a task whose lease fails now."""
+def plan(tx: Transaction, runtime: Runtime, task: TaskRow, error: str | None) -> Failure:
+    """Plan the retry or dead-lettering of a task whose lease has failed."""
     queue = tasks.queue_of(tx, task)
     after = transitions.failed(task, queue, tx.now, runtime.uniform(0.5, 1.0), error)
-    return _buried(tx, task, after) if after.state == DEAD else Failure(task, after, None)
+    return _dead_lettered(tx, task, after) if after.state == DEAD else Failure(task, after, None)
 
 
 def unreadable(tx: Transaction, task: TaskRow, error: str) -> Failure:
-    """What becomes of a ready task whose brief is damaged: it ends, so that it holds up no other."""
+    """Plan the dead-lettering of a ready task with a corrupt brief, so that it does not block the queue."""
     after = transitions.unreadable(task, tx.now, error)
-    return _buried(tx, task, after)
+    return _dead_lettered(tx, task, after)
 
 
 def write(tx: Transaction, failure: Failure, key_id: str | None, **data: object) -> None:
-    """Move the task, and bury it if it is dead."""
+    """Write a planned failure, including the tombstone of a dead task."""
     before, after = failure.before, failure.after
     if failure.tombstone is None:
         tasks.move(tx, before, after, "retry_scheduled", key_id, failures=after.failures, **data)
@@ -50,12 +54,12 @@ def write(tx: Transaction, failure: Failure, key_id: str | None, **data: object)
     record = RecordRow(TOMBSTONES, after.task_id, 1, failure.tombstone, tx.now)
     tx.save("insert_record", record)
     tx.write("insert_record_head", store=record.store, key=record.key, version=record.version)
-    from tessera.recall import index  # here, for most tasks do not die
+    from tessera.recall import index
 
     index.keep_record(tx, record, failure.brief)
 
 
-def _buried(tx: Transaction, before: TaskRow, after: TaskRow) -> Failure:
+def _dead_lettered(tx: Transaction, before: TaskRow, after: TaskRow) -> Failure:
     from tessera.recall import index
 
     return Failure(before, after, _tombstone(tx, after), index.brief_beginning(tx, after.task_id))
@@ -77,8 +81,10 @@ def _tombstone(tx: Transaction, after: TaskRow) -> str:
 def tombstone(
     queue: QueueRow, task_id: str, kind: str, sha256: str | None, failures: int, error: str | None, at: int
 ) -> str:
-    """The record that a dead letter leaves. (Contract §4.8.) Whoever holds the store scope reads it, so a
-    workspace's tells neither its error nor the hash by which a guessed brief could be confirmed.
+    """Build the JSON record that a dead-lettered task leaves behind.
+
+    Any API key with the `store` scope can read tombstones. For workspace tasks, the record therefore omits
+    the error and the brief's hash, which could confirm a guessed brief.
     """
     secret = queue.workspace_id is not None
     return json_text(

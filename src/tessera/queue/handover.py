@@ -1,4 +1,7 @@
-"""What others pass on to whoever works on a task, as leases, looks and lists show it."""
+"""Build a task's handover: the instructions, notes, questions and progress that a worker receives.
+
+The operations that manage notes, questions and instructions are in the `tessera.handover` package.
+"""
 
 from __future__ import annotations
 
@@ -27,8 +30,8 @@ from tessera.storage.port import Transaction
 
 
 def of_task(tx: Transaction, queue: QueueRow, task: TaskRow, instructions: list[Instructions]) -> Handover:
-    """What is passed on with a task, and these instructions."""
-    told: ProgressRow | None = tx.one("progress_of", serial=task.serial)
+    """Build a task's handover with the given instructions."""
+    report: ProgressRow | None = tx.one("progress_of", serial=task.serial)
     serials = json_text(lineages.history(tx, task))
     notes = tx.all("newest_notes", serials=serials, queue=queue.queue, limit=NOTES_WITH_LEASE_MAX)
     numbers = tx.all("question_numbers_of_task", serials=serials, limit=QUESTIONS_WITH_LEASE_MAX)
@@ -37,24 +40,24 @@ def of_task(tx: Transaction, queue: QueueRow, task: TaskRow, instructions: list[
         instructions=instructions,
         notes=[note(row) for row in notes],
         questions=_with_room(questions(tx, [row.value for row in numbers])),
-        progress=progress(told),
-        checkpoint=NULL if told is None or told.checkpoint is None else Raw(told.checkpoint.encode()),
+        progress=progress(report),
+        checkpoint=NULL if report is None or report.checkpoint is None else Raw(report.checkpoint.encode()),
     )
 
 
 def without_title(found: Handover, task: TaskRow) -> Handover:
-    """The same for somebody who may not know what the task is about."""
+    """Replace the title with the task's kind, for a caller who may not see the brief."""
     return structs.replace(found, title=task.kind)
 
 
 def title_of(tx: Transaction, task: TaskRow) -> str:
-    """What lists call a task."""
+    """Return a task's title, or its kind if the title is empty."""
     return titles_of(tx, [task.serial]).get(task.serial) or task.kind
 
 
 def titles_of(tx: Transaction, serials: Sequence[int]) -> dict[int, str]:
-    """The titles of some tasks; one may be empty, as its brief is."""
-    from tessera.queue import titles
+    """Return task titles by serial. A task with an empty brief may have an empty title."""
+    from tessera.queue import titles  # loads `tessera.recall`, which claims and heartbeats rarely need
 
     rows: list[TitleRow] = tx.all("titles_of", serials=json_text(list(serials)))
     return {
@@ -66,7 +69,7 @@ def titles_of(tx: Transaction, serials: Sequence[int]) -> dict[int, str]:
 
 
 def all_instructions(tx: Transaction, queue: QueueRow, kind: str | None = None) -> list[Instructions]:
-    """The instructions of a queue with their texts, or only those that count for one kind."""
+    """Return a queue's instructions with their text, optionally only those that apply to one kind."""
     rows: list[InstructionsRow] = tx.all("instructions_of", queue=queue.queue, kind=kind)
     return [instructions(queue, row) for row in rows if row.text]
 
@@ -74,8 +77,9 @@ def all_instructions(tx: Transaction, queue: QueueRow, kind: str | None = None) 
 def instructions_for(
     tx: Transaction, queue: QueueRow, task: TaskRow, worker: str, since: int
 ) -> tuple[list[Instructions], list[ShownRow]]:
-    """The instructions that come with a lease of `since`, and what to note of them: a worker gets the text of
-    each version once. A lease that is told again has the same text.
+    """Return the instructions for a lease claimed at `since`, and the rows that record their delivery.
+
+    A worker receives the text of each version once. A repeated claim of the same lease gets the same text.
     """
     rows = all_instructions(tx, queue, task.kind)
     if not rows:
@@ -83,24 +87,24 @@ def instructions_for(
     shown: dict[str, ShownRow] = {
         row.kind: row for row in tx.all("instructions_shown", queue=queue.queue, worker=worker)
     }
-    told, new = [], []
+    delivered, new = [], []
     for row in rows:
         before = shown.get(row.kind or "")
         if before is not None and before.version == row.version and before.shown_at < since:
             row = structs.replace(row, text=None)
         else:
             new.append(ShownRow(queue.queue, worker, row.kind or "", row.version, since))
-        told.append(row)
-    return told, new
+        delivered.append(row)
+    return delivered, new
 
 
 def instructions(queue: QueueRow, row: InstructionsRow) -> Instructions:
-    """One version of some instructions as it is shown."""
+    """Convert an instructions row to its API model."""
     return Instructions(queue.name, row.kind or None, row.version, row.text, rfc3339(row.created_at))
 
 
 def note(row: NoteRow) -> Note:
-    """A note as it is shown."""
+    """Convert a note row to its API model."""
     return Note(
         note_id=row.note_id,
         queue=row.queue,
@@ -113,18 +117,16 @@ def note(row: NoteRow) -> Note:
 
 
 def progress(row: ProgressRow | None) -> Progress | None:
-    """How far an attempt has told that it is; None if it has not."""
+    """Convert a progress row to its API model. Return None if no progress was reported."""
     if row is None or row.told_at is None:
         return None
     return Progress(row.line, row.fraction, rfc3339(row.told_at), row.fencing_token)
 
 
-def progressed(
+def updated_progress(
     tx: Transaction, task: TaskRow, line: str | None, fraction: float | None, checkpoint: str | None
 ) -> ProgressRow:
-    """What is kept once a task's holder has told how far it is; what it leaves out stays, if it is of this
-    attempt.
-    """
+    """Return a task's updated progress row. Omitted fields keep their values from the same attempt."""
     before: ProgressRow | None = tx.one("progress_of", serial=task.serial)
     row = before or ProgressRow(task.serial, task.fencing_token, None, None, None, None, None)
     if row.fencing_token != task.fencing_token:
@@ -139,24 +141,25 @@ def progressed(
 
 
 def questions(tx: Transaction, numbers: Sequence[int]) -> list[Question]:
-    """Some questions with their answers, oldest first."""
+    """Return the numbered questions with their answers, oldest first."""
     return [question(row) for row in question_rows(tx, numbers)]
 
 
 def question_rows(tx: Transaction, numbers: Sequence[int]) -> list[QuestionRow]:
-    """The same as they are stored."""
+    """Return the rows of the numbered questions, oldest first."""
     return tx.all("each_question", questions=json_text(list(numbers))) if numbers else []
 
 
 def question(row: QuestionRow) -> Question:
-    """A question as it is shown. What ended the park that it was asked with is its answer, unless that was
-    time.
+    """Convert a question row to its API model.
+
+    If the question parked its task, the input that resumed the task is the answer, unless the park timed out.
     """
-    answer, by, at, timed_out = row.answer, row.answered_by, row.answered_at, False
+    answer, author, at, timed_out = row.answer, row.answered_by, row.answered_at, False
     if answer is None and row.park_input is not None:
         timed_out = at is None and row.park_input == TIMED_OUT
         if not timed_out:
-            answer, by, at = row.park_input, by or row.park_answered_by, at or row.park_ended_at
+            answer, author, at = row.park_input, author or row.park_answered_by, at or row.park_ended_at
     return Question(
         question_id=row.question_id,
         task_id=row.task_id,
@@ -170,16 +173,16 @@ def question(row: QuestionRow) -> Question:
         asked_at=rfc3339(row.asked_at),
         timed_out=timed_out,
         answer=NULL if answer is None else Raw(answer.encode()),
-        answered_by=by,
+        answered_by=author,
         answered_at=rfc3339_or_none(at),
     )
 
 
 def _with_room(found: list[Question]) -> list[Question]:
-    """Questions with the newest answers that fit on a lease."""
+    """Keep the newest answers that fit on a lease, and replace older ones with null."""
     room = ANSWERS_WITH_LEASE_BYTES_MAX
-    kept = []
-    for one in reversed(found):
-        room -= len(bytes(one.answer))
-        kept.append(one if room >= 0 else structs.replace(one, answer=NULL))
-    return kept[::-1]
+    fitted = []
+    for item in reversed(found):
+        room -= len(bytes(item.answer))
+        fitted.append(item if room >= 0 else structs.replace(item, answer=NULL))
+    return fitted[::-1]

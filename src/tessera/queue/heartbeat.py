@@ -1,4 +1,4 @@
-"""heartbeat: keep a lease alive, or go on under a new one."""
+"""The `heartbeat` operation, which extends or renews a lease."""
 
 from __future__ import annotations
 
@@ -18,26 +18,27 @@ from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 
 
-def heartbeat(tx: Transaction, runtime: Runtime, caller: Caller, ask: Heartbeat) -> Lease:
-    """Extend the live lease, but never past its hard deadline. The queue's present settings count. With
-    `renew` a new lease takes its place, with a new token and all of its time: the old token is refused from
-    then on, and no failure is counted. If that was answered and the answer got lost, asking again under the
-    old token gives the new lease.
+def heartbeat(tx: Transaction, runtime: Runtime, caller: Caller, request: Heartbeat) -> Lease:
+    """Extend a live lease, up to its hard deadline.
+
+    The queue's current settings apply. With `renew`, the lease is replaced by a new one with a new fencing
+    token and a full duration. The old token is then rejected, and no failure is counted. If the response to a
+    renewal is lost, repeating the request with the old token returns the new lease.
     """
-    text_sizes.refuse_longer(ask.progress, "progress", PROGRESS_BYTES_MAX)
+    text_sizes.refuse_longer(request.progress, "progress", PROGRESS_BYTES_MAX)
     checkpoint = None
-    if ask.checkpoint != NULL:
-        checkpoint = canonical(ask.checkpoint, "checkpoint", CHECKPOINT_BYTES_MAX)
-    again = ask.renew and _was_renewed(tx, ask)
-    task, queue = leases.held(tx, caller, ask.task_id, ask.fencing_token + again)
-    renews = ask.renew and not again
+    if request.checkpoint != NULL:
+        checkpoint = canonical(request.checkpoint, "checkpoint", CHECKPOINT_BYTES_MAX)
+    is_replay = request.renew and _was_renewed(tx, request)
+    task, queue = leases.held(tx, caller, request.task_id, request.fencing_token + is_replay)
+    renews = request.renew and not is_replay
     if renews and task.requirement is not None:
-        raise Forbidden("a workspace's lease lasts as long as its claim asked for: it has no renewal")
+        raise Forbidden("a workspace lease cannot be renewed: its duration is fixed by the claim")
     after = transitions.renewed(task, queue, tx.now) if renews else transitions.extended(task, queue, tx.now)
-    contents = leases.brief_alone(tx, task)
+    contents = leases.heartbeat_contents(tx, task)
     progress = None
-    if renews or checkpoint is not None or ask.progress is not None or ask.fraction is not None:
-        progress = handover.progressed(tx, task, ask.progress, ask.fraction, checkpoint)
+    if renews or checkpoint is not None or request.progress is not None or request.fraction is not None:
+        progress = handover.updated_progress(tx, task, request.progress, request.fraction, checkpoint)
         progress = structs.replace(progress, fencing_token=after.fencing_token)
     running = cancelled_jobs.running(tx, [task.serial]) if renews else {}
     runtime.reach("heartbeat.read")
@@ -61,10 +62,10 @@ def _extend(tx: Transaction, after: TaskRow, caller: Caller) -> None:
     event_log.note(tx, "heartbeat", after, caller.key_id)
 
 
-def _was_renewed(tx: Transaction, ask: Heartbeat) -> bool:
-    """Whether the task's live lease took the place of the one that is to be renewed."""
-    task: TaskRow | None = tx.one("task_named", task_id=ask.task_id)
-    if task is None or task.state != LEASED or task.fencing_token != ask.fencing_token + 1:
+def _was_renewed(tx: Transaction, request: Heartbeat) -> bool:
+    """Return True if the task's live lease is the result of renewing the lease in the request."""
+    task: TaskRow | None = tx.one("task_named", task_id=request.task_id)
+    if task is None or task.state != LEASED or task.fencing_token != request.fencing_token + 1:
         return False
     before = tx.one("lease_renewed_from", serial=task.serial)
-    return before is not None and before.value == ask.fencing_token
+    return before is not None and before.value == request.fencing_token

@@ -1,7 +1,8 @@
-"""What a park may say about the input it waits for: a JSON Schema, checked here. Pure.
+"""Validate the input of a parked task against a JSON Schema.
 
-Schemas come from workers, so none may cost more than its size times the input's: patterns run on an engine
-without backtracking, and what multiplies with every level, references and `unevaluated…`, is refused.
+Workers supply the schemas, so the cost of validation must be bounded by schema size times input size.
+Patterns use a regex engine without backtracking. References and the `unevaluated*` keywords are rejected,
+because their cost multiplies with each level of nesting.
 
 Why: docs/decisions/json.md#schemas-of-inputs-cost-no-more-than-their-size
 """
@@ -15,39 +16,43 @@ import msgspec
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DETAIL_CHARS_MAX
 
-_CHOICES_SHOWN, _FIELDS_SHOWN, _LEVELS_SHOWN = 4, 6, 2  # in a template
+_CHOICES_SHOWN, _FIELDS_SHOWN, _LEVELS_SHOWN = 4, 6, 2  # size limits of a template
 _REFERENCES = frozenset({"$ref", "$dynamicRef", "$recursiveRef"})
 _UNEVALUATED = frozenset({"unevaluatedItems", "unevaluatedProperties"})
-_WRONG: dict[str | int, str] = {  # where the checker's own words help nobody
-    "type": "not a type of JSON Schema: string, number, integer, boolean, array, object, null",
-    "pattern": "not a pattern, or one that looks around or refers back",
+_CLEARER_MESSAGES: dict[str | int, str] = {  # replacements for unhelpful validator messages
+    "type": "must be one of string, number, integer, boolean, array, object, null",
+    "pattern": "must be a valid regular expression without lookaround or backreferences",
 }
 
 
-def refuse_bad_schema(schema: str, where: str = "input_schema") -> None:
-    """Refuse a canonical text that is no JSON Schema, or one whose cost its size does not bound."""
+def validate_schema(schema: str, where: str = "input_schema") -> None:
+    """Raise `InvalidRequest` if a JSON Schema is invalid or could be too expensive to evaluate."""
     names = _names(msgspec.json.decode(schema))
     if not _REFERENCES.isdisjoint(names):
-        raise InvalidRequest(f"{where}: references are not allowed; write the schema out in place")
+        raise InvalidRequest(f"{where}: references are not allowed; inline the referenced schema")
     if not _UNEVALUATED.isdisjoint(names):
-        raise InvalidRequest(f"{where}: unevaluated… is not allowed; use additionalProperties or items")
+        raise InvalidRequest(
+            f"{where}: unevaluatedProperties and unevaluatedItems are not allowed; "
+            "use additionalProperties or items"
+        )
     _validator(schema, where)
 
 
-def refuse_unless_valid(document: str, schema: str, where: str = "input") -> None:
-    """Refuse an input that its park's schema does not allow, naming the path of the first fault."""
+def validate_input(document: str, schema: str, where: str = "input") -> None:
+    """Raise `InvalidRequest` with the path of the first violation if a document fails its schema."""
     try:
         error = next(_validator(schema).iter_errors(msgspec.json.decode(document)), None)
     except ValueError as cause:
-        raise InvalidRequest(f"{where}: nested too deeply to be checked") from cause
+        raise InvalidRequest(f"{where}: nested too deeply to validate") from cause
     if error is not None:
         raise InvalidRequest(f"{where}{_path(error.instance_path)}: {error.message}"[:DETAIL_CHARS_MAX])
 
 
 def template(schema: str | None) -> str:
-    """What an answer looks like, for whoever writes one: JSON in which `…` stands for what is to be filled
-    in, and `|` between things of which one is chosen. Of an object's fields those that must be there are
-    shown, or a few if none must.
+    """Return a fill-in template for an answer that matches a schema.
+
+    In the template, `…` marks a value to fill in and `|` separates alternatives. Objects show their required
+    fields, or the first few fields if none is required.
     """
     return _template(None if schema is None else msgspec.json.decode(schema), 0)
 
@@ -56,7 +61,7 @@ def _template(schema: Any, depth: int) -> str:
     schema = schema if isinstance(schema, dict) else {}
     choices = [schema["const"]] if "const" in schema else schema.get("enum")
     if isinstance(choices, list) and choices:
-        return "|".join(msgspec.json.encode(one).decode() for one in choices[:_CHOICES_SHOWN])
+        return "|".join(msgspec.json.encode(choice).decode() for choice in choices[:_CHOICES_SHOWN])
     fields, kind = schema.get("properties"), schema.get("type")
     if kind == "boolean":
         return "true|false"
@@ -78,21 +83,21 @@ def _path(steps: list[str | int]) -> str:
 
 
 def _names(schema: object) -> set[str]:
-    """Every name in a schema, found without recursion: its depth costs no stack."""
+    """Return every object key in a schema. Iterates instead of recursing, so deep schemas are safe."""
     names: set[str] = set()
-    waiting = [schema]
-    while waiting:
-        part = waiting.pop()
+    pending = [schema]
+    while pending:
+        part = pending.pop()
         if isinstance(part, dict):
             names.update(part)
-            waiting.extend(part.values())
+            pending.extend(part.values())
         elif isinstance(part, list):
-            waiting.extend(part)
+            pending.extend(part)
     return names
 
 
 def _validator(schema: str, where: str = "input_schema") -> Any:
-    # Imported here: only a park with a schema needs it, and loading it takes as long as a whole command.
+    # Imported lazily: only parks with a schema need it, and it doubles a command's start-up time.
     import jsonschema_rs
 
     try:
@@ -104,5 +109,5 @@ def _validator(schema: str, where: str = "input_schema") -> Any:
         )
     except ValueError as error:
         steps = list(getattr(error, "instance_path", ()))
-        why = _WRONG.get(steps[-1] if steps else "", str(error).splitlines()[0])
-        raise InvalidRequest(f"{where}{_path(steps)}: {why}"[:DETAIL_CHARS_MAX]) from error
+        message = _CLEARER_MESSAGES.get(steps[-1] if steps else "", str(error).splitlines()[0])
+        raise InvalidRequest(f"{where}{_path(steps)}: {message}"[:DETAIL_CHARS_MAX]) from error

@@ -1,4 +1,4 @@
-"""How long a lease lives. Pure: settings and an instant in, instants out. (Specification §5.2.)"""
+"""Compute lease deadlines from a queue's settings."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from tessera.queue.rows import QueueRow
 
 
 def deadlines(queue: QueueRow, now: int, cancel_at: int | None = None) -> tuple[int, int]:
-    """(expires_at, hard_expires_at) of a lease granted now. No lease outlives its task."""
+    """Return `(expires_at, hard_expires_at)` for a new lease. Neither is later than `cancel_at`."""
     hard = now + queue.lease_seconds * SECOND_US
     if cancel_at is not None:
         hard = min(hard, cancel_at)
@@ -15,5 +15,5 @@ def deadlines(queue: QueueRow, now: int, cancel_at: int | None = None) -> tuple[
 
 
 def extended(queue: QueueRow, now: int, hard_expires_at: int) -> int:
-    """The next deadline after a sign of life: never past the hard one."""
+    """Return a lease's expiry time after a heartbeat, capped at its hard deadline."""
     return min(now + queue.heartbeat_seconds * queue.miss_limit * SECOND_US, hard_expires_at)

@@ -1,4 +1,4 @@
-"""Leases: who holds one, what it carries."""
+"""Check who holds a lease, and assemble the lease's contents."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tessera.storage.port import Overdue, Transaction
 
 
 class Contents(Struct, frozen=True):
-    """What a lease carries besides its own row: the brief, and what the task waited for."""
+    """The data delivered with a lease: the brief, and the outputs and inputs that the task waited for."""
 
     brief: Brief
     parent_id: str | None
@@ -34,18 +34,23 @@ class Contents(Struct, frozen=True):
 
 
 def held(tx: Transaction, caller: Caller, task_id: str, fencing_token: int) -> tuple[TaskRow, QueueRow]:
-    """The task that the caller holds the live lease of, and its queue; everybody else is refused. The order
-    is contract §2's: existence, queue and kind, then the lease.
+    """Return a task and its queue, or raise an error unless the caller holds the task's live lease.
+
+    The specification fixes the order of checks: existence, access to the queue and kind, then the lease.
     """
-    task = tasks.known(tx, caller, task_id, refuse_removed=removed_tasks.refuse_held)
+    task = tasks.known(tx, caller, task_id, reject_removed=removed_tasks.reject_stale_lease)
     queue = tasks.queue_of(tx, task)
     grants.covers_task(caller, queue.name, task.kind)
-    is_live(tx, caller, task, fencing_token)
+    require_live(tx, caller, task, fencing_token)
     return task, queue
 
 
-def is_live(tx: Transaction, caller: Caller, task: TaskRow, fencing_token: int) -> None:
-    """Refuse unless the caller holds the live lease. One that has just lapsed is settled, then refused."""
+def require_live(tx: Transaction, caller: Caller, task: TaskRow, fencing_token: int) -> None:
+    """Raise an error unless the caller holds the task's live lease.
+
+    For a lease past its deadline, raise `Overdue`: the engine records the expiry, and the rerun raises
+    `StaleLease`.
+    """
     if task.state != LEASED or task.fencing_token != fencing_token:
         raise StaleLease
     grants.owns_lease(caller, task.key_id)
@@ -55,7 +60,7 @@ def is_live(tx: Transaction, caller: Caller, task: TaskRow, fencing_token: int) 
 
 
 def shown(queue: QueueRow, task: TaskRow, contents: Contents) -> Lease:
-    """A lease as its holder sees it."""
+    """Convert a leased task and its contents to the API model."""
     assert task.worker is not None
     assert task.claimed_at is not None
     assert task.expires_at is not None
@@ -86,13 +91,13 @@ def shown(queue: QueueRow, task: TaskRow, contents: Contents) -> Lease:
     )
 
 
-def brief_alone(tx: Transaction, task: TaskRow) -> Contents:
-    """What a heartbeat's answer carries: the brief alone."""
+def heartbeat_contents(tx: Transaction, task: TaskRow) -> Contents:
+    """Return the contents for a heartbeat response: only the brief and the parent's id."""
     return Contents(briefs.for_holder(tx, task), tasks.id_of(tx, task.parent))
 
 
 def contents(tx: Transaction, task: TaskRow, brief: Brief) -> Contents:
-    """What a new lease carries. A plain task's carries nothing but the brief."""
+    """Load the contents of a new lease. A task without relatives or parks needs no queries."""
     if not (task.children or task.dependencies or task.parks or task.parent or task.requeued_from):
         return Contents(brief, None)
     room = LEASE_OUTPUTS_BYTES_MAX
@@ -108,20 +113,21 @@ def contents(tx: Transaction, task: TaskRow, brief: Brief) -> Contents:
         dependencies, room = _outcomes(lineages.in_place(tx, rows, children=False), room)
     if task.parks:
         inputs = [
-            Input(park=one.park, input=Raw(one.input.encode()), resumed_at=rfc3339(one.resumed_at))
-            for one in tx.all("inputs_of", serial=task.serial)
+            Input(park=row.park, input=Raw(row.input.encode()), resumed_at=rfc3339(row.resumed_at))
+            for row in tx.all("inputs_of", serial=task.serial)
         ]
     return Contents(brief, tasks.id_of(tx, task.parent), children, dependencies, inputs)
 
 
 def result_id(result: int) -> str:
-    """A stored submit's public name."""
+    """Return the public id of a stored result."""
     return f"r_{result:012x}"
 
 
 def _outcomes(rows: list[OutcomeRow], room: int) -> tuple[list[Outcome], int]:
-    """Outputs in order while there is room on the lease; beyond it only hashes and where to read them. So it
-    is with a damaged one, whose result says that it is.
+    """Convert rows to outcomes, including outputs while they fit in `room` bytes. Also return the room left.
+
+    An output that is too large or corrupt is replaced by null. Its hash and result id are still included.
     """
     outcomes = []
     for row in rows:

@@ -1,7 +1,7 @@
-"""register_job, update_job, jobs: work that a lease's holder has given to a model. (Specification §6.)
+"""Track model jobs: the LLM calls that a worker makes while it holds a lease.
 
-Tessera calls no model. Whoever runs the model lane registers a job under the lease, reports what becomes of
-it, and is asked to stop when the lease has gone.
+Tessera does not call models. The worker registers each job under its lease and reports the job's status. When
+the lease ends, the job is asked to stop.
 """
 
 from __future__ import annotations
@@ -26,29 +26,31 @@ from tessera.queue.rows import JobRow, QueueRow, TaskRow
 from tessera.storage.port import Overdue, Transaction
 
 CANCELLED = "model job cancelled"
-# A job that was asked to stop and has had no report for this long has ended: its worker is gone.
+# A job that was asked to stop counts as ended after this long without a report. Its worker is presumed gone.
 ABANDONED_AFTER_SECONDS = 3_600
-# Shown as `incomplete`. Unlike a job that was reported as ended, it accepts late reports with any status.
+# Reported as `incomplete`. Unlike other ended jobs, an abandoned job accepts late reports with any status.
 ABANDONED = "abandoned"
 
 
-def register_job(tx: Transaction, runtime: Runtime, caller: Caller, ask: RegisterJob) -> Job:
-    """Note a model job under the live lease. The same job again changes nothing; with other particulars it is
-    a conflict.
+def register_job(tx: Transaction, runtime: Runtime, caller: Caller, request: RegisterJob) -> Job:
+    """Register a model job under a live lease.
+
+    Registering the same job again has no effect. Reusing a job id with a different task, fencing token or
+    model is a conflict.
     """
-    task = tasks.known(tx, caller, ask.task_id, refuse_removed=removed_tasks.refuse_held)
+    task = tasks.known(tx, caller, request.task_id, reject_removed=removed_tasks.reject_stale_lease)
     grants.covers_task(caller, tasks.queue_of(tx, task).name, task.kind)
-    known: JobRow | None = tx.one("job_named", job_id=ask.job_id)
+    known: JobRow | None = tx.one("job_named", job_id=request.job_id)
     if known is not None:
-        return _same_job(caller, known, ask, tx.now)
-    leases.is_live(tx, caller, task, ask.fencing_token)
+        return _same_job(caller, known, request, tx.now)
+    leases.require_live(tx, caller, task, request.fencing_token)
     job = JobRow(
-        job=0,  # the database numbers it
-        job_id=ask.job_id,
+        job=0,  # assigned by the database
+        job_id=request.job_id,
         serial=task.serial,
-        fencing_token=ask.fencing_token,
-        key_id=task.key_id,  # whoever claimed speaks of the job, also when the owner registered it
-        model=ask.model,
+        fencing_token=request.fencing_token,
+        key_id=task.key_id,  # the job belongs to the lease holder's key, even if the owner registered it
+        model=request.model,
         status="queued",
         usage="{}",
         cost_usd=None,
@@ -63,26 +65,30 @@ def register_job(tx: Transaction, runtime: Runtime, caller: Caller, ask: Registe
     tx.save("insert_job", job)
     _note(tx, caller, "job_registered", job, task, job.status)
     runtime.reach("register_job.written")
-    return _shown(job, tx.now)
+    return _to_model(job, tx.now)
 
 
-def update_job(tx: Transaction, runtime: Runtime, caller: Caller, ask: UpdateJob) -> Job:
-    """Note how a model job goes. A job that has ended stays ended, and one that was asked to stop shows that
-    until it ends. After an hour without a report it ends as `incomplete`, and later reports still record
-    usage and cost. A job that is cancelled under its live lease fails the task.
+def update_job(tx: Transaction, runtime: Runtime, caller: Caller, request: UpdateJob) -> Job:
+    """Report a model job's status, usage or cost.
+
+    A finished job cannot change status. A job that was asked to stop stays `cancel_requested` until it
+    finishes. After an hour in that status without a report it becomes `incomplete`, and later reports still
+    record usage and cost. Cancelling a job while its lease is live fails the task.
     """
-    usage = None if bytes(ask.usage) == bytes(NULL) else canonical(ask.usage, "usage", USAGE_BYTES_MAX)
+    usage = (
+        None if bytes(request.usage) == bytes(NULL) else canonical(request.usage, "usage", USAGE_BYTES_MAX)
+    )
     if usage is not None and not usage.startswith("{"):
         raise InvalidRequest("usage: must be an object")
-    job = _known(tx, caller, ask.job_id)
-    _owns(tx, caller, job)
-    status = _next_status(_status_at(job, tx.now), ask.status)
+    job = _get_job(tx, caller, request.job_id)
+    _check_owner(tx, caller, job)
+    status = _next_status(_status_at(job, tx.now), request.status)
     task: TaskRow = tx.one("task_numbered", serial=job.serial)
     failure = None
     others: dict[int, int] = {}
     if status == "cancelled" and job.status != status and _of_lease(job, task):
-        _refuse_overdue(tx, task)
-        failure = failures.foreseen(tx, runtime, task, CANCELLED)
+        _require_unexpired(tx, task)
+        failure = failures.plan(tx, runtime, task, CANCELLED)
         others = cancelled_jobs.running_beside(tx, job)
     waiters = dependencies.awaiting(tx, [failure.after] if failure and failure.after.state == DEAD else [])
     runtime.reach("update_job.read")
@@ -90,7 +96,7 @@ def update_job(tx: Transaction, runtime: Runtime, caller: Caller, ask: UpdateJob
     after = dict(
         status=status,
         usage=job.usage if usage is None else usage,
-        cost_usd=job.cost_usd if ask.cost_usd is None else ask.cost_usd,
+        cost_usd=job.cost_usd if request.cost_usd is None else request.cost_usd,
     )
     tx.write("update_job", job_id=job.job_id, read_status=job.status, now=tx.now, **after)
     _note(tx, caller, "job_updated", job, task, _public(status))
@@ -99,26 +105,26 @@ def update_job(tx: Transaction, runtime: Runtime, caller: Caller, ask: UpdateJob
         cancelled_jobs.ask_to_stop(tx, others, {task.serial: task}, caller.key_id)
         dependencies.release(tx, waiters)
     runtime.reach("update_job.written")
-    return _shown(structs.replace(job, updated_at=tx.now, **after), tx.now)
+    return _to_model(structs.replace(job, updated_at=tx.now, **after), tx.now)
 
 
-def jobs(tx: Transaction, runtime: Runtime, caller: Caller, ask: ListJobs) -> Jobs:
-    """A page of jobs, oldest first, of one task or of every queue that the caller covers."""
+def jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: ListJobs) -> Jobs:
+    """List model jobs, oldest first, for one task or for every queue that the caller can access."""
     serial, queues = None, tasks.covered(tx, caller, None)
-    if ask.task_id is not None:
-        task = tasks.known(tx, caller, ask.task_id)
+    if request.task_id is not None:
+        task = tasks.known(tx, caller, request.task_id)
         grants.covers_queue(caller, tasks.queue_of(tx, task).name)
         serial = task.serial
-    last = 0 if not ask.after else _known(tx, caller, ask.after).job
-    rows = tx.all("jobs_page", serial=serial, queues=queues, after=last, limit=ask.limit + 1)
-    page, after = page_of(rows, ask.limit, "job_id")
-    return Jobs(jobs=[_shown(row, tx.now) for row in page], next=after)
+    last = 0 if not request.after else _get_job(tx, caller, request.after).job
+    rows = tx.all("jobs_page", serial=serial, queues=queues, after=last, limit=request.limit + 1)
+    page, after = page_of(rows, request.limit, "job_id")
+    return Jobs(jobs=[_to_model(row, tx.now) for row in page], next=after)
 
 
-def _known(tx: Transaction, caller: Caller, job_id: str) -> JobRow:
+def _get_job(tx: Transaction, caller: Caller, job_id: str) -> JobRow:
     job: JobRow | None = tx.one("job_named", job_id=job_id)
     if job is None or not grants.sees_workspace(caller, _workspace_of(tx, job)):
-        raise NotFound("no such job")
+        raise NotFound("the job does not exist")
     return job
 
 
@@ -127,22 +133,24 @@ def _workspace_of(tx: Transaction, job: JobRow) -> str | None:
     return queue.workspace_id
 
 
-def _owns(tx: Transaction, caller: Caller, job: JobRow) -> None:
-    """Only the key that claimed may speak of a job; the owner stands above."""
+def _check_owner(tx: Transaction, caller: Caller, job: JobRow) -> None:
+    """Raise an error unless the caller is the owner or uses the API key that claimed the job's task."""
     grants.covers_queue(caller, tx.one("queue_numbered", queue=job.queue).name)
     grants.owns_lease(caller, job.key_id)
 
 
-def _same_job(caller: Caller, known: JobRow, ask: RegisterJob, now: int) -> Job:
-    asked = (ask.task_id, ask.fencing_token, ask.model)
-    if asked != (known.task_id, known.fencing_token, known.model):
-        raise IdempotencyConflict("the job id is in use with other particulars: choose another")
+def _same_job(caller: Caller, known: JobRow, request: RegisterJob, now: int) -> Job:
+    requested = (request.task_id, request.fencing_token, request.model)
+    if requested != (known.task_id, known.fencing_token, known.model):
+        raise IdempotencyConflict(
+            "the job id is already used with a different task, token or model: choose a different id"
+        )
     grants.owns_lease(caller, known.key_id)
-    return KnownJob(**structs.asdict(_shown(known, now)))
+    return KnownJob(**structs.asdict(_to_model(known, now)))
 
 
 def _status_at(job: JobRow, now: int) -> str:
-    """A job's stored status, or ABANDONED once it applies. The clock decides, so no reaper is needed."""
+    """Return a job's status at `now`. `ABANDONED` is derived from the time, so no reaper has to set it."""
     is_silent = now - job.updated_at >= ABANDONED_AFTER_SECONDS * SECOND_US
     return ABANDONED if job.status == CANCEL_REQUESTED and is_silent else job.status
 
@@ -151,35 +159,37 @@ def _public(status: str) -> str:
     return "incomplete" if status == ABANDONED else status
 
 
-def _next_status(status: str, asked: str | None) -> str:
-    """What a job becomes: ended jobs stay as they are, a request to stop shows until the job ends."""
-    if asked is None or status in (asked, ABANDONED):
+def _next_status(status: str, reported: str | None) -> str:
+    """Return a job's status after a report. Ended statuses are final, and only they replace a stop
+    request.
+    """
+    if reported is None or status in (reported, ABANDONED):
         return status
     if status in JOB_ENDED:
-        raise InvalidState(f"the job is {status} already")
-    return asked if asked in JOB_ENDED or status != CANCEL_REQUESTED else CANCEL_REQUESTED
+        raise InvalidState(f"the job is already {status}")
+    return reported if reported in JOB_ENDED or status != CANCEL_REQUESTED else CANCEL_REQUESTED
 
 
 def _of_lease(job: JobRow, task: TaskRow) -> bool:
-    """Whether the lease that the job was registered under is the one that the task is held by."""
+    """Return True if the job was registered under the task's current lease."""
     return task.state == LEASED and task.fencing_token == job.fencing_token
 
 
-def _refuse_overdue(tx: Transaction, task: TaskRow) -> None:
-    """A lease that has just lapsed is settled first."""
+def _require_unexpired(tx: Transaction, task: TaskRow) -> None:
+    """Raise `Overdue` if the lease is past its deadline, so that the expiry is processed first."""
     assert task.expires_at is not None
     if tx.now >= task.expires_at:
         raise Overdue(partial(overdue.settle_task, task.serial))
 
 
 def _note(tx: Transaction, caller: Caller, event: str, job: JobRow, task: TaskRow, status: str) -> None:
-    """One line about a job, under its lease's token; the worker is named while that lease is out."""
+    """Record a job event with the lease's fencing token, and with its worker if the lease is still held."""
     worker = task.worker if _of_lease(job, task) else None
     data = json_text({"job_id": job.job_id, "status": status})
     tx.event(event, job.queue, job.task_id, worker, job.fencing_token, caller.key_id, data)
 
 
-def _shown(job: JobRow, now: int) -> Job:
+def _to_model(job: JobRow, now: int) -> Job:
     return Job(
         job_id=job.job_id,
         task_id=job.task_id,

@@ -1,4 +1,4 @@
-"""What travels of queues, tasks, leases, model jobs and the log: requests and answers."""
+"""Request and response models for queues, tasks, leases, model jobs and the event log."""
 
 from __future__ import annotations
 
@@ -35,8 +35,8 @@ from tessera.core.models import (
     Worker,
 )
 
-# What verbs have taken and given since their MCP tools were released. These tools stay as they were, because
-# clients hold answers against the schema that they were told. The short form has what is newer.
+# Fields added to each operation after its MCP tool was released. Released tools omit them, because clients
+# validate responses against the schema they already have. The short-form tools include them.
 NEWER: Final[dict[str, frozenset[str]]] = {
     "claim": frozenset({"handover", "lease.handover"}),
     "heartbeat": frozenset({"progress", "fraction", "checkpoint", "renew", "handover"}),
@@ -54,7 +54,7 @@ Title = Annotated[str, Meta(max_length=limits.TITLE_CHARS_MAX)]
 
 
 class QueueConfig(Answer, frozen=True):
-    """A queue's settings. (Specification §4.)"""
+    """A queue's settings."""
 
     name: str
     heartbeat_seconds: int
@@ -73,7 +73,10 @@ Backoff = Annotated[int, Meta(ge=0, le=limits.BACKOFF_SECONDS_MAX)]
 
 
 class DefineQueue(Model, frozen=True):
-    """Settings to give a queue. One left out keeps its value, or gets the default on a new queue."""
+    """Settings for a new or existing queue.
+
+    An omitted setting keeps its current value, or gets the default if the queue is new.
+    """
 
     name: Name
     heartbeat_seconds: Annotated[int, Meta(ge=1, le=600)] | UnsetType = UNSET
@@ -87,29 +90,33 @@ class DefineQueue(Model, frozen=True):
 
 
 class QueueRef(Model, frozen=True):
-    """Names a queue."""
+    """A request that identifies a queue."""
 
     name: Name
 
 
 class Backlog(Answer, frozen=True):
-    """What is left to do in a queue: tasks that are ready or will be by themselves, those that somebody works
-    on, those that wait for other tasks, and those that wait for an answer.
+    """Counts of a queue's unfinished tasks.
+
+    `ready` includes delayed tasks, `leased` tasks are running, `waiting` tasks are blocked by other tasks,
+    and `parked` tasks are waiting for input.
     """
 
     queue: str
     ready: int
     leased: int
     waiting: int
-    parked: int  # at most PARKED_COUNTED_MAX; more of them count as waiting
-    held_back: int = 0  # of the ready ones, those that a limit or a pause keeps from starting; at most 1,000
-    needs_effects: dict[str, int] | UnsetType = UNSET  # absent unless the caller's key lacks one
+    parked: int  # capped at PARKED_COUNTED_MAX; the rest are counted as waiting
+    held_back: int = 0  # ready tasks that are blocked by a limit or a pause, counted up to 1,000
+    # absent unless the caller's API key lacks an effect class that ready tasks need
+    needs_effects: dict[str, int] | UnsetType = UNSET
 
 
 class DefineLimit(Model, frozen=True):
-    """How many tasks of a queue may be leased at once, and how many may start in a minute; null: any
-    number. With a `kind` this counts for its tasks together, with a `resource` for those that use it. A
-    resource that ends in `*` stands for each one whose name begins so.
+    """A concurrency limit (`at_once`) and a rate limit (`per_minute`) for a queue. Null means unlimited.
+
+    With `kind`, the limits apply to all tasks of that kind together. With `resource`, they apply to the tasks
+    that use the resource. A resource ending in `*` applies separately to each resource with that prefix.
     """
 
     queue: Name
@@ -120,7 +127,7 @@ class DefineLimit(Model, frozen=True):
 
 
 class QueueLimit(Answer, frozen=True):
-    """A limit as it was defined."""
+    """A concurrency and rate limit on a queue, a kind or a resource."""
 
     queue: str
     kind: str | None
@@ -130,8 +137,9 @@ class QueueLimit(Answer, frozen=True):
 
 
 class PauseStarts(Model, frozen=True):
-    """For how many seconds nothing of a queue shall start, or nothing of one kind, or nothing that uses a
-    resource. 0 ends a pause.
+    """A request to stop tasks from starting for `seconds`. A value of 0 ends the pause.
+
+    The pause applies to the whole queue, to one `kind`, or to the tasks that use one `resource`.
     """
 
     queue: Name
@@ -142,7 +150,7 @@ class PauseStarts(Model, frozen=True):
 
 
 class PausedStarts(Answer, frozen=True):
-    """Until when nothing of it starts; null: it may."""
+    """The pause on a queue, a kind or a resource. `paused_until` is null if there is none."""
 
     queue: str
     kind: str | None
@@ -151,9 +159,7 @@ class PausedStarts(Answer, frozen=True):
 
 
 class AskLimits(Model, frozen=True):
-    """Whose limits to show, and which page of what is in use; `after` is the last resource of the page
-    before.
-    """
+    """A request for a queue's limits and current usage. `after` is the last resource of the previous page."""
 
     queue: Name
     limit: Limit = limits.PAGE_DEFAULT
@@ -161,7 +167,7 @@ class AskLimits(Model, frozen=True):
 
 
 class InUse(Answer, frozen=True):
-    """How far a queue (neither kind nor resource), a kind or a resource is used, and whether it is paused."""
+    """The current usage, limits and pause of a kind or resource, or of the whole queue if both are null."""
 
     kind: str | None
     resource: str | None
@@ -173,8 +179,10 @@ class InUse(Answer, frozen=True):
 
 
 class Limits(Answer, frozen=True):
-    """The limits of a queue, what is used or paused now, and how many ready tasks are held back by that,
-    counted up to 1,000. `next` is the cursor of the page of resources that follows, null at the end.
+    """A queue's limits, current usage and pauses.
+
+    `held_back` is the number of ready tasks that they block, counted up to 1,000. `next` is the cursor of the
+    next page of resources, or null on the last page.
     """
 
     queue: str
@@ -185,14 +193,14 @@ class Limits(Answer, frozen=True):
 
 
 class Queues(Answer, frozen=True):
-    """A page of the queues, by name; `next` is the cursor of the page that follows, null at the end."""
+    """A page of queues, sorted by name. `next` is the cursor of the next page, or null on the last page."""
 
     queues: list[QueueConfig]
     next: str | None
 
 
 class TaskSpec(Model, frozen=True):
-    """A task to enqueue. (Specification §5.2.)"""
+    """A task to enqueue."""
 
     queue: Name
     kind: Name
@@ -202,78 +210,83 @@ class TaskSpec(Model, frozen=True):
     task_id: TaskId | None = None
     depends_on: Dependencies = []
     delay_seconds: Delay = 0
-    cancel_after_seconds: Expiry = 0  # 0: never
+    cancel_after_seconds: Expiry = 0  # 0 means never
     traceparent: Annotated[str, Meta(pattern=names.TRACEPARENT_PATTERN)] | None = None
-    title: Title | None = None  # left out, it is made from the brief
-    unique_key: IdempotencyKey | None = None  # one task of the queue at a time has it
-    unique_until: Literal["claimed", "ended"] | None = None  # left out: ended
-    unique_seconds: Delay = 0  # for which it counts on after the task has succeeded
-    uses: Resources = []  # what limits may be about: an account, a repository
-    alone: Resources = []  # what no other task may use meanwhile: a folder with all that is in it, a port
+    title: Title | None = None  # default: derived from the brief
+    # deduplicates: only one task in the queue holds this key at a time
+    unique_key: IdempotencyKey | None = None
+    unique_until: Literal["claimed", "ended"] | None = None  # default: ended
+    unique_seconds: Delay = 0  # how long the task keeps the key after it succeeds
+    uses: Resources = []  # resources that limits can apply to, such as an account or a repository
+    alone: Resources = []  # resources to lock exclusively, such as a port or a directory tree
 
 
 class TaskBatch(Model, frozen=True):
-    """Tasks to enqueue together, all or none. A later one may depend on an earlier one by its id."""
+    """Tasks to enqueue atomically. A task may depend on an earlier one by id."""
 
     tasks: Annotated[list[TaskSpec], Meta(min_length=1, max_length=limits.TASKS_PER_BATCH_MAX)]
 
 
 class TaskRef(Model, frozen=True):
-    """Names a task."""
+    """A request that identifies a task."""
 
     task_id: KnownId
 
 
 class AskTask(TaskRef, frozen=True):
-    """Names a task, and how long a service may wait for its end; a store at hand answers at once."""
+    """A request for one task.
+
+    A service waits up to `wait` seconds for the task to finish. A local store responds immediately.
+    """
 
     wait: Wait = 0
-    follow: bool = False  # return the task that currently continues its work
+    follow: bool = False  # if the task was requeued, return its latest successor
 
 
 class Requeue(TaskRef, frozen=True):
-    """Names a dead task to run again."""
+    """A request to run a dead task again."""
 
-    downstream: bool = False  # also requeue the tasks that died without its result
-    from_scratch: bool = False  # drop its children, resume inputs and checkpoint
+    downstream: bool = False  # also requeue the tasks that died for lack of its result
+    from_scratch: bool = False  # discard its children, resume inputs and checkpoint
 
 
 class Enqueued(Answer, frozen=True):
-    """The task that was put on a queue, or was there already."""
+    """The id of the task that was enqueued or already existed."""
 
     task_id: str
 
 
 class Successor(Enqueued, frozen=True):
-    """The task that continues a requeued one."""
+    """The new task that replaces a requeued task."""
 
     warnings: dict[str, str] | UnsetType = UNSET
 
 
 class EnqueuedBefore(Enqueued, frozen=True):
-    """The task was there already, or another one stands for its `unique_key`; nothing has changed."""
+    """The response when a task with the same id or `unique_key` already exists. Nothing was changed."""
 
 
 class EnqueuedElsewise(EnqueuedBefore, frozen=True):
-    """The task was there already with another brief, which it keeps."""
+    """The response when the task already exists with a different brief. The existing brief is kept."""
 
 
 class EnqueuedBatch(Answer, frozen=True):
-    """The tasks of a batch, in the order given."""
+    """The task ids of a batch, in request order."""
 
     task_ids: list[str]
 
 
 class EnqueuedBatchElsewise(EnqueuedBatch, frozen=True):
-    """The same, when some tasks were there already with other briefs, which they keep. Their places in the
-    batch, counted from 0, are no part of the document: over HTTP a header has them.
+    """The response when some tasks of a batch already exist with different briefs, which are kept.
+
+    `other_briefs` holds their zero-based indexes. Over HTTP it is sent as a header, not in the body.
     """
 
     other_briefs: list[int]
 
 
 class ListTasks(Model, frozen=True):
-    """Which tasks to list, oldest first; `after` is the last task of the page before."""
+    """Filters for listing tasks, oldest first. `after` is the last task id of the previous page."""
 
     queue: Name | None = None
     state: State | None = None
@@ -283,7 +296,7 @@ class ListTasks(Model, frozen=True):
 
 
 class TaskView(Answer, frozen=True):
-    """A task, as whoever may read its queue sees it."""
+    """A task and its current state."""
 
     task_id: str
     queue: str
@@ -315,19 +328,21 @@ class TaskView(Answer, frozen=True):
     last_error: str | None
     cancel_reason: str | None
     requeued_from: str | None
-    cancel_at: str | UnsetType = UNSET  # when it ends by itself, if it does
+    cancel_at: str | UnsetType = UNSET  # when the task is cancelled automatically; absent if never
 
 
 class Tasks(Answer, frozen=True):
-    """A page of tasks; `next` is the cursor of the page that follows, null at the end."""
+    """A page of tasks. `next` is the cursor of the next page, or null on the last page."""
 
     tasks: list[TaskView]
     next: str | None
 
 
 class Claim(Model, frozen=True):
-    """Who asks for work, from which queue (or queues, served in proportion to their weight), and which kinds
-    and effect classes it would take.
+    """A worker's request to lease a task.
+
+    Set either `queue` or `queues`. Several queues are served in proportion to their weights. `kinds` and
+    `effect_classes` restrict which tasks the worker accepts.
     """
 
     worker: Worker
@@ -335,26 +350,28 @@ class Claim(Model, frozen=True):
     queues: Annotated[list[Name], Meta(min_length=1, max_length=limits.QUEUES_PER_CLAIM_MAX)] | None = None
     kinds: Annotated[list[Name], Meta(max_length=limits.KINDS_PER_CLAIM_MAX)] | None = None
     effect_classes: Annotated[list[EffectClass], Meta(max_length=len(names.EFFECT_CLASSES))] | None = None
-    wait_seconds: Wait = 0  # how long a service may wait for work; a store at hand answers at once
+    wait_seconds: Wait = 0  # how long a service waits for a task; a local store responds immediately
     idempotency_key: IdempotencyKey | None = None
-    handover: bool | None = None  # whether the lease brings what others pass on
+    handover: bool | None = None  # include the task's handover in the lease
 
 
 class ClaimBatch(Claim, frozen=True):
-    """The same for up to `limit` tasks at once."""
+    """A worker's request to lease up to `limit` tasks."""
 
     limit: Annotated[int, Meta(ge=1, le=limits.CLAIMS_PER_BATCH_MAX)] = 1
 
 
 class Empty(Answer, frozen=True):
-    """No lease now; `retry_after_seconds` is when the queue may have one."""
+    """The response when no task is available. Retry after `retry_after_seconds`."""
 
     retry_after_seconds: int
 
 
 class Outcome(Answer, frozen=True):
-    """A child or dependency, as its parent's or dependent's lease shows it. `output` is its latest
-    successful one, null when there is none or when it did not fit on the lease; the hash tells which.
+    """The state and output of a child or dependency, as included in a lease.
+
+    `output` is the latest successful output. It is null if there is none, or if it is too large for the
+    lease, in which case `output_sha256` is set.
     """
 
     task_id: str
@@ -366,7 +383,7 @@ class Outcome(Answer, frozen=True):
 
 
 class Input(Answer, frozen=True):
-    """The answer to a park."""
+    """The input that resumed a parked task."""
 
     park: int
     input: Document
@@ -374,7 +391,7 @@ class Input(Answer, frozen=True):
 
 
 class Note(Answer, frozen=True):
-    """A note that somebody has left on a task, or on a queue where `task_id` is null."""
+    """A note on a task, or on a queue if `task_id` is null."""
 
     note_id: str
     queue: str
@@ -386,9 +403,11 @@ class Note(Answer, frozen=True):
 
 
 class Question(Answer, frozen=True):
-    """A question about a task, who asked it, its answer and who gave it. `park` is the number of the park
-    that it was asked with, null if the asker went on working. `timed_out` says that the park's time was up;
-    the question can still be answered. Without an answer `answered_at` is null.
+    """A question about a task, with its answer if it has one.
+
+    `park` is the number of the park that asked the question, or null if the worker kept working. `timed_out`
+    is true if that park timed out, and the question can then still be answered. `answered_at` is null until
+    there is an answer.
     """
 
     question_id: str
@@ -408,8 +427,9 @@ class Question(Answer, frozen=True):
 
 
 class Instructions(Answer, frozen=True):
-    """The instructions of a queue, or of one `kind` of its tasks. `text` is null on the lease of a worker
-    that has been shown this version before.
+    """The instructions for a queue, or for one `kind` of its tasks.
+
+    In a lease, `text` is null if the worker has already received this version.
     """
 
     queue: str
@@ -420,7 +440,7 @@ class Instructions(Answer, frozen=True):
 
 
 class Progress(Answer, frozen=True):
-    """How far an attempt was when it last told. `fencing_token` says which attempt."""
+    """The latest progress report of the attempt that `fencing_token` identifies."""
 
     line: str | None
     fraction: float | None
@@ -429,9 +449,11 @@ class Progress(Answer, frozen=True):
 
 
 class Handover(Answer, frozen=True):
-    """What others pass on to whoever works on a task: the queue's instructions, the newest notes about the
-    task and its queue, the newest questions with their answers, how far the last attempt was, and its
-    checkpoint. Of answers that are too long together the oldest are null, with `answered_at` set.
+    """The context that a worker inherits with a task.
+
+    It contains the queue's instructions, the latest notes on the task and its queue, the latest questions and
+    answers, and the last attempt's progress and checkpoint. If the answers are too large in total, the oldest
+    are null but keep their `answered_at`.
     """
 
     title: str
@@ -443,7 +465,7 @@ class Handover(Answer, frozen=True):
 
 
 class Lease(Answer, frozen=True):
-    """The right to work on one task until it lapses, with all that the work needs."""
+    """The exclusive right to work on a task until `expires_at`, with the task's input."""
 
     task_id: str
     queue: str
@@ -462,23 +484,24 @@ class Lease(Answer, frozen=True):
     heartbeat_seconds: int
     parent_id: str | None
     depth: int
-    traceparent: str | None = None  # the trace that the task was enqueued in, to be passed on
+    traceparent: str | None = None  # the trace context of the enqueue, for the worker to propagate
     children: list[Outcome] = []
     dependencies: list[Outcome] = []
     inputs: list[Input] = []
-    handover: Handover | UnsetType = UNSET  # for a claim that asked for it
+    handover: Handover | UnsetType = UNSET  # present if the claim requested it
 
 
 class Leases(Answer, frozen=True):
-    """What a batch claimed; never empty."""
+    """The leases from a batch claim. The list is never empty."""
 
     leases: list[Lease]
 
 
 class Heartbeat(Model, frozen=True):
-    """A sign of life from a lease's holder, and how far it is. `checkpoint` is what the next attempt can go
-    on from, should this one fail; null keeps the one before. `renew` asks for a new lease in place of this
-    one.
+    """A request to extend a lease, optionally with a progress report.
+
+    `checkpoint` is state from which the next attempt can resume if this one fails. Null keeps the previous
+    checkpoint. `renew` replaces the lease with a new one.
     """
 
     task_id: KnownId
@@ -490,9 +513,7 @@ class Heartbeat(Model, frozen=True):
 
 
 class ReadLease(Model, frozen=True):
-    """Which part of a lease its holder wants to read, and which bytes of it: at most `length` of them from
-    `first` on.
-    """
+    """A request to read up to `length` bytes of one part of a lease, starting at offset `first`."""
 
     task_id: KnownId
     fencing_token: Token
@@ -504,8 +525,10 @@ class ReadLease(Model, frozen=True):
 
 
 class LeaseText(Answer, frozen=True):
-    """A piece of the JSON text of one part of a lease: `length` bytes from `first` on, out of `size`, never
-    half a character. `next` is where to go on, null at the end.
+    """A slice of the JSON text of one part of a lease.
+
+    The slice has `length` bytes, starts at offset `first`, and never splits a character. `size` is the total
+    size. `next` is the offset of the next slice, or null at the end.
     """
 
     part: str
@@ -517,8 +540,11 @@ class LeaseText(Answer, frozen=True):
 
 
 class Release(Model, frozen=True):
-    """A lease to give back unharmed; the task may be claimed again after `delay_seconds`. For `pause_seconds`
-    nothing starts that uses `resource`; left out, what the task uses together with others, or else its kind.
+    """A request to give up a lease without counting a failure.
+
+    The task can be claimed again after `delay_seconds`. `pause_seconds` stops tasks that use `resource` from
+    starting for that long. Without `resource`, the pause applies to the task's shared resources, or to its
+    kind if it has none.
     """
 
     task_id: KnownId
@@ -529,18 +555,19 @@ class Release(Model, frozen=True):
 
 
 class Submit(Model, frozen=True):
-    """What came of a lease."""
+    """A request to submit the result of a leased task."""
 
     task_id: KnownId
     fencing_token: Token
     output: Document = NULL
     ok: bool = True
-    error: str | None = None  # up to 8 KiB; the verb measures it, so that a long one refuses no whole batch
-    idempotency_key: IdempotencyKey | None = None  # required; over HTTP it is a header
+    # up to 8 KiB; checked by the operation, so that one long error does not fail a whole batch
+    error: str | None = None
+    idempotency_key: IdempotencyKey | None = None  # required; sent as a header over HTTP
 
 
 class Receipt(Answer, frozen=True):
-    """The proof of a submit. (Specification §5.4.) `state` is the task's right after it."""
+    """Proof that a result was submitted. `state` is the task's state immediately afterwards."""
 
     task_id: str
     fencing_token: int
@@ -553,19 +580,19 @@ class Receipt(Answer, frozen=True):
 
 
 class SubmitBatch(Model, frozen=True):
-    """Several submits, each standing alone."""
+    """Several results to submit. Each is accepted or rejected independently."""
 
     submits: Annotated[list[Submit], Meta(min_length=1, max_length=limits.SUBMITS_PER_BATCH_MAX)]
 
 
 class Submitted(Answer, frozen=True):
-    """For each submit of a batch, in order: its receipt, or the problem document of its refusal."""
+    """The receipt or problem document for each entry of a batch submit, in request order."""
 
     results: list[Receipt | dict[str, Any]]
 
 
 class Result(Answer, frozen=True):
-    """One stored submit."""
+    """A stored result of one attempt at a task."""
 
     result_id: str
     task_id: str
@@ -580,13 +607,16 @@ class Result(Answer, frozen=True):
 
 
 class Results(Answer, frozen=True):
-    """Every submit of a task, oldest first."""
+    """All results submitted for a task, oldest first."""
 
     results: list[Result]
 
 
 class Child(Model, frozen=True):
-    """A child to be; what it leaves out comes from its parent. `after` lists indexes of earlier children."""
+    """A child task to create. Omitted fields are inherited from the parent.
+
+    `after` lists the indexes of earlier children that this child depends on.
+    """
 
     brief: Document
     kind: Name | None = None
@@ -596,12 +626,13 @@ class Child(Model, frozen=True):
     task_id: TaskId | None = None
     after: Annotated[list[int], Meta(max_length=limits.CHILDREN_PER_SPLIT_MAX)] = []
     title: Title | None = None
-    uses: Resources | None = None  # with `alone`: both left out, it uses what its parent does
+    # if both `uses` and `alone` are omitted, the parent's resources are inherited
+    uses: Resources | None = None
     alone: Resources | None = None
 
 
 class Split(Model, frozen=True):
-    """A task to turn into children."""
+    """A request to split a leased task into child tasks."""
 
     task_id: KnownId
     fencing_token: Token
@@ -609,23 +640,23 @@ class Split(Model, frozen=True):
 
 
 class Children(Answer, frozen=True):
-    """The children's ids, in the order given."""
+    """The ids of the new child tasks, in request order."""
 
     children: list[str]
 
 
 class Park(Model, frozen=True):
-    """A lease to give back until somebody supplies what the task needs."""
+    """A request to give up a lease and make the task wait for input."""
 
     task_id: KnownId
     fencing_token: Token
     reason: Reason
     resume_within: Annotated[float, Meta(gt=0, le=limits.PARK_SECONDS_MAX)] | None = None
-    input_schema: Document = NULL  # a JSON Schema that `resume` is checked against
+    input_schema: Document = NULL  # a JSON Schema that the input to `resume` must match
 
 
 class Resume(Model, frozen=True):
-    """What a parked task waits for. `park` may say which of its parks is meant."""
+    """The input for a parked task. If `park` is set, it must be the number of the task's current park."""
 
     task_id: KnownId
     input: Document
@@ -633,14 +664,14 @@ class Resume(Model, frozen=True):
 
 
 class Cancel(Model, frozen=True):
-    """A task to end, with all its unfinished descendants."""
+    """A request to cancel a task and its unfinished descendants."""
 
     task_id: KnownId
     reason: Reason
 
 
 class Reaped(Answer, frozen=True):
-    """How many lapses, retries and parks a reap has settled."""
+    """The number of expired leases, due retries and timed-out parks that were processed."""
 
     reaped: int
 
@@ -650,7 +681,7 @@ JobStatus = Literal["queued", "in_progress", "completed", "failed", "cancelled",
 
 
 class RegisterJob(Model, frozen=True):
-    """A job that a lease's holder has started."""
+    """A request to register a model job under a live lease."""
 
     task_id: KnownId
     fencing_token: Token
@@ -659,16 +690,19 @@ class RegisterJob(Model, frozen=True):
 
 
 class UpdateJob(Model, frozen=True):
-    """What the model lane says of a job; what is left out stays. `cancel_requested` is Tessera's own word."""
+    """A report on a model job. Omitted fields keep their values.
+
+    Only Tessera can set the status `cancel_requested`.
+    """
 
     job_id: KnownId
     status: JobStatus | None = None
-    usage: Document = NULL  # an object
+    usage: Document = NULL  # must be an object
     cost_usd: Cost | None = None
 
 
 class ListJobs(Model, frozen=True):
-    """Which jobs to list, oldest first; `after` is the last job of the page before."""
+    """Filters for listing model jobs, oldest first. `after` is the last job id of the previous page."""
 
     task_id: KnownId | None = None
     limit: Limit = limits.PAGE_DEFAULT
@@ -676,7 +710,7 @@ class ListJobs(Model, frozen=True):
 
 
 class Job(Answer, frozen=True):
-    """A model job. Times are RFC 3339; `cost_usd` is US dollars, null until somebody says."""
+    """A model job. Times are in RFC 3339 format. `cost_usd` is in US dollars, and null until reported."""
 
     job_id: str
     task_id: str
@@ -690,18 +724,18 @@ class Job(Answer, frozen=True):
 
 
 class KnownJob(Job, frozen=True):
-    """The job was registered already; nothing has changed."""
+    """The response when the job is already registered. Nothing was changed."""
 
 
 class Jobs(Answer, frozen=True):
-    """A page of jobs; `next` is the cursor of the page that follows, null at the end."""
+    """A page of model jobs. `next` is the cursor of the next page, or null on the last page."""
 
     jobs: list[Job]
     next: str | None
 
 
 class QueueCounts(Answer, frozen=True):
-    """How many tasks of a queue are in each state."""
+    """The number of a queue's tasks in each state."""
 
     ready: int = 0
     leased: int = 0
@@ -712,13 +746,16 @@ class QueueCounts(Answer, frozen=True):
 
 
 class AskCounts(Model, frozen=True):
-    """Whether to count the tasks themselves beside reading the counts."""
+    """A request for task counts. `recount` also counts the task rows to verify the stored counters."""
 
     recount: bool = False
 
 
 class Counts(Answer, frozen=True):
-    """Every queue's counts; with a recount also that, and whether both agree."""
+    """The task counts of every queue.
+
+    If a recount was requested, `recount` holds its result and `agree` is true if both match.
+    """
 
     as_of: str
     queues: dict[str, QueueCounts]
@@ -727,7 +764,7 @@ class Counts(Answer, frozen=True):
 
 
 class QueueHealth(Answer, frozen=True):
-    """A queue's counts, and what is late in it."""
+    """A queue's task counts and indicators of delayed work."""
 
     ready: int
     leased: int
@@ -741,7 +778,7 @@ class QueueHealth(Answer, frozen=True):
 
 
 class Health(Answer, frozen=True):
-    """Whether the store answers, and what waits in it."""
+    """The health of the store and of each queue."""
 
     db_ok: bool
     version: str
@@ -751,15 +788,15 @@ class Health(Answer, frozen=True):
 
 
 class ListEvents(Model, frozen=True):
-    """A page of the log after a given `seq`."""
+    """A request for the events whose `seq` is greater than `after`."""
 
     after: Annotated[int, Meta(ge=0, le=limits.INTEGER_MAX)] = 0
     limit: Annotated[int, Meta(ge=1, le=limits.EVENTS_PAGE_MAX)] = limits.PAGE_DEFAULT
-    follow: bool = False  # a service goes on telling, as server-sent events; a store at hand does not
+    follow: bool = False  # stream new events as server-sent events; a local store ignores this
 
 
 class Event(Answer, frozen=True):
-    """One line of the log. `data` never holds a brief, an input, an output, an error or a reason."""
+    """An entry in the event log. `data` never contains a brief, input, output, error or reason."""
 
     seq: int
     at: str
@@ -773,13 +810,15 @@ class Event(Answer, frozen=True):
 
 
 class Events(Answer, frozen=True):
-    """A page of the log."""
+    """A page of the event log."""
 
     events: list[Event]
 
 
 class Details(Model, frozen=True):
-    """What a workspace's task is about. Nobody is told before the claim is won and its proof stored."""
+    """The content of a workspace task. An agent sees it only after its claim is won and the proof is
+    stored.
+    """
 
     title: Annotated[str, Meta(max_length=limits.TITLE_CHARS_MAX)]
     brief: str

@@ -1,7 +1,7 @@
-"""What time does: leases lapse, retries and delayed tasks start, parked tasks wake. (Specification §5.3.)
+"""Process overdue work: expire leases and tasks, start retries and delayed tasks, and time out parks.
 
-A settle is a transaction of its own: it reads all it is going to change, then changes it. A verb that meets
-something overdue raises `Overdue` with one of these, and its engine runs that first.
+Each `settle_*` function runs in its own transaction and reads before it writes. An operation that finds
+overdue work raises `Overdue` with one of these functions. The engine runs it and then reruns the operation.
 
 Why: docs/decisions/leases-and-claims.md#overdue-work-is-settled-first
 """
@@ -28,13 +28,13 @@ from tessera.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Overdue, Transaction
 
 LAPSED = "lease lapsed"
-EXPIRED = "expired: nobody had ended it in time"
+EXPIRED = "expired: the task did not finish before its deadline"
 UNREADABLE = "the stored brief does not match its hash"
 TIMED_OUT = '{"timed_out":true}'
 
 
 def settled(tx: Transaction, queue: QueueRow) -> None:
-    """Go on only if nothing in the queue is overdue."""
+    """Raise `Overdue` if the queue has overdue work."""
     if tx.quiet(queue.queue):
         return
     earliest = tx.one("earliest_due", queue=queue.queue).value
@@ -44,8 +44,9 @@ def settled(tx: Transaction, queue: QueueRow) -> None:
 
 
 def settle_queue(queue: int, tx: Transaction, runtime: Runtime) -> int:
-    """Settle what has fallen due in a queue, longest due first, a bounded number. Returns how many; if none
-    of it can be settled, the verb that met it need not settle it.
+    """Process a bounded amount of a queue's overdue work, oldest first, and return the number of items.
+
+    If nothing could be processed, let the operation that raised `Overdue` continue anyway.
     """
     expired = tx.all("expired_in_queue", queue=queue, now=tx.now, limit=DUE_PER_SETTLE_MAX)
     if expired:
@@ -62,14 +63,14 @@ def settle_queue(queue: int, tx: Transaction, runtime: Runtime) -> int:
 
 
 def settle_task(serial: int, tx: Transaction, runtime: Runtime) -> int:
-    """Settle one task, if it has fallen due."""
+    """Process one task if it is overdue."""
     task: TaskRow = tx.one("task_numbered", serial=serial)
     due = task.expires_at if task.state == LEASED else tasks.next_due(task)
     return _settle(tx, runtime, [task] if due is not None and due <= tx.now else [])
 
 
 def settle_unreadable(serial: int, tx: Transaction, runtime: Runtime) -> int:
-    """End a ready task whose brief is damaged."""
+    """Dead-letter a ready task whose brief is corrupt."""
     failure = failures.unreadable(tx, tx.one("task_numbered", serial=serial), UNREADABLE)
     waiters = dependencies.awaiting(tx, [failure.after])
     runtime.reach("settle.read")
@@ -81,7 +82,7 @@ def settle_unreadable(serial: int, tx: Transaction, runtime: Runtime) -> int:
 
 
 def _expire(tx: Transaction, runtime: Runtime, expired: list[TaskRow]) -> int:
-    """Cancel tasks that are of no use any more, with all that is unfinished under them."""
+    """Cancel tasks that have passed their `cancel_at` time, and their unfinished descendants."""
     planned = cancel.plan_cancellation(tx, expired)
     runtime.reach("settle.read")
 
@@ -92,14 +93,15 @@ def _expire(tx: Transaction, runtime: Runtime, expired: list[TaskRow]) -> int:
 
 def _settle(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
     expired = [task for task in due if task.cancel_at is not None and task.cancel_at <= tx.now]
-    if expired:  # what else is due is settled after them, for it may end with them
+    if expired:  # cancel these first, because that may also end the other due tasks
         return _expire(tx, runtime, expired)
     held = [task for task in due if task.state == LEASED and task.expires_at is not None]
-    lapsed = [failures.foreseen(tx, runtime, task, LAPSED) for task in held]
-    waiters = dependencies.awaiting(tx, [one.after for one in lapsed if one.after.state == DEAD])
-    running = cancelled_jobs.running(tx, [one.before.serial for one in lapsed])
+    lapsed = [failures.plan(tx, runtime, task, LAPSED) for task in held]
+    waiters = dependencies.awaiting(tx, [item.after for item in lapsed if item.after.state == DEAD])
+    running = cancelled_jobs.running(tx, [item.before.serial for item in lapsed])
     startable = [task for task in due if task.state == READY and task.due is not None]
-    released = {one.task.serial for one in waiters}  # a row changes once: the next pass expires their parks
+    # A row may change only once per transaction, so the parks of these tasks time out in the next pass.
+    released = {item.task.serial for item in waiters}
     parked = [
         task for task in due if task.state == WAITING and task.due is not None and task.serial not in released
     ]

@@ -1,4 +1,4 @@
-"""park: give a task back until somebody supplies what it needs."""
+"""The `park` operation, which makes a task wait for input."""
 
 from __future__ import annotations
 
@@ -13,17 +13,19 @@ from tessera.queue.models import Park, TaskView
 from tessera.storage.port import Transaction
 
 
-def park(tx: Transaction, runtime: Runtime, caller: Caller, ask: Park) -> TaskView:
-    """End the live lease without a failure. The task waits for `resume`, or until its time is up. Its running
-    model jobs are asked to stop.
+def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> TaskView:
+    """End a live lease without counting a failure, and make the task wait for input.
+
+    The task waits until `resume` is called or `resume_within` elapses. Its running model jobs are asked to
+    stop.
     """
-    text_sizes.refuse_longer(ask.reason, "reason", REASON_BYTES_MAX)
+    text_sizes.refuse_longer(request.reason, "reason", REASON_BYTES_MAX)
     schema = None
-    if bytes(ask.input_schema) != bytes(NULL):
-        schema = canonical(ask.input_schema, "input_schema", INPUT_SCHEMA_BYTES_MAX)
-        input_schema.refuse_bad_schema(schema)
-    task, _ = leases.held(tx, caller, ask.task_id, ask.fencing_token)
-    parked = transitions.parked(task, tx.now, ask.reason, caller.key_id, ask.resume_within)
+    if bytes(request.input_schema) != bytes(NULL):
+        schema = canonical(request.input_schema, "input_schema", INPUT_SCHEMA_BYTES_MAX)
+        input_schema.validate_schema(schema)
+    task, _ = leases.held(tx, caller, request.task_id, request.fencing_token)
+    parked = transitions.parked(task, tx.now, request.reason, caller.key_id, request.resume_within)
     view = tasks.view(tx, caller, parked)
     running = cancelled_jobs.running(tx, [task.serial])
     question_id = runtime.new_id("q_")
@@ -31,8 +33,8 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, ask: Park) -> TaskVi
 
     if schema is not None:
         tx.write("insert_park_schema", serial=task.serial, park=parked.parks, input_schema=schema)
-    asked = stored_questions.asked(task, caller, ask.reason, schema, park=parked.parks)
-    tx.write("insert_question", question_id=question_id, now=tx.now, **asked)
+    values = stored_questions.question_values(task, caller, request.reason, schema, park=parked.parks)
+    tx.write("insert_question", question_id=question_id, now=tx.now, **values)
     tasks.move(tx, task, parked, "parked", caller.key_id, park=parked.parks)
     cancelled_jobs.ask_to_stop(tx, running, {task.serial: task}, caller.key_id)
     runtime.reach("park.written")

@@ -1,4 +1,4 @@
-"""Looks: verbs that only read."""
+"""Read-only operations on queues, tasks, results and events."""
 
 from __future__ import annotations
 
@@ -43,36 +43,38 @@ from tessera.queue.rows import BacklogRow, CountsRow, EventRow, HealthRow, Queue
 from tessera.storage.port import Transaction
 
 
-def queues(tx: Transaction, runtime: Runtime, caller: Caller, ask: ListNames) -> Queues:
-    """A page of the queues with their settings, by name. A workspace's queues are shown to its own keys and
-    to admin keys only.
+def queues(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Queues:
+    """List queues and their settings, sorted by name.
+
+    A workspace's queues are visible only to that workspace's API keys and to admin keys.
     """
     sight = grants.workspace_in_sight(caller)
     rows: list[QueueRow] = tx.all(
-        "queues_page", after=ask.after or "", workspace_id=sight, limit=ask.limit + 1
+        "queues_page", after=request.after or "", workspace_id=sight, limit=request.limit + 1
     )
-    page, after = page_of(rows, ask.limit, "name")
+    page, after = page_of(rows, request.limit, "name")
     return Queues(queues=[shown(row) for row in page], next=after)
 
 
-def task(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskTask) -> TaskView:
-    """One task. With `follow`, return the task that currently continues its work."""
-    row = task_rows.known(tx, caller, ask.task_id)
+def task(tx: Transaction, runtime: Runtime, caller: Caller, request: AskTask) -> TaskView:
+    """Get one task. With `follow`, get the latest successor of a requeued task."""
+    row = task_rows.known(tx, caller, request.task_id)
     grants.covers_queue(caller, task_rows.queue_of(tx, row).name)
-    if ask.follow:
+    if request.follow:
         row = lineages.current(tx, row)
         grants.covers_queue(caller, task_rows.queue_of(tx, row).name)
     return task_rows.view(tx, caller, row)
 
 
-def tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: ListTasks) -> Tasks:
-    """A page of the tasks in the queues that the caller covers, oldest first. A page ends early when its
-    briefs grow large; `next` says whether there is more.
+def tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: ListTasks) -> Tasks:
+    """List tasks in the queues that the caller can access, oldest first.
+
+    A page may have fewer than `limit` tasks if their briefs are large. Check `next` for more.
     """
-    rows = page_of_tasks(tx, caller, ask)
+    rows = page_of_tasks(tx, caller, request)
     page: list[TaskView] = []
     size = 0
-    for row in rows[: ask.limit]:
+    for row in rows[: request.limit]:
         page.append(task_rows.view(tx, caller, row))
         size += len(bytes(page[-1].brief))
         if size > PAGE_BRIEFS_BYTES_MAX:
@@ -80,46 +82,52 @@ def tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: ListTasks) -> 
     return Tasks(tasks=page, next=page[-1].task_id if len(page) < len(rows) else None)
 
 
-def page_of_tasks(tx: Transaction, caller: Caller, ask: ListTasks) -> list[TaskRow]:
-    """The rows of a page of tasks, and one more if another page follows."""
-    after = 0 if not ask.after else task_rows.known(tx, caller, ask.after).serial
-    queues = task_rows.covered(tx, caller, ask.queue)
+def page_of_tasks(tx: Transaction, caller: Caller, request: ListTasks) -> list[TaskRow]:
+    """Return the rows for a page of tasks, plus one extra row if there is a next page."""
+    after = 0 if not request.after else task_rows.known(tx, caller, request.after).serial
+    queues = task_rows.covered(tx, caller, request.queue)
     rows: list[TaskRow]
-    if ask.state is ask.kind is queues is None:
-        rows = tx.all("tasks_page", after=after, limit=ask.limit + 1)
+    if request.state is request.kind is queues is None:
+        rows = tx.all("tasks_page", after=after, limit=request.limit + 1)
     else:
-        states = range(len(STATES)) if ask.state is None else [STATE_NUMBER[ask.state]]
+        states = range(len(STATES)) if request.state is None else [STATE_NUMBER[request.state]]
         rows = tx.all(
             "tasks_page_of",
             after=after,
-            limit=ask.limit + 1,
+            limit=request.limit + 1,
             queues=queues,
-            kind=ask.kind,
+            kind=request.kind,
             states=json_text([*states]),
         )
     return rows
 
 
-def results(tx: Transaction, runtime: Runtime, caller: Caller, ask: TaskRef) -> Results:
-    """Every submit of a task, oldest first. A damaged one has no output, and an error that says so."""
-    row = task_rows.known(tx, caller, ask.task_id)
+def results(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> Results:
+    """List all results submitted for a task, oldest first.
+
+    A corrupt result has a null output and an error that reports the corruption.
+    """
+    row = task_rows.known(tx, caller, request.task_id)
     grants.covers_queue(caller, task_rows.queue_of(tx, row).name)
-    return Results(results=[_result(row, one) for one in tx.all("results_of", serial=row.serial)])
+    return Results(results=[_result(row, result) for result in tx.all("results_of", serial=row.serial)])
 
 
-def counts(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskCounts) -> Counts:
-    """Every queue's counts; with `recount` the tasks themselves are counted too, at the same instant."""
+def counts(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCounts) -> Counts:
+    """Get the task counts of every queue.
+
+    With `recount`, also count the task rows in the same snapshot and compare.
+    """
     in_sight = _names(tx, caller)
-    kept, as_of = _by_queue(tx.all("counts"), in_sight), rfc3339(tx.now)
-    if not ask.recount:
-        return Counts(as_of=as_of, queues=kept)
+    stored, as_of = _by_queue(tx.all("counts"), in_sight), rfc3339(tx.now)
+    if not request.recount:
+        return Counts(as_of=as_of, queues=stored)
     counted = _by_queue(tx.all("recount"), in_sight)
-    return Counts(as_of=as_of, queues=kept, recount=counted, agree=kept == counted)
+    return Counts(as_of=as_of, queues=stored, recount=counted, agree=stored == counted)
 
 
-def backlog(tx: Transaction, runtime: Runtime, caller: Caller, ask: QueueRef) -> Backlog:
-    """What is left to do in a queue. It costs the same however much that is."""
-    queue = task_rows.queue_known(tx, caller, ask.name)
+def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: QueueRef) -> Backlog:
+    """Count a queue's unfinished tasks. The cost does not depend on the size of the queue."""
+    queue = task_rows.queue_known(tx, caller, request.name)
     grants.covers_queue(caller, queue.name)
     row: BacklogRow = tx.one("backlog", queue=queue.queue, parked_max=PARKED_COUNTED_MAX)
     held_back = queue_limits.held_back(tx, queue)
@@ -129,8 +137,8 @@ def backlog(tx: Transaction, runtime: Runtime, caller: Caller, ask: QueueRef) ->
     )
 
 
-def health(tx: Transaction, runtime: Runtime, caller: Caller, ask: Nothing) -> Health:
-    """Whether the store answers, and what waits in it. Needs no key."""
+def health(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> Health:
+    """Report the health of the store and its queues. No API key is required."""
     reaped, in_sight = tx.one("reaper_last_run"), task_rows.queues_in_sight(tx, caller)
     rows: dict[str, HealthRow] = {row.name: row for row in tx.all("health", now=tx.now)}
     stalled_names = stalled.stalled_queues(tx, in_sight, rows)
@@ -147,21 +155,23 @@ def health(tx: Transaction, runtime: Runtime, caller: Caller, ask: Nothing) -> H
     )
 
 
-def events(tx: Transaction, runtime: Runtime, caller: Caller, ask: ListEvents) -> Events:
-    """A page of the log after a given `seq`."""
+def events(tx: Transaction, runtime: Runtime, caller: Caller, request: ListEvents) -> Events:
+    """List the events after a given `seq`."""
     grants.is_admin(caller)
-    return Events(events=[event(row) for row in tx.all("events_after", after=ask.after, limit=ask.limit)])
+    return Events(
+        events=[event(row) for row in tx.all("events_after", after=request.after, limit=request.limit)]
+    )
 
 
 def _names(tx: Transaction, caller: Caller) -> set[str]:
     return {queue.name for queue in task_rows.queues_in_sight(tx, caller)}
 
 
-def _by_queue(rows: list[CountsRow], in_sight: set[str]) -> dict[str, QueueCounts]:
+def _by_queue(rows: list[CountsRow], visible: set[str]) -> dict[str, QueueCounts]:
     return {
         row.name: QueueCounts(**{state: getattr(row, state) for state in STATES})
         for row in rows
-        if row.name in in_sight
+        if row.name in visible
     }
 
 
@@ -198,7 +208,7 @@ def _result(task: TaskRow, row: StoredResultRow) -> Result:
 
 
 def event(row: EventRow) -> Event:
-    """A line of the log as it is shown."""
+    """Convert an event row to its API model."""
     return Event(
         seq=row.seq,
         at=rfc3339(row.at),

@@ -1,4 +1,4 @@
-"""Which of several queues a claim serves next. Pure: the draws come from the caller.
+"""Distribute a claim over several queues by weight. The caller supplies the random numbers.
 
 Why: docs/decisions/leases-and-claims.md#batches
 """
@@ -9,20 +9,21 @@ from collections.abc import Iterable, Sequence
 
 
 def deal(weights: Sequence[int], available: Sequence[int], draws: Iterable[float]) -> list[int]:
-    """For each draw from [0, 1), the index of a queue that still has something, chosen in proportion to the
-    weights of those that do. Ends when nothing is left anywhere.
+    """Choose a queue index for each random draw in [0, 1), until all queues are empty.
+
+    Only queues with tasks left are chosen, in proportion to their weights.
     """
-    left = list(available)
-    dealt: list[int] = []
+    remaining = list(available)
+    order: list[int] = []
     for draw in draws:
-        open_ = [index for index, number in enumerate(left) if number]
-        if not open_:
+        nonempty = [index for index, number in enumerate(remaining) if number]
+        if not nonempty:
             break
-        mark = draw * sum(weights[index] for index in open_)
-        for chosen in open_:
-            mark -= weights[chosen]
-            if mark < 0:
+        point = draw * sum(weights[index] for index in nonempty)
+        for chosen in nonempty:
+            point -= weights[chosen]
+            if point < 0:
                 break
-        left[chosen] -= 1
-        dealt.append(chosen)
-    return dealt
+        remaining[chosen] -= 1
+        order.append(chosen)
+    return order

@@ -1,4 +1,4 @@
-"""read_lease: what came with a lease, piece by piece."""
+"""The `read_lease` operation, which returns a lease's contents in slices."""
 
 from __future__ import annotations
 
@@ -16,28 +16,28 @@ from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 
 
-def read_lease(tx: Transaction, runtime: Runtime, caller: Caller, ask: ReadLease) -> LeaseText:
-    """A piece of the JSON text of one part of a live lease, for its holder."""
-    task = tasks.known(tx, caller, ask.task_id, refuse_removed=removed_tasks.refuse_held)
+def read_lease(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadLease) -> LeaseText:
+    """Read a slice of the JSON text of one part of a live lease. Only the lease holder may read it."""
+    task = tasks.known(tx, caller, request.task_id, reject_removed=removed_tasks.reject_stale_lease)
     grants.covers_task(caller, tasks.queue_of(tx, task).name, task.kind)
-    if task.state != LEASED or task.fencing_token != ask.fencing_token:
+    if task.state != LEASED or task.fencing_token != request.fencing_token:
         raise StaleLease
     grants.owns_lease(caller, task.key_id)
     if task.expires_at is None or tx.now >= task.expires_at:
-        raise StaleLease  # whoever writes next settles it
+        raise StaleLease  # this is a read-only operation; the next write records the expiry
 
-    whole = _part(tx, task, ask.part)
-    text = text_pieces.text_in(whole[ask.first :], ask.length, ask.first)
+    whole = _part(tx, task, request.part)
+    text = text_pieces.text_in(whole[request.first :], request.length, request.first)
     length = len(text.encode())
-    end = ask.first + length
-    return LeaseText(ask.part, len(whole), ask.first, length, text, end if end < len(whole) else None)
+    end = request.first + length
+    return LeaseText(request.part, len(whole), request.first, length, text, end if end < len(whole) else None)
 
 
 def _part(tx: Transaction, task: TaskRow, part: str) -> bytes:
-    """The whole JSON text of a part."""
+    """Return the complete JSON text of one part of a lease."""
     if part in Handover.__struct_fields__:
         queue = tasks.queue_of(tx, task)
-        passed_on = handover.of_task(tx, queue, task, handover.all_instructions(tx, queue, task.kind))
-        return msgspec.json.encode(getattr(passed_on, part))
+        context = handover.of_task(tx, queue, task, handover.all_instructions(tx, queue, task.kind))
+        return msgspec.json.encode(getattr(context, part))
     contents = leases.contents(tx, task, briefs.for_holder(tx, task))
     return contents.brief.text.encode() if part == "brief" else msgspec.json.encode(getattr(contents, part))

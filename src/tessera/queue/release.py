@@ -1,4 +1,4 @@
-"""release: give a lease back unharmed."""
+"""The `release` operation, which gives up a lease without counting a failure."""
 
 from __future__ import annotations
 
@@ -10,20 +10,21 @@ from tessera.queue.models import Release, TaskView
 from tessera.storage.port import Transaction
 
 
-def release(tx: Transaction, runtime: Runtime, caller: Caller, ask: Release) -> TaskView:
-    """End the live lease without a failure; the task is ready again, at once or after a delay. Its running
-    model jobs are asked to stop. A holder whose provider has said "too many requests" may pause what the task
-    uses with it.
+def release(tx: Transaction, runtime: Runtime, caller: Caller, request: Release) -> TaskView:
+    """End a live lease without counting a failure.
+
+    The task becomes ready again, immediately or after a delay. Its running model jobs are asked to stop. A
+    worker that was rate-limited by its provider can also pause the resources that the task uses.
     """
-    queue_limits.refuse_long(caller, ask.pause_seconds)
-    task, queue = leases.held(tx, caller, ask.task_id, ask.fencing_token)
-    released = transitions.released(task, tx.now, ask.delay_seconds)
+    queue_limits.check_pause_length(caller, request.pause_seconds)
+    task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
+    released = transitions.released(task, tx.now, request.delay_seconds)
     view = tasks.view(tx, caller, released)
     running = cancelled_jobs.running(tx, [task.serial])
     pauses = []
-    if ask.pause_seconds:
-        things = queue_limits.things_of(task, ask.resource)
-        pauses = queue_limits.planned(tx, caller, queue, things, ask.pause_seconds, None)
+    if request.pause_seconds:
+        things = queue_limits.pause_targets(task, request.resource)
+        pauses = queue_limits.planned(tx, caller, queue, things, request.pause_seconds, None)
     runtime.reach("release.read")
 
     tasks.move(tx, task, released, "released", caller.key_id)

@@ -1,4 +1,4 @@
-"""What stays of tasks that retention has removed: their ids, idempotency keys and receipts.
+"""Look up the ids, idempotency keys and receipts that remain after retention removes a task.
 
 Why: docs/decisions/retention.md#what-stays-of-a-task
 """
@@ -22,29 +22,29 @@ from tessera.queue.rows import NamedTask, RemovedTask
 from tessera.storage.port import Transaction
 
 DAY_US: Final = DAY_SECONDS * SECOND_US
-KEY_BYTES: Final = 16  # of a key's SHA-256
-# An id that the store has made: a UUIDv7 in hex. Its first byte is below that of any letter or digit.
-_MADE = re.compile(r"t_([0-2][0-9a-f]{31})")
+KEY_BYTES: Final = 16  # length of the stored prefix of a key's SHA-256
+# A generated task id: a UUIDv7 in hex. Its first byte is lower than any ASCII letter or digit.
+_GENERATED_ID = re.compile(r"t_([0-2][0-9a-f]{31})")
 
 
 def packed(task_id: str) -> bytes:
-    """An id as it is kept: 16 bytes if the store has made it, else its text."""
-    made = _MADE.fullmatch(task_id)
-    return bytes.fromhex(made[1]) if made else task_id.encode()
+    """Encode a task id for storage: 16 bytes for a generated id, otherwise its text."""
+    generated = _GENERATED_ID.fullmatch(task_id)
+    return bytes.fromhex(generated[1]) if generated else task_id.encode()
 
 
 def unpacked(task: bytes) -> str:
-    """The id again."""
+    """Decode a task id that `packed` encoded."""
     return f"t_{task.hex()}" if task[0] < ord("0") else task.decode()
 
 
 def packed_key(idempotency_key: str) -> bytes:
-    """An idempotency key as it is kept."""
+    """Return the truncated hash under which an idempotency key is stored."""
     return hashlib.sha256(idempotency_key.encode()).digest()[:KEY_BYTES]
 
 
 def own_key(task_id: str, fencing_token: int) -> str:
-    """The key that most results are handed in under. It is not kept, for it is known from the rest."""
+    """Return the default idempotency key of a result. It can be derived, so it is not stored."""
     return f"{task_id}:{fencing_token}"
 
 
@@ -56,25 +56,25 @@ def key_hash(task_id: str, fencing_token: int, idempotency_key: str | None) -> s
 
 
 def taken_hashes(tx: Transaction, hashes: Sequence[str]) -> set[str]:
-    """Return those of some key hashes that belong to results of removed tasks."""
-    if not hashes or not _any(tx):
+    """Return the given key hashes that belong to results of removed tasks."""
+    if not hashes or not _has_removals(tx):
         return set()
-    keys = json_text([[one, None, 0] for one in hashes])
+    keys = json_text([[digest, None, 0] for digest in hashes])
     return {row.found_by for row in tx.all("removed_tasks_keyed", keys=keys)}
 
 
 def of_tasks(tx: Transaction, task_ids: Iterable[str]) -> dict[str, list[RemovedTask]]:
-    """What stays of those of some tasks that were removed, by id."""
+    """Return the remaining rows of removed tasks, by task id."""
     found: dict[str, list[RemovedTask]] = {}
     wanted = sorted({packed(task_id).hex() for task_id in task_ids})
-    if wanted and _any(tx):
+    if wanted and _has_removals(tx):
         for row in tx.all("removed_tasks_named", tasks=json_text(wanted)):
             found.setdefault(unpacked(row.task), []).append(row)
     return found
 
 
 def named(tx: Transaction, task_ids: Iterable[str]) -> dict[str, NamedTask]:
-    """Those of some tasks that were removed, as others refer to them."""
+    """Return a `NamedTask` for each of the given ids that belongs to a removed task."""
     return {
         task_id: NamedTask(
             0, task_id, rows[-1].queue, rows[-1].state, rows[-1].queue_name, rows[-1].workspace_id
@@ -84,8 +84,8 @@ def named(tx: Transaction, task_ids: Iterable[str]) -> dict[str, NamedTask]:
 
 
 def under_keys(tx: Transaction, keys: Sequence[str]) -> dict[str, RemovedTask]:
-    """The results of removed tasks that were handed in under some idempotency keys, by key."""
-    if not keys or not _any(tx):
+    """Return the results of removed tasks that were submitted with the given idempotency keys, by key."""
+    if not keys or not _has_removals(tx):
         return {}
     rows: list[RemovedTask] = tx.all("removed_tasks_keyed", keys=asked_for(keys))
     by_key = {packed_key(key).hex(): key for key in keys}
@@ -95,83 +95,85 @@ def under_keys(tx: Transaction, keys: Sequence[str]) -> dict[str, RemovedTask]:
             found[by_key[row.found_by]] = row
         elif row.sha256 is not None and not row.has_own_key:
             key = own_key(unpacked(row.task), row.fencing_token)
-            if key in keys:  # one with a zero before the token is another key
+            if key in keys:  # a token written with a leading zero is a different key
                 found[key] = row
     return found
 
 
-def refuse(tx: Transaction, caller: Caller, task_id: str) -> None:
-    """Refuse with `not_found` if a task was removed, and say when."""
+def reject_not_found(tx: Transaction, caller: Caller, task_id: str) -> None:
+    """Raise `NotFound` with the removal date if retention has removed the task."""
     rows = of_tasks(tx, [task_id]).get(task_id)
     if rows and grants.sees_workspace(caller, rows[-1].workspace_id):
-        raise NotFound(told(rows[-1]))
+        raise NotFound(removal_message(rows[-1]))
 
 
-def refuse_held(tx: Transaction, caller: Caller, task_id: str) -> None:
-    """Refuse with `stale_lease` whoever acts on the lease of a task that was removed: it ended long ago."""
+def reject_stale_lease(tx: Transaction, caller: Caller, task_id: str) -> None:
+    """Raise `StaleLease` for a lease operation on a task that retention has removed."""
     rows = of_tasks(tx, [task_id]).get(task_id)
     if rows and grants.sees_workspace(caller, rows[-1].workspace_id):
         grants.covers_task(caller, rows[-1].queue_name, rows[-1].kind)
-        raise StaleLease(told(rows[-1]))
+        raise StaleLease(removal_message(rows[-1]))
 
 
 def asked_for(keys: Sequence[str]) -> str:
-    """Some idempotency keys as `removed_tasks_keyed` takes them."""
-    asked = []
+    """Encode idempotency keys as the parameter of the `removed_tasks_keyed` statement."""
+    entries = []
     for key in keys:
         task_id, _, token = key.rpartition(":")
         is_own = bool(task_id) and token.isascii() and token.isdigit() and len(token) < 17
-        asked.append(
+        entries.append(
             [packed_key(key).hex(), packed(task_id).hex() if is_own else None, int(token) if is_own else 0]
         )
-    return json_text(asked)
+    return json_text(entries)
 
 
-def replayed(tx: Transaction, caller: Caller, ask: Submit, *, is_taken: bool) -> Receipt:
-    """The receipt that a submit for a removed task got before. Another key is a conflict if it `is_taken` by
-    a task that is there, or was by another one; else the lease is over.
+def replayed(tx: Transaction, caller: Caller, request: Submit, *, is_taken: bool) -> Receipt:
+    """Return the original receipt for a repeated submit of a removed task.
+
+    Raise `IdempotencyConflict` if the key belongs to another task, existing (`is_taken`) or removed. Raise
+    `StaleLease` if the key is new.
     """
-    assert ask.idempotency_key is not None
-    rows = of_tasks(tx, [ask.task_id]).get(ask.task_id)
+    assert request.idempotency_key is not None
+    rows = of_tasks(tx, [request.task_id]).get(request.task_id)
     if not rows or not grants.sees_workspace(caller, rows[-1].workspace_id):
-        raise NotFound("no such task")
+        raise NotFound("the task does not exist")
     grants.covers_task(caller, rows[-1].queue_name, rows[-1].kind)
-    first = under_keys(tx, [ask.idempotency_key]).get(ask.idempotency_key)
+    first = under_keys(tx, [request.idempotency_key]).get(request.idempotency_key)
     if is_taken or (first is not None and first.task != rows[0].task):
-        raise IdempotencyConflict("the idempotency key was used for another task: choose another")
+        raise IdempotencyConflict("the idempotency key was used for another task: choose a different key")
     if first is None:
-        raise StaleLease(told(rows[-1]))
+        raise StaleLease(removal_message(rows[-1]))
     assert first.sha256 is not None
     return Receipt(
-        task_id=ask.task_id,
+        task_id=request.task_id,
         fencing_token=first.fencing_token,
         ok=first.state == DONE,
         sha256=first.sha256.hex(),
-        idempotency_key=ask.idempotency_key,
+        idempotency_key=request.idempotency_key,
         submitted_at=rfc3339(first.at),
         replayed=True,
         state=STATES[first.state],
     )
 
 
-def told(row: RemovedTask) -> str:
-    """What a refusal says of a removed task."""
+def removal_message(row: RemovedTask) -> str:
+    """Return the error message for a removed task."""
     return (
-        f"the task has ended, and was removed by retention on {day_text(row.removed_on)}: "
-        "its id, keys and receipts are kept"
+        f"the task finished and was removed by retention on {day_text(row.removed_on)}: "
+        "only its id, idempotency keys and receipts remain"
     )
 
 
 def day_text(day: int) -> str:
-    """A day since 1970 as a date."""
+    """Format a number of days since 1970 as an ISO date."""
     return rfc3339(day * DAY_US)[:10]
 
 
 def day_number(text: str) -> int:
-    """Return the day since 1970 of a date. Raises ValueError if the text is not a date."""
+    """Convert an ISO date to days since 1970. Raise `ValueError` if the text is not a date."""
     return instant_us(f"{text}T00:00:00Z") // DAY_US
 
 
-def _any(tx: Transaction) -> bool:
-    """Whether anything was ever removed here."""
+def _has_removals(tx: Transaction) -> bool:
+    """Return True if retention has ever removed anything from this store."""
     return bool(tx.one("removal_has_begun").value)

@@ -1,4 +1,4 @@
-"""What a workspace's tasks ask of whoever claims them: one number for each role and set of capabilities."""
+"""Store the role and capabilities that workspace tasks require. Each combination gets one number."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from tessera.queue.rows import RequirementRow, TaskRow
 from tessera.queue.transitions import NewTask
 from tessera.storage.port import Transaction
 
-Wanted = tuple[int, str, str]  # a queue's number, a role, capabilities as a JSON array
+Wanted = tuple[int, str, str]  # queue number, role id, and capabilities as a JSON array
 
 
 def capabilities_text(capabilities: Iterable[str]) -> str:
-    """A set of capabilities in one form, so that equal sets have equal text."""
+    """Serialize capabilities so that equal sets produce the same text."""
     return json_text(sorted(set(capabilities)))
 
 
 def numbered(tx: Transaction, wanted: Iterable[Wanted]) -> tuple[dict[Wanted, int], list[RequirementRow]]:
-    """The numbers of some requirements, and those among them that are new and to be added."""
+    """Return the number of each requirement, and the rows to insert for the new ones."""
     numbers: dict[Wanted, int] = {}
     missing: list[RequirementRow] = []
     for queue, role_id, capabilities in sorted(set(wanted)):
@@ -38,11 +38,11 @@ def numbered(tx: Transaction, wanted: Iterable[Wanted]) -> tuple[dict[Wanted, in
 def inherited(
     tx: Transaction, parent: TaskRow, children: list[NewTask]
 ) -> tuple[list[NewTask], list[RequirementRow]]:
-    """A parent's children, each asking in its own queue for what the parent does; and what is new."""
+    """Give children their parent's requirement in their own queues. Also return the rows to insert."""
     if parent.requirement is None:
         return children, []
-    asked: RequirementRow = tx.one("requirement_numbered", requirement=parent.requirement)
-    wants = [(child.queue, asked.role_id, asked.capabilities) for child in children]
+    required: RequirementRow = tx.one("requirement_numbered", requirement=parent.requirement)
+    wants = [(child.queue, required.role_id, required.capabilities) for child in children]
     numbers, missing = numbered(tx, wants)
     return [
         replace(child, requirement=numbers[want]) for child, want in zip(children, wants, strict=True)
@@ -50,6 +50,6 @@ def inherited(
 
 
 def add(tx: Transaction, missing: Sequence[RequirementRow]) -> None:
-    """Add what tasks ask for the first time."""
-    for one in missing:
-        tx.save("add_requirement", one)
+    """Insert new requirements."""
+    for row in missing:
+        tx.save("add_requirement", row)

@@ -1,4 +1,4 @@
-"""resume: supply what a parked task waits for."""
+"""The `resume` operation, which supplies input to a parked task."""
 
 from __future__ import annotations
 
@@ -15,18 +15,22 @@ from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 
 
-def resume(tx: Transaction, runtime: Runtime, caller: Caller, ask: Resume) -> TaskView:
-    """Store the input that a parked task waits for, and make the task ready. The key that parked it may not
-    do so, unless it is an admin key. `park` says which park is meant.
+def resume(tx: Transaction, runtime: Runtime, caller: Caller, request: Resume) -> TaskView:
+    """Supply input to a parked task and make it ready.
+
+    The API key that parked the task cannot resume it, unless it is an admin key. If `park` is set, it must be
+    the number of the task's current park.
     """
-    document = canonical(ask.input, "input", INPUT_BYTES_MAX)
-    task = tasks.known(tx, caller, ask.task_id)
+    document = canonical(request.input, "input", INPUT_BYTES_MAX)
+    task = tasks.known(tx, caller, request.task_id)
     grants.covers_task(caller, tasks.queue_of(tx, task).name, task.kind)
     grants.may_start(caller, task.effect)
-    refuse_unless_parked(tx, task)
+    require_parked(tx, task)
     grants.may_resume(caller, task.parked_by)
-    if ask.park is not None and ask.park != task.parks:
-        raise InvalidState(f"the task's current park is {task.parks}, another than the one answered")
+    if request.park is not None and request.park != task.parks:
+        raise InvalidState(
+            f"the input is for park {request.park}, but the task's current park is {task.parks}"
+        )
     resumption = stored_questions.resumption(tx, runtime, task, document)
     view = tasks.view(tx, caller, resumption.after)
     runtime.reach("resume.read")
@@ -36,14 +40,13 @@ def resume(tx: Transaction, runtime: Runtime, caller: Caller, ask: Resume) -> Ta
     return view
 
 
-def refuse_unless_parked(tx: Transaction, task: TaskRow) -> None:
-    """Refuse a task that is not parked; one whose last park has its input, as when a form is sent twice, with
-    the word that it goes on already.
+def require_parked(tx: Transaction, task: TaskRow) -> None:
+    """Raise `InvalidState` if the task is not parked.
+
+    The message says so if the task was already resumed, as happens when a form is submitted twice.
     """
     if task.state == WAITING and task.wait_reason == INPUT:
         return
-    if task.parks and any(one.park == task.parks for one in tx.all("inputs_of", serial=task.serial)):
-        raise InvalidState(
-            f"the task is not parked: its park {task.parks} has an input, and it was resumed already"
-        )
+    if task.parks and any(row.park == task.parks for row in tx.all("inputs_of", serial=task.serial)):
+        raise InvalidState(f"the task is not parked: it was already resumed from park {task.parks}")
     raise InvalidState("the task is not parked")

@@ -1,4 +1,4 @@
-"""When to come back to a queue that has nothing."""
+"""Compute how long a worker should wait before it polls an empty queue again."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from tessera.storage.port import Transaction
 
 
 def seconds_until_due(tx: Transaction, queue: QueueRow) -> int:
-    """Whole seconds until time next moves something in a queue: at least one, at most half a minute."""
+    """Return the whole seconds until the queue's next timed change, between 1 and 30."""
     return seconds_until(tx.one("earliest_due", queue=queue.queue).value, tx.now)
 
 
 def seconds_until(instant: int | None, now: int) -> int:
-    """The same until an instant; None: none is known."""
+    """Return the whole seconds until `instant`, between 1 and 30. Return 30 if `instant` is None."""
     if instant is None:
         return RETRY_AFTER_SECONDS_MAX
     return max(1, min(RETRY_AFTER_SECONDS_MAX, -((now - instant) // SECOND_US)))

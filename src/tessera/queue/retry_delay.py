@@ -1,4 +1,4 @@
-"""How long a failed task waits before it may be tried again. Pure: `u` is drawn by the caller."""
+"""Exponential backoff with jitter for failed tasks. The caller supplies the random factor `u`."""
 
 from __future__ import annotations
 
@@ -9,8 +9,9 @@ from tessera.queue.rows import QueueRow
 
 
 def delay_seconds(base: float, cap: float, failures: int, u: float) -> float:
-    """A ceiling that doubles from `base` with each failure up to `cap`, times `u` from [0.5, 1.0]; in
-    seconds. (Specification §5.3.) No setting and no count overflows it.
+    """Return the backoff in seconds: `min(cap, base * 2 ** (failures - 1)) * u`, with `u` in [0.5, 1.0].
+
+    The calculation does not overflow for any input.
     """
     try:
         ceiling = math.ldexp(base, failures - 1)
@@ -20,6 +21,6 @@ def delay_seconds(base: float, cap: float, failures: int, u: float) -> float:
 
 
 def delay_us(queue: QueueRow, failures: int, u: float) -> int:
-    """The same by a queue's settings, in microseconds."""
+    """Return the backoff in microseconds for a queue's settings."""
     seconds = delay_seconds(queue.backoff_base_seconds, queue.backoff_cap_seconds, failures, u)
     return int(seconds * SECOND_US)

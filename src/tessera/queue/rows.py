@@ -1,4 +1,4 @@
-"""What statements about queues, tasks, leases, results, jobs and the log answer with."""
+"""Row types returned by the statements in `statements.sql`."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ class QueueRow(Row, frozen=True):
     weight: int
     paused: int
     workspace_id: str | None = None
-    limited: int = 0  # 1: tasks of it use something; 2: it or some of its kinds are limited or paused
+    limited: int = 0  # 0: no limits; 1: some tasks use resources; 2: the queue or a kind is limited or paused
 
 
 class CountsRow(Row, frozen=True):
-    """How many tasks of a queue are in each state."""
+    """The number of a queue's tasks in each state."""
 
     name: str
     ready: int
@@ -35,7 +35,7 @@ class CountsRow(Row, frozen=True):
 
 
 class BacklogRow(Row, frozen=True):
-    """How many tasks of a queue have not ended; of those that wait, how many are parked."""
+    """Counts of a queue's unfinished tasks. `waiting` includes `parked`."""
 
     ready: int
     leased: int
@@ -44,7 +44,9 @@ class BacklogRow(Row, frozen=True):
 
 
 class HealthRow(Row, frozen=True):
-    """A queue's counts, its oldest claimable task and the leases that nobody has settled."""
+    """A queue's counts, the time of its oldest claimable task, and its number of unprocessed expired
+    leases.
+    """
 
     name: str
     ready: int
@@ -58,7 +60,7 @@ class HealthRow(Row, frozen=True):
 
 
 class TaskRow(Row, frozen=True):
-    """A task, with its kind and effect class, and its lease while it has one."""
+    """A task, joined with its kind, its effect class and its lease if it has one."""
 
     serial: int
     revision: int
@@ -90,7 +92,7 @@ class TaskRow(Row, frozen=True):
     requeued_from: int | None
     requirement: int | None
     cancel_at: int | None
-    uses: str | None  # see `resources`
+    uses: str | None  # in the format of `limits/resources.py`
     kind: str
     effect: int
     worker: str | None
@@ -102,7 +104,7 @@ class TaskRow(Row, frozen=True):
 
 
 class ReadyRow(TaskRow, frozen=True):
-    """A task that may be leased, with its brief as `BriefRow` has it; without, if that is not there."""
+    """A claimable task joined with its brief. The brief's columns are null if the brief is missing."""
 
     sha256: str | None
     brief: bytes | None
@@ -110,7 +112,7 @@ class ReadyRow(TaskRow, frozen=True):
 
 
 class KeyHolder(Row, frozen=True):
-    """The task that was last made for a unique key; `after_end` as `unique_keys` has it."""
+    """The latest task created with a unique key. See `unique_tasks.after_end` for `after_end`."""
 
     unique_key: str
     serial: int
@@ -130,7 +132,7 @@ class TaskKey(Row, frozen=True):
 
 
 class UniqueKey(Row, frozen=True):
-    """A unique key, as `unique_keys` has it."""
+    """A row of the `unique_keys` table."""
 
     serial: int
     queue: int
@@ -139,7 +141,7 @@ class UniqueKey(Row, frozen=True):
 
 
 class NamedTask(Row, frozen=True):
-    """A task as others refer to it."""
+    """The identity, queue and state of a task."""
 
     serial: int
     task_id: str
@@ -150,7 +152,7 @@ class NamedTask(Row, frozen=True):
 
 
 class Descendant(Row, frozen=True):
-    """A task under another one that has not ended, and whoever works on it."""
+    """An unfinished descendant of a task, with its worker if it is leased."""
 
     serial: int
     task_id: str
@@ -163,7 +165,7 @@ class Descendant(Row, frozen=True):
 
 
 class HeldBack(Row, frozen=True):
-    """A waiting task, and how much of its wait some ending tasks resolve."""
+    """A waiting task, and the number of its children and dependencies that are finishing."""
 
     serial: int
     children: int
@@ -179,7 +181,7 @@ class ListedTask(Row, frozen=True):
 
 
 class BriefRow(Row, frozen=True):
-    """A brief's bytes, the hash they had when they were stored, and the trace of the task."""
+    """A brief's bytes, its stored hash, and the trace context of its task."""
 
     serial: int
     sha256: str
@@ -188,7 +190,7 @@ class BriefRow(Row, frozen=True):
 
 
 class BriefHash(Row, frozen=True):
-    """The hash that a brief had when it was stored."""
+    """The stored hash of a task's brief."""
 
     serial: int
     sha256: str
@@ -210,7 +212,7 @@ class OutcomeRow(Row, frozen=True):
 
 
 class InputRow(Row, frozen=True):
-    """What answered a park."""
+    """The input that resumed a parked task."""
 
     park: int
     input: str
@@ -218,7 +220,7 @@ class InputRow(Row, frozen=True):
 
 
 class ResultRow(Row, frozen=True):
-    """What one submit handed in."""
+    """A submitted result."""
 
     result: int
     idempotency_key: str
@@ -234,7 +236,7 @@ class ResultRow(Row, frozen=True):
 
 
 class StoredResultRow(Row, frozen=True):
-    """The same as it is stored, to be checked before it is shown."""
+    """A submitted result as raw bytes, to be verified against its hash before it is returned."""
 
     result: int
     idempotency_key: str
@@ -248,7 +250,7 @@ class StoredResultRow(Row, frozen=True):
 
 
 class JobRow(Row, frozen=True):
-    """A model job, with the public name of its task."""
+    """A model job, with the id and queue of its task."""
 
     job: int
     job_id: str
@@ -267,14 +269,14 @@ class JobRow(Row, frozen=True):
 
 
 class RunningJobs(Row, frozen=True):
-    """How many jobs of a task have not ended."""
+    """The number of a task's unfinished model jobs."""
 
     serial: int
     jobs: int
 
 
 class EventRow(Row, frozen=True):
-    """One line of the log."""
+    """An entry in the event log."""
 
     seq: int
     at: int
@@ -288,7 +290,7 @@ class EventRow(Row, frozen=True):
 
 
 class ParkedRow(Row, frozen=True):
-    """A parked task on the list of those that somebody may answer."""
+    """An entry in the list of parked tasks."""
 
     task_id: str
     queue: str
@@ -301,8 +303,10 @@ class ParkedRow(Row, frozen=True):
 
 
 class Relative(Row, frozen=True):
-    """A task of somebody's family; `place` is -2 for a parent, -1 for a dependency, 1 to 4 for descendants by
-    generation, 9 for a dependent.
+    """A task related to another task.
+
+    `place` is -2 for the parent, -1 for a dependency, 1 to 4 for descendants by generation, and 9 for a
+    dependent.
     """
 
     serial: int
@@ -315,21 +319,21 @@ class Relative(Row, frozen=True):
 
 
 class EdgeRow(Row, frozen=True):
-    """One task depends on another."""
+    """A dependency between two tasks."""
 
     dependency: int
     dependent: int
 
 
 class EventMark(Row, frozen=True):
-    """A place in the log, and its instant."""
+    """The sequence number and time of an event."""
 
     seq: int
     at: int
 
 
 class RequirementRow(Row, frozen=True):
-    """What a task of a queue asks of whoever claims it."""
+    """The role and capabilities that an agent needs to claim certain tasks of a queue."""
 
     requirement: int
     queue: int
@@ -338,8 +342,9 @@ class RequirementRow(Row, frozen=True):
 
 
 class RemovedTask(Row, frozen=True):
-    """What stays of a removed task: one of its results, or its end if that was none. `found_by` is the key
-    that it was looked for by, in hex as it is kept.
+    """A record of a removed task: one of its results, or its final state if it ended without a result.
+
+    `found_by` is the hex hash of the idempotency key that matched, if the lookup was by key.
     """
 
     leaf: int
@@ -358,7 +363,7 @@ class RemovedTask(Row, frozen=True):
 
 
 class NoteRow(Row, frozen=True):
-    """A note, with the names of its queue and its task."""
+    """A note, with its queue name and task id."""
 
     note: int
     note_id: str
@@ -371,8 +376,9 @@ class NoteRow(Row, frozen=True):
 
 
 class QuestionRow(Row, frozen=True):
-    """A question with its answer. `park_input` is the input that ended the park it was asked with: an answer,
-    or the word that the park's time was up.
+    """A question and its answer.
+
+    `park_input` is the input that ended the question's park: either an answer or the timeout marker.
     """
 
     question: int
@@ -397,7 +403,7 @@ class QuestionRow(Row, frozen=True):
 
 
 class ProgressRow(Row, frozen=True):
-    """How far an attempt has told that it is, and the last checkpoint."""
+    """A task's latest progress report and checkpoint."""
 
     serial: int
     fencing_token: int
@@ -409,7 +415,7 @@ class ProgressRow(Row, frozen=True):
 
 
 class InstructionsRow(Row, frozen=True):
-    """One version of the instructions of a queue, or of one kind of its tasks; `kind` is empty for all."""
+    """One version of the instructions for a queue or kind. An empty `kind` means all kinds."""
 
     kind: str
     version: int
@@ -419,7 +425,7 @@ class InstructionsRow(Row, frozen=True):
 
 
 class ShownRow(Row, frozen=True):
-    """Which version of some instructions a worker was shown last, and when."""
+    """The version of the instructions that a worker last received, and when."""
 
     queue: int
     worker: str

@@ -1,4 +1,4 @@
-"""Which claims look for the same tasks, and how many each may get. Pure."""
+"""Group claims that compete for the same tasks."""
 
 from __future__ import annotations
 
@@ -6,17 +6,17 @@ from tessera.access.grants import Caller
 from tessera.queue.models import Claim, ClaimBatch
 
 
-def looks(caller: Caller, ask: Claim) -> tuple[object, ...]:
-    """What claims have in common that look at the same tasks."""
+def looks(caller: Caller, request: Claim) -> tuple[object, ...]:
+    """Return a key that is equal for claims that can receive the same tasks."""
     return (
         caller.key_id,
-        ask.queue,
-        tuple(ask.queues or ()),
-        tuple(ask.kinds or ()),
-        tuple(ask.effect_classes or ()),
+        request.queue,
+        tuple(request.queues or ()),
+        tuple(request.kinds or ()),
+        tuple(request.effect_classes or ()),
     )
 
 
-def limit(ask: Claim) -> int:
-    """How many tasks a claim may get."""
-    return ask.limit if isinstance(ask, ClaimBatch) else 1
+def limit(request: Claim) -> int:
+    """Return the maximum number of tasks that a claim can receive."""
+    return request.limit if isinstance(request, ClaimBatch) else 1

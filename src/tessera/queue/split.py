@@ -1,4 +1,4 @@
-"""split: turn one task into children, and wait for them."""
+"""The `split` operation, which turns a task into child tasks."""
 
 from __future__ import annotations
 
@@ -26,54 +26,54 @@ from tessera.queue.transitions import NewTask
 from tessera.storage.port import Transaction
 
 
-def split(tx: Transaction, runtime: Runtime, caller: Caller, ask: Split) -> Children:
-    """Create the children, end the lease, and let the parent wait until every child has ended."""
-    documents = _briefs(ask)
-    parent, queue = leases.held(tx, caller, ask.task_id, ask.fencing_token)
+def split(tx: Transaction, runtime: Runtime, caller: Caller, request: Split) -> Children:
+    """Create child tasks and end the lease. The parent waits until every child has finished."""
+    documents = _briefs(request)
+    parent, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
     if parent.depth >= NESTING_LEVELS_MAX:
-        raise InvalidRequest(f"children: nesting stops at {NESTING_LEVELS_MAX} levels")
-    task_ids = tuple(child.task_id or runtime.new_id("t_") for child in ask.children)
-    chosen = [child.task_id for child in ask.children if child.task_id is not None]
+        raise InvalidRequest(f"children: tasks cannot be nested more than {NESTING_LEVELS_MAX} levels deep")
+    task_ids = tuple(child.task_id or runtime.new_id("t_") for child in request.children)
+    chosen = [child.task_id for child in request.children if child.task_id is not None]
     if tasks.named(tx, chosen) or removed_tasks.of_tasks(tx, chosen):
-        raise InvalidRequest("children: a task id is in use already")
+        raise InvalidRequest("children: one of the task ids is already in use")
     trace = briefs.trace_of(tx, runtime, parent.task_id)
     children = [
         _child(tx, caller, parent, queue, task_ids, index, child, documents[index], trace)
-        for index, child in enumerate(ask.children)
+        for index, child in enumerate(request.children)
     ]
-    _refuse_too_many(tx, parent, len(children))
+    _check_descendant_limit(tx, parent, len(children))
     lanes = tasks.missing_lanes(tx, {(child.queue, child.kind, child.effect) for child in children})
     unlimited = task_groups.unlimited(tx, children)
-    children, asked = requirements.inherited(tx, parent, children)
+    children, new_requirements = requirements.inherited(tx, parent, children)
     runtime.reach("split.read")
 
     tasks.add_lanes(tx, lanes)
     task_groups.limit(tx, unlimited)
-    requirements.add(tx, asked)
-    born = dict.fromkeys(task_ids, json_text({"parent": parent.task_id}))
-    tasks.add_all(tx, children, "enqueued", caller.key_id, born)
+    requirements.add(tx, new_requirements)
+    event_data = dict.fromkeys(task_ids, json_text({"parent": parent.task_id}))
+    tasks.add_all(tx, children, "enqueued", caller.key_id, event_data)
     after = transitions.split(parent, tx.now, len(children))
     tasks.move(tx, parent, after, "split", caller.key_id, children=len(children))
     runtime.reach("split.written")
     return Children(children=list(task_ids))
 
 
-def _briefs(ask: Split) -> list[str]:
-    """The children's briefs, if all that can be said of the request without the store is in order."""
-    named = [child.task_id for child in ask.children if child.task_id is not None]
+def _briefs(request: Split) -> list[str]:
+    """Run the checks that need no database access, and return the children's canonical briefs."""
+    named = [child.task_id for child in request.children if child.task_id is not None]
     if len(set(named)) < len(named):
-        raise InvalidRequest("children: a task id is given twice")
-    for index, child in enumerate(ask.children):
+        raise InvalidRequest("children: two children have the same task id")
+    for index, child in enumerate(request.children):
         if child.after and any(not 0 <= earlier < index for earlier in child.after):
-            raise InvalidRequest(f"children[{index}].after: not the index of an earlier child")
-    return [briefs.accepted(child.brief, f"children[{i}].brief") for i, child in enumerate(ask.children)]
+            raise InvalidRequest(f"children[{index}].after: must contain only indexes of earlier children")
+    return [briefs.accepted(child.brief, f"children[{i}].brief") for i, child in enumerate(request.children)]
 
 
-def _refuse_too_many(tx: Transaction, parent: TaskRow, children: int) -> None:
+def _check_descendant_limit(tx: Transaction, parent: TaskRow, children: int) -> None:
     unfinished = tx.one("unfinished_under_root", serial=parent.serial).value
     if unfinished + children > DESCENDANTS_UNFINISHED_MAX:
         raise InvalidRequest(
-            f"children: more than {DESCENDANTS_UNFINISHED_MAX:,} unfinished descendants under one root"
+            f"children: a root task can have at most {DESCENDANTS_UNFINISHED_MAX:,} unfinished descendants"
         )
 
 
@@ -88,15 +88,15 @@ def _child(
     brief: str,
     trace: str | None,
 ) -> NewTask:
-    """Fill in what the parent supplies, and refuse what it may not hand on."""
+    """Build a child task with defaults from its parent, and check that the caller may create it."""
     effect = parent.effect if child.effect_class is None else EFFECT_RANK[child.effect_class]
-    home, queue = queue, queue if child.queue is None else tasks.queue_known(tx, caller, child.queue)
+    parent_queue, queue = queue, queue if child.queue is None else tasks.queue_known(tx, caller, child.queue)
     kind = child.kind or parent.kind
     grants.covers_task(caller, queue.name, kind)
     grants.holds_effect(caller, effect)
     if effect > parent.effect:
-        raise ScopeDenied(f"children[{index}].effect_class: broader than the parent's")
-    _refuse_leaving(home, queue, kind, brief, f"children[{index}]")
+        raise ScopeDenied(f"children[{index}].effect_class: must not be broader than the parent's")
+    _check_workspace(parent_queue, queue, kind, brief, f"children[{index}]")
     depends_on = tuple(task_ids[earlier] for earlier in dict.fromkeys(child.after))
     return NewTask(
         task_id=task_ids[index],
@@ -118,20 +118,21 @@ def _child(
 
 
 def _uses(parent: TaskRow, child: Child) -> str | None:
-    """What a child uses: what its parent does, unless it names something itself."""
+    """Return a child's resources: its own if it specifies any, otherwise its parent's."""
     if child.uses is None and child.alone is None:
         return parent.uses
     return resources.kept(child.uses or [], child.alone or [])
 
 
-def _refuse_leaving(home: QueueRow, queue: QueueRow, kind: str, brief: str, place: str) -> None:
-    """A workspace's tasks have children of its own: in its queues, of its kind, with a brief that its agents
-    can be told; and no other task has.
+def _check_workspace(parent_queue: QueueRow, queue: QueueRow, kind: str, brief: str, place: str) -> None:
+    """Raise `InvalidRequest` unless a child is in the same workspace as its parent, or both are in none.
+
+    In a workspace, the child must also have the kind and brief format of workspace tasks.
     """
-    if queue.workspace_id != home.workspace_id:
-        raise InvalidRequest(f"{place}.queue: belongs to another workspace than its parent's")
-    if home.workspace_id is None:
+    if queue.workspace_id != parent_queue.workspace_id:
+        raise InvalidRequest(f"{place}.queue: must be in the same workspace as the parent's queue")
+    if parent_queue.workspace_id is None:
         return
     if kind != LITE:
-        raise InvalidRequest(f"{place}.kind: in a workspace every task is {LITE}")
+        raise InvalidRequest(f"{place}.kind: must be {LITE} in a workspace")
     brief_details.of_brief(brief, place)

@@ -1,9 +1,9 @@
--- A statement `as arrays` that has not changed each of its rows fails, by dividing by zero, so that the commit, which
--- travels with it, is not even tried.
+-- An `as arrays` statement writes many rows at once. If it does not change every row, it fails by dividing by zero,
+-- so the commit sent in the same message is never attempted.
 
 -- name: save_task
 -- rows: as arrays
--- Tasks' rows as they shall be, each if nobody has changed it since it was read.
+-- Save a task's row, unless it has changed since it was read. Every transition of a single task uses this.
 with changed as (
   update tasks t set state = v.state, due = v.due, not_before = v.not_before, fencing_token = v.fencing_token,
     attempts = v.attempts, failures = v.failures, parks = v.parks, children = v.children,
@@ -22,7 +22,8 @@ select 1 / (count(*) = cardinality(:serial::bigint[]))::int as all_of_them from 
 
 -- name: insert_task
 -- rows: as arrays
--- New tasks, ready or waiting, numbered in the order given. Their tokens begin above the store's epoch.
+-- Insert a task. Its fencing tokens start above the store's epoch, and so above every token from before a restore.
+-- Serials are assigned in the order given.
 with changed as (
   insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, parent, depth,
                      dependencies, pending_deps, wait_reason, requeued_from, requirement, cancel_at, uses,
@@ -43,7 +44,7 @@ select 1 / (count(*) = cardinality(:task_id::text[]))::int as all_of_them from c
 
 -- name: insert_brief
 -- rows: as arrays
--- Their briefs, kept apart from the hot rows.
+-- Insert a task's brief, which is stored apart from the frequently updated task row.
 with changed as (
   insert into briefs (serial, sha256, brief, traceparent, title)
   select t.serial, v.sha256, v.brief, v.traceparent, v.title
@@ -55,7 +56,7 @@ select 1 / (count(*) = cardinality(:task_id::text[]))::int as all_of_them from c
 
 -- name: insert_lease
 -- rows: as arrays
--- Tasks' leases, from their rows.
+-- Insert the lease of a claimed task.
 with changed as (
   insert into leases (serial, queue, fencing_token, worker, key_id, claim_key, claimed_at, expires_at, hard_expires_at)
   select serial, queue, fencing_token, worker, key_id, claim_key, claimed_at, expires_at, hard_expires_at
@@ -67,7 +68,7 @@ select 1 / (count(*) = cardinality(:serial::bigint[]))::int as all_of_them from 
 
 -- name: end_lease
 -- rows: as arrays
--- Leases that are over, each if nobody has extended it since it was read.
+-- Delete a lease, unless it was extended since it was read.
 with changed as (
   delete from leases h
   using unnest(:serial::bigint[], :fencing_token::bigint[], :expires_at::bigint[])
@@ -78,7 +79,7 @@ select 1 / (count(*) = cardinality(:serial::bigint[]))::int as all_of_them from 
 
 -- name: insert_result
 -- rows: as arrays
--- Outcomes of submits, numbered in the order given, above the store's epoch.
+-- Insert a result. It is numbered above the store's epoch, and so above every result from before a restore.
 with changed as (
   insert into results (idempotency_key, serial, fencing_token, worker, ok, output, error, sha256, submitted_at, state)
   select idempotency_key, serial, fencing_token, worker, ok, output, error, sha256, submitted_at, state
@@ -90,7 +91,7 @@ select 1 / (count(*) = cardinality(:serial::bigint[]))::int as all_of_them from 
 
 -- name: append_event
 -- rows: as arrays
--- Lines of the log, under the numbers that follow its last, at no earlier instant. (The log is locked.)
+-- Append events with consecutive sequence numbers and times that never decrease. The event log is locked.
 insert into events (seq, at, type, queue, task_id, worker, fencing_token, key_id, data)
 select coalesce(last.seq, 0) + v.place, greatest(v.at, last.at), v.type, v.queue, v.task_id, v.worker,
   v.fencing_token, v.key_id, v.data
@@ -102,7 +103,7 @@ order by v.place;
 
 -- name: extend_lease
 -- rows: as arrays
--- Later deadlines for leases that are still the tasks' own.
+-- Extend a lease, if its fencing token is still current.
 with changed as (
   update leases h set expires_at = v.expires_at
   from unnest(:expires_at::bigint[], :serial::bigint[], :fencing_token::bigint[]) v (expires_at, serial, fencing_token)
@@ -112,7 +113,7 @@ select 1 / (count(*) = cardinality(:serial::bigint[]))::int as all_of_them from 
 
 -- name: jobs_page
 -- row: JobRow
--- A page of jobs, oldest first; a null filter matches all, `queues` is a JSON array of numbers.
+-- List jobs, oldest first. `queues` is a JSON array of numbers. A null filter matches everything.
 select j.*, t.task_id, t.queue from jobs j join tasks t on t.serial = j.serial
 where j.job > :after and (cast(:serial as bigint) is null or j.serial = :serial)
   and (cast(:queues as text) is null
@@ -121,24 +122,24 @@ order by j.job limit :limit;
 
 -- name: jobs_running
 -- row: RunningJobs
--- How many jobs each of some tasks (a JSON array of serials) has running.
+-- Count the running jobs of each task in `serials` (a JSON array).
 select j.serial, count(*) as jobs from jobs j
 where j.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))
   and j.status in ('queued', 'in_progress') group by j.serial order by j.serial;
 
 -- name: stop_jobs
--- Ask the running jobs of some tasks (a JSON array of serials) to stop.
+-- Ask the running jobs of the tasks in `serials` (a JSON array) to stop.
 update jobs set status = 'cancel_requested', updated_at = :now
 where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))
   and status in ('queued', 'in_progress');
 
 -- name: end_leases
--- The leases of several tasks: a JSON array of serials.
+-- Delete the leases of the tasks in `serials` (a JSON array).
 delete from leases where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
 -- name: lapsed_in_queue
 -- row: TaskRow
--- Tasks of a queue whose lease has lapsed, longest ago first; but for those that somebody else is about to change.
+-- List a queue's tasks with expired leases, earliest first. Skips locked tasks.
 select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
 from leases h join tasks t on t.serial = h.serial join lanes l on l.lane = t.lane
 where h.queue = :queue and h.expires_at <= :now order by h.expires_at limit :limit
@@ -146,7 +147,7 @@ for no key update of t skip locked;
 
 -- name: tasks_claimed_under
 -- row: TaskRow
--- Tasks leased by a claim of this key (a grant's id, or null) with this idempotency key; `queues` is a JSON array.
+-- List the tasks leased with an API key (or null) and idempotency key. `queues` is a JSON array.
 select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
 from leases h join tasks t on t.serial = h.serial join lanes l on l.lane = t.lane
 where h.claim_key = :claim_key and h.key_id is not distinct from :key_id
@@ -154,14 +155,14 @@ where h.claim_key = :claim_key and h.key_id is not distinct from :key_id
 
 -- name: results_keyed
 -- row: ResultRow
--- The same for several: a JSON array of keys in, whatever exists out.
+-- Get the results stored under the idempotency keys in `keys` (a JSON array).
 select result, idempotency_key, serial, fencing_token, worker, ok, output, error, sha256, submitted_at, state
 from results where idempotency_key = any (array(select json_array_elements_text(cast(:keys as json))));
 
 -- name: results_of
 -- row: StoredResultRow
--- Every outcome of a task, oldest first. As bytes, as on every engine. An error that came from another engine with U+0000
--- in it is kept as the digits of its bytes.
+-- List a task's results, oldest first. Returns bytes, because corrupt data may not be valid UTF-8. An error that
+-- contained U+0000 when it was moved from another engine is stored in hex.
 select result, idempotency_key, fencing_token, worker, ok, convert_to(output, 'UTF8') as output,
   case when error ~ ('^' || chr(64976) || '\\x([0-9a-f]{2})+$') then decode(substr(error, 4), 'hex')
   else convert_to(error, 'UTF8') end as error, sha256, submitted_at
@@ -169,8 +170,8 @@ from results where serial = :serial order by result;
 
 -- name: parked_for
 -- row: ParkedRow
--- Parked tasks of some queues (a JSON array of numbers) that a key may answer, the longest parked first; null kinds or
--- effects match all. Of a reason there is the beginning.
+-- List the parked tasks that an API key may resume, longest parked first, with truncated reasons. `queues` is a JSON
+-- array of numbers. Null `kinds` or `effects` match everything.
 select t.task_id, q.name as queue, l.kind, l.effect, t.parks, substr(t.park_reason, 1, 600) as reason,
   t.updated_at as parked_at, t.due
 from tasks t join lanes l on l.lane = t.lane join queues q on q.queue = t.queue
@@ -184,15 +185,16 @@ order by t.updated_at, t.serial limit :limit;
 
 -- name: dependencies_among
 -- row: EdgeRow
--- Which of some tasks depend on which others of them: a JSON array of serials. A parent leads to an inherited child.
+-- List the dependency edges among the tasks in `serials` (a JSON array). For an inherited child, the edge runs from
+-- the parent to the child.
 select case when d.is_child = 1 then d.dependent else d.dependency end as dependency,
   case when d.is_child = 1 then d.dependency else d.dependent end as dependent
 from json_array_elements_text(cast(:serials as json)) j (value) join task_deps d on d.dependency = j.value::bigint
 where d.dependent in (select json_array_elements_text(cast(:serials as json))::bigint);
 
 -- name: define_queue
--- Make a queue or change its settings. Two that make one queue at once meet at its name, two that draw one number for
--- different queues at the number: the later one then runs again.
+-- Create a queue or update its settings. Concurrent creations conflict on the name or on the number, and the later
+-- transaction is rerun.
 insert into queues (queue, name, heartbeat_seconds, miss_limit, lease_seconds, max_attempts, backoff_base_seconds,
                     backoff_cap_seconds, weight, paused)
 values (:queue, :name, :heartbeat_seconds, :miss_limit, :lease_seconds, :max_attempts, :backoff_base_seconds,
@@ -205,11 +207,11 @@ on conflict (name) do update set
 where queues.queue = excluded.queue;
 
 -- name: start_counts
--- A new queue counts from zero, in its first slot; the others come when they are needed.
+-- Create the counters of a new queue. Only slot 0 is created here. Other slots are created on demand.
 insert into count_slots (queue, slot) values (:queue, 0);
 
 -- name: change_counts
--- Add what one transaction changed, to a slot drawn by lot.
+-- Add one transaction's changes to a queue's counters. A random slot is used to reduce contention.
 insert into count_slots (queue, slot, ready, leased, waiting, done, dead, cancelled)
 values (:queue, floor(random() * 64)::integer, :ready, :leased, :waiting, :done, :dead, :cancelled)
 on conflict (queue, slot) do update set
@@ -220,7 +222,7 @@ on conflict (queue, slot) do update set
 -- name: lanes_matching
 -- row: Text
 -- remembered until: add_lane
--- The lanes a filtered claim may draw from, as a JSON array; a null filter matches all.
+-- Get the lanes that match a claim's filters, as a JSON array. A null filter matches everything.
 select coalesce(json_agg(lane), '[]')::text as value from lanes
 where queue = :queue
   and (cast(:kinds as text) is null or kind in (select json_array_elements_text(cast(:kinds as json))))
@@ -228,7 +230,7 @@ where queue = :queue
        or effect in (select json_array_elements_text(cast(:effects as json))::bigint));
 
 -- name: set_meta
--- Keep a housekeeping value: a number, or words.
+-- Set a metadata value. Numbers and text are stored in separate columns.
 insert into meta (name, value, words)
 select :name, case when g.given ~ '^-?[0-9]+$' then g.given::bigint end,
   case when g.given !~ '^-?[0-9]+$' then g.given end
@@ -237,14 +239,14 @@ on conflict (name) do update set value = excluded.value, words = excluded.words;
 
 -- name: each_task_named
 -- row: TaskRow
--- The same for several: a JSON array of ids in, whatever exists out.
+-- Get the tasks in `task_ids` (a JSON array) with their lanes and leases.
 select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
 from json_array_elements_text(cast(:task_ids as json)) j (value) join tasks t on t.task_id = j.value
   join lanes l on l.lane = t.lane left join leases h on h.serial = t.serial;
 
 -- name: each_task_numbered
 -- row: TaskRow
--- Several tasks by serial: a JSON array in, whatever exists out.
+-- Get the tasks in `serials` (a JSON array) with their lanes and leases.
 select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
 from json_array_elements_text(cast(:serials as json)) j (value)
   join tasks t on t.serial = j.value::bigint
@@ -252,15 +254,15 @@ from json_array_elements_text(cast(:serials as json)) j (value)
 
 -- name: tasks_named
 -- row: NamedTask
--- Several tasks by id: a JSON array in, whatever exists out.
+-- Get the queue and state of each task in `task_ids` (a JSON array).
 select t.serial, t.task_id, t.queue, t.state, q.name as queue_name, q.workspace_id
 from json_array_elements_text(cast(:task_ids as json)) j (value) join tasks t on t.task_id = j.value
   join queues q on q.queue = t.queue;
 
 -- name: tasks_page_of
 -- row: TaskRow
--- A page of the tasks in some states, of one kind (null: any), in some queues (null: all), oldest first. Each lane gives
--- as many as the page has room for. `states` and `queues` are JSON arrays of numbers.
+-- List tasks by state, kind and queue, oldest first, reading at most one page per lane and state. `states` and
+-- `queues` are JSON arrays of numbers. Null `kind` or `queues` match everything.
 select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
 from (
   select i.serial from lanes a join json_array_elements_text(cast(:states as json)) s (value) on true
@@ -276,36 +278,36 @@ order by t.serial;
 
 -- name: brief_of
 -- row: BriefRow
--- One task's brief, its hash and the task's trace. As bytes: damaged ones may be no text.
+-- Get a task's brief, hash and trace context. Returns bytes, because a corrupt brief may not be valid UTF-8.
 select serial, sha256, convert_to(brief, 'UTF8') as brief, traceparent from briefs where serial = :serial;
 
 -- name: briefs_of
 -- row: BriefRow
--- The same for several: a JSON array of serials.
+-- Get the briefs of the tasks in `serials` (a JSON array), as bytes.
 select b.serial, b.sha256, convert_to(b.brief, 'UTF8') as brief, b.traceparent
 from json_array_elements_text(cast(:serials as json)) j (value) join briefs b on b.serial = j.value::bigint;
 
 -- name: brief_hashes_of
 -- row: BriefHash
--- The hashes of several briefs without reading the briefs: a JSON array of serials.
+-- Get the brief hashes of the tasks in `serials` (a JSON array).
 select b.serial, b.sha256
 from json_array_elements_text(cast(:serials as json)) j (value) join briefs b on b.serial = j.value::bigint;
 
 -- name: insert_dependencies
--- What it depends on: a JSON array of ids.
+-- Insert a task's dependencies. `dependencies` is a JSON array of ids.
 insert into task_deps (dependency, dependent)
 select d.serial, t.serial from json_array_elements_text(cast(:dependencies as json)) j (value)
   join tasks d on d.task_id = j.value join tasks t on t.task_id = :task_id;
 
 -- name: mark_dependencies
--- They have one more dependent each: a JSON array of ids.
+-- Increment the dependent count of each task in `dependencies` (a JSON array of ids).
 update tasks set dependents = dependents + 1, revision = revision + 1
 where task_id = any (array(select json_array_elements_text(cast(:dependencies as json))));
 
 -- name: next_ready
 -- row: ReadyRow
--- The ready tasks of a queue that go first: priority, then age, then id; but for those that another claim is about to
--- take. Their briefs come with them, and save a round trip.
+-- Get a queue's next ready tasks that use no resources, by priority, then age, then id. Skips locked tasks, and
+-- includes briefs to save a round trip.
 select r.*, b.sha256, convert_to(b.brief, 'UTF8') as brief, b.traceparent
 from (
   select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null::bigint as claimed_at,
@@ -319,8 +321,8 @@ order by r.priority desc, r.created_at, r.task_id;
 
 -- name: next_ready_in_lanes
 -- row: ReadyRow
--- The same among some lanes: the first of each, then the first of those. A hundred more of each lane are looked at, in
--- case that other claims are about to take those before them; one after the other is locked until there are enough.
+-- Get the next ready tasks that use no resources, by merging the first tasks of each lane in `lanes`. Considers 100
+-- extra tasks per lane in case other claims have locked the first, and locks tasks one by one until there are enough.
 select r.*, b.sha256, convert_to(b.brief, 'UTF8') as brief, b.traceparent
 from (
   select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null::bigint as claimed_at,
@@ -343,8 +345,8 @@ order by r.priority desc, r.created_at, r.task_id;
 
 -- name: passed_over
 -- row: Scalar
--- Whether some ready task of a queue is held by others (1), so that a claim which found none has passed over it;
--- `taken` is a JSON array of the serials of those that the same transaction is about to lease.
+-- Return 1 if a claim that found nothing skipped a ready task that another transaction has locked. `taken` is a JSON
+-- array of the serials that this transaction is about to lease.
 select count(*) as value from (
   select from (
     select serial from tasks where queue = :queue and state = 0 and due is null and uses is null
@@ -353,7 +355,7 @@ select count(*) as value from (
 
 -- name: passed_over_in_lanes
 -- row: Scalar
--- The same among some lanes (a JSON array).
+-- Like `passed_over`, restricted to `lanes` (a JSON array).
 select count(*) as value from (
   select from json_array_elements_text(cast(:lanes as json)) j (value)
     join lateral (
@@ -362,14 +364,13 @@ select count(*) as value from (
     on r.serial not in (select json_array_elements_text(cast(:taken as json))::bigint) limit 1) p;
 
 -- name: promote_tasks
--- Ready tasks whose start has come: a JSON array of serials.
+-- Make the delayed tasks in `serials` (a JSON array) claimable.
 update tasks set due = null, revision = revision + 1
 where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint)) and state = 0;
 
 -- name: due_in_queue
 -- row: TaskRow
--- Ready and parked tasks of a queue that time has come for, soonest due first; but for those that somebody else is
--- about to change.
+-- List a queue's delayed and parked tasks that are due, earliest first. Skips locked tasks.
 select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null::bigint as claimed_at,
   null::bigint as expires_at, null::bigint as hard_expires_at
 from tasks t join lanes l on l.lane = t.lane
@@ -378,8 +379,7 @@ for no key update of t skip locked;
 
 -- name: expired_in_queue
 -- row: TaskRow
--- Tasks of a queue that nobody holds and that end by themselves, longest ago first; but for those that somebody else is
--- about to change.
+-- List a queue's unleased tasks that have passed `cancel_at`, earliest first. Skips locked tasks.
 select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null::bigint as claimed_at,
   null::bigint as expires_at, null::bigint as hard_expires_at
 from tasks t join lanes l on l.lane = t.lane
@@ -389,8 +389,8 @@ for no key update of t skip locked;
 
 -- name: awaiting
 -- row: HeldBack
--- Tasks that wait for any of some others (a JSON array of serials), with how much of each wait these resolve.
--- (The offset keeps the planner from walking the waiting tasks instead.)
+-- List the tasks waiting for those in `serials` (a JSON array), with the number of children and dependencies that
+-- each has among them. The offset stops the planner from scanning all waiting tasks.
 select w.serial, sum(w.children)::bigint as children, sum(w.dependencies)::bigint as dependencies
 from (
   select t.parent as serial, 1 as children, 0 as dependencies
@@ -403,14 +403,15 @@ from (
 group by w.serial order by w.serial;
 
 -- name: cancel_tasks
--- Several tasks that are to be done no more: a JSON array of serials.
+-- Cancel the unfinished tasks in `serials` (a JSON array).
 update tasks set state = 5, due = null, wait_reason = null, park_reason = null, parked_by = null,
   cancel_reason = :reason, updated_at = :now, revision = revision + 1
 where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint)) and state < 3;
 
 -- name: children_of
 -- row: OutcomeRow
--- A parent's own and inherited children with their latest successful output, oldest first. As bytes: as on every engine.
+-- List a task's own and inherited children with their latest successful output, oldest first. Returns bytes, because
+-- a corrupt output may not be valid UTF-8.
 select t.task_id, l.kind, t.state, convert_to(r.output, 'UTF8') as output, convert_to(r.error, 'UTF8') as error,
   r.sha256, r.result, r.fencing_token, t.serial, t.requeued_from
 from (select serial from tasks where parent = :serial
@@ -421,7 +422,7 @@ order by t.serial;
 
 -- name: dependencies_of
 -- row: OutcomeRow
--- A dependent's dependencies with their latest successful output.
+-- List a task's dependencies with their latest successful output.
 select t.task_id, l.kind, t.state, convert_to(r.output, 'UTF8') as output, convert_to(r.error, 'UTF8') as error,
   r.sha256, r.result, r.fencing_token, t.serial, t.requeued_from
 from task_deps d join tasks t on t.serial = d.dependency join lanes l on l.lane = t.lane
@@ -430,20 +431,20 @@ where d.dependent = :serial and d.is_child = 0 order by t.serial;
 
 -- name: key_holders
 -- row: KeyHolder
--- The tasks that were last made for some unique keys of a queue: a JSON array of keys.
+-- Get the latest task created with each unique key in `keys` (a JSON array).
 select u.unique_key, u.serial, t.task_id, t.state, t.attempts, t.updated_at, u.after_end
 from unique_keys u join tasks t on t.serial = u.serial
 where u.queue = :queue and u.unique_key = any (array(select json_array_elements_text(cast(:keys as json))));
 
 -- name: original_keys
 -- row: TaskKey
--- The unique keys that some tasks (a JSON array of serials) were enqueued with, whether or not they still hold them.
+-- Get the unique keys that the tasks in `serials` (a JSON array) were enqueued with, even if no longer held.
 select k.serial, k.unique_key, k.after_end from json_array_elements_text(cast(:serials as json)) j (value)
   join task_keys k on k.serial = j.value::bigint;
 
 -- name: remember_key
 -- rows: as arrays
--- Keep new tasks' unique keys for a later requeue.
+-- Keep a new task's unique key for a later requeue.
 with changed as (
   insert into task_keys (serial, unique_key, after_end)
   select t.serial, v.unique_key, v.unique_after
@@ -454,13 +455,13 @@ select 1 / (count(*) = cardinality(:task_id::text[]))::int as all_of_them from c
 
 -- name: keys_of_tasks
 -- row: UniqueKey
--- The unique keys that some tasks (a JSON array of serials) were last made for.
+-- Get the unique keys whose latest task is in `serials` (a JSON array).
 select u.serial, u.queue, u.unique_key, u.after_end from unique_keys u
 where u.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
 -- name: removed_tasks_named
 -- row: RemovedTask
--- What stays of some tasks: a JSON array of their ids as they are kept, in hex.
+-- Get the records of removed tasks. `tasks` is a JSON array of packed ids in hex.
 select r.leaf, r.task, r.fencing_token, r.state, r.at, r.sha256, r.removed_on, r.has_own_key, l.queue,
   q.name as queue_name, q.workspace_id, l.kind, cast(null as text) as found_by
 from json_array_elements_text(cast(:tasks as json)) j (value) join removed_tasks r on r.task = decode(j.value, 'hex')
@@ -469,8 +470,8 @@ order by r.leaf;
 
 -- name: removed_tasks_keyed
 -- row: RemovedTask
--- What was handed in under some idempotency keys, of removed tasks: a JSON array of triples in. Each is a key as it is
--- kept, and the task and token that it names if it is of the form TASK_ID:FENCING_TOKEN.
+-- Get the results of removed tasks by idempotency key. `keys` is a JSON array of [key hash, packed id, token], where
+-- the last two are set if the key has the form TASK_ID:FENCING_TOKEN.
 select r.leaf, r.task, r.fencing_token, r.state, r.at, r.sha256, r.removed_on, r.has_own_key, l.queue,
   q.name as queue_name, q.workspace_id, l.kind, j.value ->> 0 as found_by
 from json_array_elements(cast(:keys as json)) j (value) join removed_keys k on k.key = decode(j.value ->> 0, 'hex')
@@ -485,7 +486,7 @@ from json_array_elements(cast(:keys as json)) j (value) join removed_tasks r
 
 -- name: newest_notes
 -- row: NoteRow
--- The newest notes about some tasks (a JSON array of serials) and about a queue, oldest first.
+-- List the latest notes on the tasks in `serials` (a JSON array) and on a queue, oldest first.
 select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at
 from (
   select note from (
@@ -498,7 +499,7 @@ order by n.note;
 
 -- name: question_numbers_of_task
 -- row: Scalar
--- The newest questions about some tasks: a JSON array of serials.
+-- List the numbers of the latest questions about the tasks in `serials` (a JSON array).
 select q.question as value
 from json_array_elements_text(cast(:serials as json)) j (value) join lateral (
   select question from questions where serial = j.value::bigint order by question desc limit :limit) q on true
@@ -506,7 +507,7 @@ order by q.question desc limit :limit;
 
 -- name: each_question
 -- row: QuestionRow
--- Questions with their answers, oldest first: a JSON array of their numbers.
+-- Get questions with their answers, oldest first. `questions` is a JSON array of numbers.
 select q.question, q.question_id, q.serial, t.task_id, u.name as queue, l.kind, q.park, q.fencing_token, q.worker,
   q.key_id, q.text, q.answer_schema, q.asked_at, q.answer, coalesce(q.answered_by, k.name, q.answer_key) as answered_by,
   q.answered_at, i.input as park_input, coalesce(h.name, i.key_id) as park_answered_by, i.resumed_at as park_ended_at
@@ -518,6 +519,7 @@ order by q.question;
 
 -- name: titles_of
 -- row: TitleRow
--- The titles of some tasks (a JSON array of serials), or the beginnings of their briefs for those of an earlier version.
+-- Get the titles of the tasks in `serials` (a JSON array). For tasks that an earlier version stored without a title,
+-- get the start of the brief.
 select b.serial, b.title, case when b.title is null then convert_to(substr(b.brief, 1, 4000), 'UTF8') end as beginning
 from json_array_elements_text(cast(:serials as json)) j (value) join briefs b on b.serial = j.value::bigint;

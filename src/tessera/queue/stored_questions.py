@@ -1,4 +1,4 @@
-"""Questions about tasks, and what answering the one of a park does: the task goes on."""
+"""Store questions and answers, and resume a parked task when its question is answered."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ from tessera.storage.port import Overdue, Transaction
 
 
 class Resumption(Struct, frozen=True):
-    """A parked task before and after it is resumed, the input, and the question that it answers."""
+    """A planned resume: the task before and after, the input, and the question that it answers."""
 
     before: TaskRow
     after: TaskRow
     document: str
     question_id: str
-    is_kept: bool  # whether the store has the question: a node of an earlier version keeps none
+    has_stored_question: bool  # false if an earlier Tessera version parked the task and stored no question
 
 
-def asked(
+def question_values(
     task: TaskRow, caller: Caller, text: str, schema: str | None, park: int | None
 ) -> dict[str, object]:
-    """What is kept of a question that a task's holder asks."""
+    """Return the `insert_question` parameters for a question from a task's lease holder."""
     return dict(
         serial=task.serial,
         queue=task.queue,
@@ -42,23 +42,23 @@ def asked(
 def resumption(
     tx: Transaction, runtime: Runtime, task: TaskRow, document: str, where: str = "input"
 ) -> Resumption:
-    """What an input makes of a parked task; refuses one that the park's schema does not allow."""
+    """Plan the resume of a parked task. Raise `InvalidRequest` if the input fails the park's schema."""
     if task.due is not None and task.due <= tx.now:
         raise Overdue(partial(overdue.settle_task, task.serial))
     schema = tx.one("schema_of_park", serial=task.serial, park=task.parks)
     if schema is not None:
-        input_schema.refuse_unless_valid(document, schema.value, where)
+        input_schema.validate_input(document, schema.value, where)
     known = tx.one("question_of_park", serial=task.serial, park=task.parks)
     question_id = runtime.new_id("q_") if known is None else known.value
     return Resumption(task, transitions.started(task, tx.now), document, question_id, known is not None)
 
 
 def write_resumption(tx: Transaction, caller: Caller, resumed: Resumption, worker: str | None) -> None:
-    """Store the input and let the task go on."""
+    """Store the input and resume the task."""
     task = resumed.before
     answer = dict(serial=task.serial, park=task.parks, key_id=caller.key_id, now=tx.now)
     tx.write("insert_input", input=resumed.document, **answer)
-    if not resumed.is_kept:
+    if not resumed.has_stored_question:
         parked = dict(
             serial=task.serial,
             queue=task.queue,
@@ -77,6 +77,6 @@ def write_resumption(tx: Transaction, caller: Caller, resumed: Resumption, worke
 def write_answer(
     tx: Transaction, caller: Caller, question_id: str, answer: str | None, worker: str | None
 ) -> None:
-    """Store an answer; None if it is the input of the question's park."""
-    given = dict(answer=answer, answered_by=worker, answer_key=caller.key_id, now=tx.now)
-    tx.write("answer_question", question_id=question_id, **given)
+    """Store the answer to a question. Pass None if the answer is stored as the park's input."""
+    values = dict(answer=answer, answered_by=worker, answer_key=caller.key_id, now=tx.now)
+    tx.write("answer_question", question_id=question_id, **values)

@@ -1,4 +1,4 @@
-"""submit, submit_batch: hand in what came of leases. Written once, for any number.
+"""The `submit` and `submit_batch` operations, which share one implementation.
 
 Why: docs/decisions/leases-and-claims.md#batches
 """
@@ -26,8 +26,8 @@ from tessera.queue.rows import ResultRow, TaskRow
 from tessera.storage.port import Overdue, Settle, Transaction
 
 
-class Ending(Struct, frozen=True):
-    """A lease that a submit ends: who hands in, the task before and after, and what is stored."""
+class PlannedSubmit(Struct, frozen=True):
+    """A planned submit: the caller's API key, the task before and after, and the result to store."""
 
     key_id: str | None
     before: TaskRow
@@ -37,50 +37,51 @@ class Ending(Struct, frozen=True):
 
 
 NOT_OK = json_text({"ok": False})
-_OTHERS_KEY = "the idempotency key was used for another task: choose another"
+_KEY_CONFLICT = "the idempotency key was used for another task: choose a different key"
 
 
-class Endings:
-    """The tasks and results that some submits name, and what the submits before this one have decided: an
-    earlier one counts as stored.
+class SubmitGroup:
+    """The tasks and results that a group of submits refers to.
+
+    The results of earlier submits in the group count as already stored.
     """
 
-    def __init__(self, tx: Transaction, asks: Sequence[tuple[Caller, Submit]]) -> None:
-        self.ended: list[Ending] = []
-        self.handed_in: set[int] = set()  # tasks, by serial
+    def __init__(self, tx: Transaction, requests: Sequence[tuple[Caller, Submit]]) -> None:
+        self.ended: list[PlannedSubmit] = []
+        self.submitted: set[int] = set()  # serials of the tasks submitted so far
         task_ids, keys = [], []
-        for _, ask in asks:
-            task_ids.append(ask.task_id)
-            if ask.idempotency_key is not None:
-                keys.append(ask.idempotency_key)
-        self.tasks = tasks.each_known(tx, task_ids)  # those that exist, by id
+        for _, request in requests:
+            task_ids.append(request.task_id)
+            if request.idempotency_key is not None:
+                keys.append(request.idempotency_key)
+        self.tasks = tasks.each_known(tx, task_ids)  # existing tasks by id
         self.results = _results(tx, keys)  # by idempotency key
         new = [key for key in keys if key not in self.results] if self.results else keys
-        self.removed = removed_tasks.under_keys(tx, new)  # results of tasks that are no more, by their keys
+        self.removed = removed_tasks.under_keys(tx, new)  # results of removed tasks by idempotency key
 
-    def add(self, ending: Ending) -> None:
-        """Count one more as stored."""
-        self.ended.append(ending)
-        self.results[ending.result.idempotency_key] = ending.result
-        self.handed_in.add(ending.before.serial)
+    def add(self, planned: PlannedSubmit) -> None:
+        """Record a planned submit so that later submits see it as stored."""
+        self.ended.append(planned)
+        self.results[planned.result.idempotency_key] = planned.result
+        self.submitted.add(planned.before.serial)
 
 
 def submits(
-    tx: Transaction, runtime: Runtime, asks: Sequence[tuple[Caller, Submit]]
+    tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, Submit]]
 ) -> list[Receipt | TesseraError]:
-    """Several callers' submits, in order, each standing alone: one that is refused leaves the others be."""
-    endings = Endings(tx, asks)
+    """Process several callers' submits in order. A rejected submit does not affect the others."""
+    group = SubmitGroup(tx, requests)
     outcomes: list[Receipt | TesseraError] = []
     lapsed: list[Settle] = []
-    for caller, ask in asks:
+    for caller, request in requests:
         try:
-            outcomes.append(refusal_or(_decide, tx, runtime, caller, ask, endings))
+            outcomes.append(refusal_or(_decide, tx, runtime, caller, request, group))
         except Overdue as overdue:  # collected, so that the batch is rerun once instead of once per lease
             lapsed.append(overdue.settle)
     if lapsed:
         raise Overdue(*lapsed)
-    ended = endings.ended
-    waiters = dependencies.awaiting(tx, [one.after for one in ended if one.after.state in ENDED])
+    ended = group.ended
+    waiters = dependencies.awaiting(tx, [planned.after for planned in ended if planned.after.state in ENDED])
     runtime.reach("submit.read")
 
     if ended:
@@ -90,92 +91,98 @@ def submits(
     return outcomes
 
 
-def submit(tx: Transaction, runtime: Runtime, caller: Caller, ask: Submit) -> Receipt:
-    """Store an outcome and end the lease: the task is done, will be tried again, or is dead. The same
-    idempotency key gets the first receipt, whatever has become of the lease.
+def submit(tx: Transaction, runtime: Runtime, caller: Caller, request: Submit) -> Receipt:
+    """Submit a task's result and end its lease.
+
+    On success the task is done. On failure it is retried, or dead-lettered after its last attempt. Repeating
+    a request with the same idempotency key returns the original receipt, even after the lease has ended.
     """
-    return only(submits(tx, runtime, [(caller, ask)]))
+    return only(submits(tx, runtime, [(caller, request)]))
 
 
-def submit_batch(tx: Transaction, runtime: Runtime, caller: Caller, ask: SubmitBatch) -> Submitted:
-    """Hand in several outcomes, in order. One that is refused does not affect the others."""
-    outcomes = submits(tx, runtime, [(caller, one) for one in ask.submits])
-    return Submitted(results=[one.problem() if isinstance(one, TesseraError) else one for one in outcomes])
+def submit_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: SubmitBatch) -> Submitted:
+    """Submit several results in order. A rejected result does not affect the others."""
+    outcomes = submits(tx, runtime, [(caller, item) for item in request.submits])
+    return Submitted(
+        results=[item.problem() if isinstance(item, TesseraError) else item for item in outcomes]
+    )
 
 
-def _decide(tx: Transaction, runtime: Runtime, caller: Caller, ask: Submit, endings: Endings) -> Receipt:
-    """The receipt of one submit, noted in `endings` if it ends its lease; or a refusal."""
-    key = ask.idempotency_key
+def _decide(
+    tx: Transaction, runtime: Runtime, caller: Caller, request: Submit, group: SubmitGroup
+) -> Receipt:
+    """Validate one submit and return its receipt. Record it in `group` unless it is a replay."""
+    key = request.idempotency_key
     if key is None:
         raise InvalidRequest(
-            "idempotency_key: missing; choose one per submit and keep it for retries (of a single submit "
-            "over HTTP it is the header idempotency-key)"
+            "idempotency_key: missing; choose one per submit and reuse it for retries (for a single submit "
+            "over HTTP, send the idempotency-key header)"
         )
-    text_sizes.refuse_longer(ask.error, "error", ERROR_BYTES_MAX)
-    output = canonical(ask.output, "output", OUTPUT_BYTES_MAX)
-    task = endings.tasks.get(ask.task_id)
+    text_sizes.refuse_longer(request.error, "error", ERROR_BYTES_MAX)
+    output = canonical(request.output, "output", OUTPUT_BYTES_MAX)
+    task = group.tasks.get(request.task_id)
     if task is None:
-        return removed_tasks.replayed(tx, caller, ask, is_taken=key in endings.results)
+        return removed_tasks.replayed(tx, caller, request, is_taken=key in group.results)
     queue = tasks.queue_of(tx, task)
     if not grants.sees_workspace(caller, queue.workspace_id):
-        raise NotFound("no such task")
+        raise NotFound("the task does not exist")
     grants.covers_task(caller, queue.name, task.kind)
-    if (first := endings.results.get(key)) is not None:
+    if (first := group.results.get(key)) is not None:
         return _replayed(task, first)
-    if key in endings.removed:
-        raise IdempotencyConflict(_OTHERS_KEY)
-    if task.serial in endings.handed_in:
+    if key in group.removed:
+        raise IdempotencyConflict(_KEY_CONFLICT)
+    if task.serial in group.submitted:
         raise StaleLease
-    leases.is_live(tx, caller, task, ask.fencing_token)
-    failure = None if ask.ok else failures.foreseen(tx, runtime, task, ask.error)
+    leases.require_live(tx, caller, task, request.fencing_token)
+    failure = None if request.ok else failures.plan(tx, runtime, task, request.error)
     after = transitions.done(task, tx.now) if failure is None else failure.after
     assert task.worker is not None
     result = ResultRow(
-        result=0,  # the database numbers it
+        result=0,  # assigned by the database
         idempotency_key=key,
         serial=task.serial,
-        fencing_token=ask.fencing_token,
+        fencing_token=request.fencing_token,
         worker=task.worker,
-        ok=ask.ok,
+        ok=request.ok,
         output=output,
-        error=ask.error,
-        sha256=receipt_hash(task.task_id, ask.fencing_token, ask.ok, output, ask.error),
+        error=request.error,
+        sha256=receipt_hash(task.task_id, request.fencing_token, request.ok, output, request.error),
         submitted_at=tx.now,
         state=after.state,
     )
-    endings.add(Ending(caller.key_id, task, after, failure, result))
+    group.add(PlannedSubmit(caller.key_id, task, after, failure, result))
     return _receipt(task, result, replayed=False)
 
 
 def _results(tx: Transaction, keys: Sequence[str]) -> dict[str, ResultRow]:
-    """What is stored under some idempotency keys."""
+    """Return the stored results for the given idempotency keys."""
     if len(keys) == 1:
-        only = tx.one("result_keyed", idempotency_key=keys[0])
-        return {} if only is None else {keys[0]: only}
+        result = tx.one("result_keyed", idempotency_key=keys[0])
+        return {} if result is None else {keys[0]: result}
     return {row.idempotency_key: row for row in tx.all("results_keyed", keys=json_text(keys))}
 
 
-def _write(tx: Transaction, endings: list[Ending]) -> None:
+def _write(tx: Transaction, ended: list[PlannedSubmit]) -> None:
     results, before, after, key_ids = [], [], [], []
-    for ending in endings:
-        results.append(ending.result)
-        if ending.failure is None:
-            before.append(ending.before)
-            after.append(ending.after)
-            key_ids.append(ending.key_id)
+    for planned in ended:
+        results.append(planned.result)
+        if planned.failure is None:
+            before.append(planned.before)
+            after.append(planned.after)
+            key_ids.append(planned.key_id)
     tx.save_all("insert_result", results)
     if after:
         tasks.move_all(tx, before, after, "submitted", key_ids, ok=True)
-    for ending in endings:
-        if ending.failure is not None:
-            event_log.note(tx, "submitted", ending.before, ending.key_id, NOT_OK)
-            failures.write(tx, ending.failure, ending.key_id)
+    for planned in ended:
+        if planned.failure is not None:
+            event_log.note(tx, "submitted", planned.before, planned.key_id, NOT_OK)
+            failures.write(tx, planned.failure, planned.key_id)
 
 
 def _replayed(task: TaskRow, first: ResultRow) -> Receipt:
-    """The receipt that this key got before. A key that served another task is a conflict."""
+    """Return the original receipt. Raise `IdempotencyConflict` if the key was used for another task."""
     if first.serial != task.serial:
-        raise IdempotencyConflict(_OTHERS_KEY)
+        raise IdempotencyConflict(_KEY_CONFLICT)
     return _receipt(task, first, replayed=True)
 
 

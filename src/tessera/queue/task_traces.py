@@ -1,4 +1,4 @@
-"""Which trace a task belongs to. Pure."""
+"""Attach a request's trace context to the tasks it enqueues."""
 
 from __future__ import annotations
 
@@ -8,20 +8,18 @@ from tessera.core.models import Model
 from tessera.queue.models import TaskBatch, TaskSpec
 
 
-def of_tasks(ask: Model, traceparent: str | None) -> Model:
-    """An enqueue whose tasks, where they name no trace of their own, are of this one; any other ask as it
-    is.
-    """
+def of_tasks(request: Model, traceparent: str | None) -> Model:
+    """Set `traceparent` on the tasks of an enqueue request that have none. Other requests are unchanged."""
     if traceparent is None:
-        return ask
-    match ask:
+        return request
+    match request:
         case TaskSpec(traceparent=None):
-            return structs.replace(ask, traceparent=traceparent)
+            return structs.replace(request, traceparent=traceparent)
         case TaskBatch():
             tasks = [
                 task if task.traceparent is not None else structs.replace(task, traceparent=traceparent)
-                for task in ask.tasks
+                for task in request.tasks
             ]
-            return structs.replace(ask, tasks=tasks)
+            return structs.replace(request, tasks=tasks)
         case _:
-            return ask
+            return request

@@ -1,4 +1,4 @@
-"""The one place where a task's state, its lease, its queue's counts and its event change together.
+"""Look up tasks, and write each state change together with its lease, counts and event.
 
 Why: docs/decisions/leases-and-claims.md#a-lease-is-a-row-of-its-own
 """
@@ -32,32 +32,32 @@ def known(
     caller: Caller,
     task_id: str,
     *,
-    refuse_removed: Callable[[Transaction, Caller, str], None] = removed_tasks.refuse,
+    reject_removed: Callable[[Transaction, Caller, str], None] = removed_tasks.reject_not_found,
 ) -> TaskRow:
-    """The task's row, or `not_found`: also for one of a workspace that the caller knows nothing of."""
+    """Return a task's row. Raise `NotFound` if it is missing or in a workspace hidden from the caller."""
     task: TaskRow | None = tx.one("task_named", task_id=task_id)
     if task is None:
-        refuse_removed(tx, caller, task_id)
+        reject_removed(tx, caller, task_id)
     if task is None or not in_sight(tx, caller, task):
-        raise NotFound("no such task")
+        raise NotFound("the task does not exist")
     return task
 
 
 def in_sight(tx: Transaction, caller: Caller, task: TaskRow) -> bool:
-    """Whether a task exists for a caller."""
+    """Return True unless the task is in a workspace that is hidden from the caller."""
     return grants.sees_workspace(caller, queue_of(tx, task).workspace_id)
 
 
 def each_known(tx: Transaction, task_ids: Sequence[str]) -> dict[str, TaskRow]:
-    """The rows of those tasks that exist, by id."""
+    """Return the rows of the given tasks by id, omitting ids that do not exist."""
     if len(task_ids) == 1:
-        only = tx.one("task_named", task_id=task_ids[0])
-        return {} if only is None else {task_ids[0]: only}
+        task = tx.one("task_named", task_id=task_ids[0])
+        return {} if task is None else {task_ids[0]: task}
     return {row.task_id: row for row in tx.all("each_task_named", task_ids=json_text(list(task_ids)))}
 
 
 def numbered(tx: Transaction, serials: Iterable[int]) -> dict[int, TaskRow]:
-    """The rows of those tasks that exist, by serial."""
+    """Return the rows of the given tasks by serial, omitting serials that do not exist."""
     wanted = sorted(serials)
     if not wanted:
         return {}
@@ -65,7 +65,7 @@ def numbered(tx: Transaction, serials: Iterable[int]) -> dict[int, TaskRow]:
 
 
 def named(tx: Transaction, task_ids: Iterable[str | None]) -> dict[str, NamedTask]:
-    """Whatever exists of some ids, by id, whoever asks; None names nothing."""
+    """Return the existing tasks by id, without checking permissions. None entries are ignored."""
     wanted = sorted({task_id for task_id in task_ids if task_id is not None})
     if not wanted:
         return {}
@@ -73,7 +73,7 @@ def named(tx: Transaction, task_ids: Iterable[str | None]) -> dict[str, NamedTas
 
 
 def replacements(tx: Transaction, dependencies: Iterable[NamedTask]) -> dict[str, NamedTask]:
-    """The successors of requeued tasks, by the old id. A new task depends on these instead."""
+    """Return the successors of requeued tasks, by the original id. New tasks depend on these instead."""
     old = {task.serial: task for task in dependencies}
     later = lineages.successors(tx, old.values())
     rows = named(tx, later.values())
@@ -81,7 +81,7 @@ def replacements(tx: Transaction, dependencies: Iterable[NamedTask]) -> dict[str
 
 
 def queue_known(tx: Transaction, caller: Caller, name: str) -> QueueRow:
-    """The queue's settings, or `not_found`: also for one of a workspace that the caller knows nothing of."""
+    """Return a queue's row. Raise `NotFound` if it is missing or in a workspace hidden from the caller."""
     queue: QueueRow | None = tx.one("queue_named", name=name)
     if queue is None or not grants.sees_workspace(caller, queue.workspace_id):
         raise NotFound(f"no queue {name}: define it first")
@@ -89,18 +89,18 @@ def queue_known(tx: Transaction, caller: Caller, name: str) -> QueueRow:
 
 
 def queues_in_sight(tx: Transaction, caller: Caller) -> list[QueueRow]:
-    """Every queue that exists for a caller, by name, whether or not the grant covers it."""
+    """Return the queues visible to the caller by name, including those its API key cannot access."""
     queues: list[QueueRow] = tx.all("all_queues")
     return [queue for queue in queues if grants.sees_workspace(caller, queue.workspace_id)]
 
 
 def queue_of(tx: Transaction, task: TaskRow) -> QueueRow:
-    """The settings of a task's queue."""
+    """Return the row of a task's queue."""
     return tx.one("queue_numbered", queue=task.queue)
 
 
 def covered(tx: Transaction, caller: Caller, queue: str | None) -> str | None:
-    """The numbers of the queues that a list looks in, as a JSON array; None means every queue."""
+    """Return the queue numbers that a listing should search, as a JSON array, or None for all queues."""
     if queue is not None:
         known = queue_known(tx, caller, queue)
         grants.covers_queue(caller, queue)
@@ -109,7 +109,7 @@ def covered(tx: Transaction, caller: Caller, queue: str | None) -> str | None:
 
 
 def all_covered(tx: Transaction, caller: Caller) -> str | None:
-    """The same for a list that looks in every queue of the caller's."""
+    """Return the numbers of the queues the caller can access, as a JSON array, or None for all queues."""
     if caller.queues is None and caller.admin:
         return None
     in_sight = queues_in_sight(tx, caller)
@@ -119,7 +119,7 @@ def all_covered(tx: Transaction, caller: Caller) -> str | None:
 def move(
     tx: Transaction, before: TaskRow, after: TaskRow, event: str, key_id: str | None, **data: object
 ) -> None:
-    """Move a task from the row as read to the row it becomes."""
+    """Write one task's state transition. See `move_all`."""
     move_all(tx, [before], [after], event, [key_id], **data)
 
 
@@ -131,9 +131,10 @@ def move_all(
     key_ids: Sequence[str | None],
     **data: object,
 ) -> None:
-    """Move tasks, all from one state to one other, from the rows as read to the rows they become: state,
-    lease, count, timer and event together. Each event names the lease that began or ended, and whose key
-    acted.
+    """Write a state transition for several tasks, together with their leases, counts, timers and events.
+
+    All tasks must have the same old state and the same new state. Each event identifies the lease that began
+    or ended and the API key that acted.
     """
     came_from, goes_to = before[0].state, after[0].state
     assert event in states.TASK[came_from, goes_to], event
@@ -145,7 +146,7 @@ def move_all(
         tx.save_all("end_lease", before)
     elif came_from == READY:
         reservations.withdraw(tx, before)
-    said = json_text(data) if data else None
+    event_data = json_text(data) if data else None
     moved: dict[int, int] = {}
     for old, new, key_id in zip(before, after, key_ids, strict=True):
         assert old.state == came_from, event
@@ -154,7 +155,7 @@ def move_all(
         due = new.expires_at if begins else next_due(new)
         if due is not None:
             tx.alarm(new.queue, due)
-        event_log.note(tx, event, old if ends else new, key_id, said)
+        event_log.note(tx, event, old if ends else new, key_id, event_data)
     if goes_to == READY:
         task_groups.ready(tx, [task for task in after if task.due is None])
     if ends:
@@ -164,9 +165,7 @@ def move_all(
 
 
 def renew(tx: Transaction, before: TaskRow, after: TaskRow, key_id: str | None) -> None:
-    """Put a new lease in the place of a live one: task, lease, timer and event together. The task stays
-    leased, so no count changes.
-    """
+    """Replace a live lease, and update the task, timer and event log. The counts do not change."""
     assert after.expires_at is not None
     tx.save("save_task", after)
     tx.save("renew_lease", after)
@@ -175,15 +174,16 @@ def renew(tx: Transaction, before: TaskRow, after: TaskRow, key_id: str | None) 
 
 
 def save(tx: Transaction, after: TaskRow) -> None:
-    """Write a task's row. It must be as it was read, else the race is lost."""
+    """Write a task's row. Raise `LostRace` if it has changed since it was read."""
     tx.save("save_task", after)
     if (due := next_due(after)) is not None:
         tx.alarm(after.queue, due)
 
 
 def edit(tx: Transaction, before: TaskRow, after: TaskRow) -> None:
-    """Give a task that nobody holds other terms. It keeps its state, and is counted where it goes. Its lane
-    exists.
+    """Write the edited settings of a task that is not leased.
+
+    The task keeps its state, and the counts follow it to its new queue. Its new lane must already exist.
     """
     tx.save("edit_task", after)
     if before.state == READY:
@@ -199,14 +199,14 @@ def edit(tx: Transaction, before: TaskRow, after: TaskRow) -> None:
 
 
 def next_due(task: TaskRow | NewTask) -> int | None:
-    """When time next moves a task that nobody holds: it starts, comes back or ends by itself."""
+    """Return when an unleased task next changes by itself: it starts, times out, or is cancelled."""
     if task.state in ENDED or task.cancel_at is None:
         return task.due
     return task.cancel_at if task.due is None else min(task.due, task.cancel_at)
 
 
 def missing_lanes(tx: Transaction, wanted: set[tuple[int, str, int]]) -> list[tuple[int, str, int]]:
-    """Which of some (queue, kind, effect) have no lane yet."""
+    """Return the given (queue, kind, effect) combinations that have no lane yet."""
     return [
         (queue, kind, effect)
         for queue, kind, effect in sorted(wanted)
@@ -215,7 +215,7 @@ def missing_lanes(tx: Transaction, wanted: set[tuple[int, str, int]]) -> list[tu
 
 
 def add_lanes(tx: Transaction, missing: list[tuple[int, str, int]]) -> None:
-    """Open the lanes that new tasks will stand in."""
+    """Create a lane for each (queue, kind, effect) combination."""
     for queue, kind, effect in missing:
         tx.write("add_lane", queue=queue, kind=kind, effect=effect)
 
@@ -223,9 +223,10 @@ def add_lanes(tx: Transaction, missing: list[tuple[int, str, int]]) -> None:
 def add_all(
     tx: Transaction, new: Sequence[NewTask], event: str, key_id: str | None, data: Mapping[str, str]
 ) -> None:
-    """Insert tasks, ready or waiting for their dependencies, with their briefs, counts and events. `data` is
-    what an event says of a task, as JSON by its id. Their lanes exist; what they depend on exists or comes
-    before them.
+    """Insert new tasks with their briefs, counts and events.
+
+    `data` maps task ids to JSON event data. The tasks' lanes must exist, and each dependency must exist or
+    come earlier in `new`.
     """
     if not new:
         return
@@ -260,9 +261,7 @@ def add_all(
 
 
 def view(tx: Transaction, caller: Caller, task: TaskRow) -> TaskView:
-    """A task as its followers see it. A workspace's keys are shown a brief only under the lease that they
-    have won.
-    """
+    """Convert a task row to its API model. The brief is null if the caller may not see it."""
     leased, parked = task.state == LEASED, task.state == WAITING and task.wait_reason == INPUT
     brief = briefs.intact(tx, task) if shows_brief(caller, task) else None
     return TaskView(
@@ -301,22 +300,20 @@ def view(tx: Transaction, caller: Caller, task: TaskRow) -> TaskView:
 
 
 def shows_brief(caller: Caller, task: TaskRow) -> bool:
-    """Whether a caller may know what a task is about. A workspace's keys may only under the lease that they
-    have won.
-    """
+    """Return True if the caller may see a task's brief. A workspace key must hold the task's lease."""
     return caller.workspace_id is None or (task.state == LEASED and task.key_id == caller.key_id)
 
 
 def dependency_ids(tx: Transaction, task: TaskRow) -> list[str]:
-    """What a task depends on, oldest first."""
+    """Return the ids of a task's dependencies, oldest first."""
     return _ids(tx, "dependency_ids", task) if task.dependencies else []
 
 
 def _ids(tx: Transaction, name: str, task: TaskRow) -> list[str]:
     rows: list[ListedTask] = tx.all(name, serial=task.serial)
-    return [one.task_id for one in lineages.in_place(tx, rows, children=name == "child_ids")]
+    return [row.task_id for row in lineages.in_place(tx, rows, children=name == "child_ids")]
 
 
 def id_of(tx: Transaction, serial: int | None) -> str | None:
-    """The public name of a task that another one's row refers to."""
+    """Return the id of the task with this serial, or None if `serial` is None."""
     return None if serial is None else tx.one("id_of", serial=serial).value

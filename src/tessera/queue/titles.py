@@ -1,4 +1,4 @@
-"""A task's title: what its brief calls it, else the brief's first words. Pure."""
+"""Derive a task's title from a descriptive field of its brief, or from the brief's first words."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import msgspec
 from tessera.recall import plain_text
 
 TITLE_CHARS: Final = 120
-BEGINNING_CHARS: Final = 4_000  # of a brief whose fields are looked for without reading all of it
+BEGINNING_CHARS: Final = 4_000  # how much of a brief is searched when it is not parsed in full
 _NAMES: Final = (
     "title", "name", "subject", "summary", "question", "goal", "task", "instructions", "prompt",
     "description", "message", "text", "url", "path", "file",
@@ -23,36 +23,37 @@ _STRING: Final = r'"((?:[^"\\]|\\.)*)("?)'
 
 
 def given(title: str | None) -> str | None:
-    """A title that was chosen, in one line; None if there is nothing in it."""
+    """Collapse an explicit title to one line. Return None if it is blank."""
     return (title and plain_text.line(title)) or None
 
 
 def of_task(title: str | None, brief: str) -> str:
-    """The title that was chosen, else one from the brief."""
+    """Return the explicit title, or one derived from the brief if there is none."""
     return given(title) or of_brief(brief)
 
 
 def of_brief(brief: str) -> str:
-    """The field of a brief that says what the task is about, else the brief's first words, in one line; empty
-    if the brief is.
+    """Return a one-line title from a descriptive field of the brief, or from its first words.
+
+    An empty brief has an empty title.
     """
     if brief == "{}":
         return ""
     try:
-        named = _read_named(brief)  # what has other names is passed over
-    except RecursionError:  # the caller's own calls leave no room for a deep brief
+        named = _read_named(brief)  # other fields are skipped
+    except RecursionError:  # the brief is nested too deeply for the remaining stack
         return of_beginning(brief[:BEGINNING_CHARS])
-    for said in filter(None, msgspec.structs.astuple(named)):
-        if isinstance(said, str) and (title := plain_text.line(said[: 4 * TITLE_CHARS])):
+    for value in filter(None, msgspec.structs.astuple(named)):
+        if isinstance(value, str) and (title := plain_text.line(value[: 4 * TITLE_CHARS])):
             return _short(title, whole=True)
     return of_beginning(brief[:BEGINNING_CHARS])
 
 
 def of_beginning(brief: str) -> str:
-    """The same for the beginning of a brief, which may end anywhere."""
+    """Derive a title from a prefix of a brief, which may be cut off anywhere."""
     for pattern in _patterns() if '":"' in brief else ():
-        if (found := pattern.search(brief)) and (said := _plain(found[1])):
-            return _short(said, whole=bool(found[2]))
+        if (found := pattern.search(brief)) and (value := _plain(found[1])):
+            return _short(value, whole=bool(found[2]))
     return "" if brief in ("{}", "") else _short(brief, whole=True)
 
 

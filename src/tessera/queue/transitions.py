@@ -1,6 +1,6 @@
-"""What a task's row becomes. Pure: the row as it was read goes in, the row as it shall be comes out.
+"""Task state transitions, as pure functions from the old row to the new row.
 
-`tasks.py` writes the result, and only if the row's `revision` is still the one that was read.
+`tasks.py` writes the new row, provided that the stored `revision` is still the one that was read.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from tessera.queue.rows import QueueRow, TaskRow
 
 
 class NewTask(Struct, frozen=True):
-    """A task to be: everything that its insertion writes."""
+    """The values needed to insert a task."""
 
     task_id: str
     queue: int
@@ -23,8 +23,8 @@ class NewTask(Struct, frozen=True):
     effect: int
     priority: int
     brief: str
-    sha256: str  # of the brief
-    title: str  # what lists call it
+    sha256: str  # hash of the brief
+    title: str
     now: int
     depends_on: tuple[str, ...] = ()
     pending_deps: int = 0
@@ -33,44 +33,44 @@ class NewTask(Struct, frozen=True):
     parent: int | None = None
     depth: int = 0
     requeued_from: int | None = None
-    requirement: int | None = None  # what it asks of an agent, in a workspace
-    uses: str | None = None  # see `resources`
-    traceparent: str | None = None  # the trace it was enqueued in
-    cancel_at: int | None = None  # when it ends by itself, if nobody has ended it by then
+    requirement: int | None = None  # the role and capabilities that a workspace task requires
+    uses: str | None = None  # in the format of `limits/resources.py`
+    traceparent: str | None = None  # trace context of the enqueue
+    cancel_at: int | None = None  # when the task is cancelled if it is still unfinished
     unique_key: str | None = None
-    unique_after: int | None = None  # for how long after its end it stands for that key; see `unique_keys`
-    unique_before: int = 0  # the task that stood for the key before
+    unique_after: int | None = None  # how long the task keeps its unique key; see `unique_tasks.after_end`
+    unique_before: int = 0  # serial of the key's previous holder, or 0
 
     @property
     def created_at(self) -> int:
-        """Every new task is made now."""
+        """The creation time."""
         return self.now
 
     @property
     def state(self) -> int:
-        """Ready, unless a dependency or an inherited child has not ended."""
+        """`WAITING` if a dependency or inherited child is unfinished, otherwise `READY`."""
         return WAITING if self.pending_deps or self.pending_children else READY
 
     @property
     def wait_reason(self) -> int | None:
-        """Why it waits, if it does."""
-        return _awaited(self)
+        """The reason that the task is waiting, or None if it is ready."""
+        return _wait_reason(self)
 
     @property
     def due(self) -> int | None:
-        """When time alone makes it claimable."""
+        """The time at which a delayed task becomes claimable, or None if it is waiting or not delayed."""
         return None if self.pending_deps or self.pending_children else self.not_before
 
     @property
     def dependencies(self) -> int:
-        """How many tasks it depends on, ended ones too."""
+        """The number of dependencies, including finished ones."""
         return len(self.depends_on)
 
 
 def leased(
     task: TaskRow, queue: QueueRow, now: int, worker: str, key_id: str | None, claim_key: str | None
 ) -> TaskRow:
-    """Ready, then held by a worker: one more attempt, one token higher."""
+    """Lease a ready task to a worker, incrementing its attempt count and fencing token."""
     expires_at, hard_expires_at = lease_deadlines.deadlines(queue, now, task.cancel_at)
     return replace(
         task,
@@ -90,9 +90,7 @@ def leased(
 
 
 def extended(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
-    """A lease that gave a sign of life. The task itself does not change. One that was won for a time keeps
-    all of it.
-    """
+    """Extend a lease after a heartbeat, without changing the task. A workspace lease is never shortened."""
     assert task.expires_at is not None
     assert task.hard_expires_at is not None
     expires_at = lease_deadlines.extended(queue, now, task.hard_expires_at)
@@ -102,9 +100,7 @@ def extended(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
 
 
 def renewed(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
-    """A lease that its holder goes on under as a new one: one token higher, with all of its time before it.
-    It is the same attempt.
-    """
+    """Replace a lease with one that has the next fencing token and a full duration, in the same attempt."""
     expires_at, hard_expires_at = lease_deadlines.deadlines(queue, now, task.cancel_at)
     return replace(
         task,
@@ -117,7 +113,7 @@ def renewed(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
 
 
 def won(task: TaskRow, now: int, agent_id: str, key_id: str | None, lease_seconds: int) -> TaskRow:
-    """Ready, then held by the agent that the ordered log has named, for the time that it asked for."""
+    """Lease a ready task to the agent that won it in the ordered log, for `lease_seconds`."""
     until = now + lease_seconds * SECOND_US
     return replace(
         task,
@@ -137,49 +133,52 @@ def won(task: TaskRow, now: int, agent_id: str, key_id: str | None, lease_second
 
 
 def voided(task: TaskRow, now: int) -> TaskRow:
-    """A ready task whose contest came to nothing: the next one has another token, so that no message of this
-    one, however late, wins it.
+    """Increment the fencing token of a ready task whose lite claim contest ended without a lease.
+
+    This stops late messages from that contest from winning the next one.
     """
     return replace(task, revision=task.revision + 1, updated_at=now, fencing_token=task.fencing_token + 1)
 
 
 def done(task: TaskRow, now: int) -> TaskRow:
-    """A lease that ended well."""
-    return _free(task, now, DONE)
+    """Mark a leased task as done."""
+    return _with_state(task, now, DONE)
 
 
 def failed(task: TaskRow, queue: QueueRow, now: int, u: float, error: str | None) -> TaskRow:
-    """A lease that failed or lapsed: tried again after a backoff, or dead at the last attempt."""
+    """Record a failed or expired lease: retry after a backoff, or dead-letter after the last attempt."""
     failures = task.failures + 1
     if failures >= queue.max_attempts:
-        return replace(_free(task, now, DEAD), failures=failures, last_error=error)
-    start = _later(now + retry_delay.delay_us(queue, failures, u), now)
-    return replace(_free(task, now, READY), failures=failures, last_error=error, due=start, not_before=start)
+        return replace(_with_state(task, now, DEAD), failures=failures, last_error=error)
+    start = _if_future(now + retry_delay.delay_us(queue, failures, u), now)
+    return replace(
+        _with_state(task, now, READY), failures=failures, last_error=error, due=start, not_before=start
+    )
 
 
 def released(task: TaskRow, now: int, delay_seconds: float) -> TaskRow:
-    """A lease given back unharmed."""
-    start = _later(now + int(delay_seconds * SECOND_US), now)
-    return replace(_free(task, now, READY), due=start, not_before=start)
+    """Make a leased task ready again without counting a failure."""
+    start = _if_future(now + int(delay_seconds * SECOND_US), now)
+    return replace(_with_state(task, now, READY), due=start, not_before=start)
 
 
-def parked(task: TaskRow, now: int, reason: str, by: str | None, resume_within: float | None) -> TaskRow:
-    """A lease given back until somebody supplies input, or until its time is up."""
+def parked(task: TaskRow, now: int, reason: str, key_id: str | None, resume_within: float | None) -> TaskRow:
+    """End a lease and make the task wait for input, for at most `resume_within` seconds if that is set."""
     due = None if resume_within is None else now + int(resume_within * SECOND_US)
     return replace(
-        _free(task, now, WAITING),
+        _with_state(task, now, WAITING),
         wait_reason=INPUT,
         due=due,
         parks=task.parks + 1,
         park_reason=reason,
-        parked_by=by,
+        parked_by=key_id,
     )
 
 
 def split(task: TaskRow, now: int, children: int) -> TaskRow:
-    """A lease given back until its children have ended."""
+    """End a lease and make the task wait for its new children."""
     return replace(
-        _free(task, now, WAITING),
+        _with_state(task, now, WAITING),
         wait_reason=CHILDREN,
         pending_children=children,
         children=task.children + children,
@@ -187,43 +186,44 @@ def split(task: TaskRow, now: int, children: int) -> TaskRow:
 
 
 def resolved(task: TaskRow, now: int, children: int, dependencies: int) -> TaskRow:
-    """Some of what a waiting task waits for has ended; it starts when nothing is left."""
+    """Decrease a waiting task's pending counts. It becomes ready at zero, unless it is parked."""
     children, dependencies = task.pending_children - children, task.pending_deps - dependencies
-    left = replace(task, pending_children=children, pending_deps=dependencies)
+    updated = replace(task, pending_children=children, pending_deps=dependencies)
     if task.wait_reason == INPUT:
-        return replace(left, revision=task.revision + 1)
-    return started(left, now)
+        return replace(updated, revision=task.revision + 1)
+    return started(updated, now)
 
 
 def held_back(task: TaskRow, children: int, dependencies: int) -> TaskRow:
-    """A waiting task that now also waits for the successors of some failed children and dependencies."""
+    """Increase a waiting task's pending counts, for successors of requeued children and dependencies."""
     more = replace(
         task,
         revision=task.revision + 1,
         pending_children=task.pending_children + children,
         pending_deps=task.pending_deps + dependencies,
     )
-    return more if task.wait_reason == INPUT else replace(more, wait_reason=_awaited(more))
+    return more if task.wait_reason == INPUT else replace(more, wait_reason=_wait_reason(more))
 
 
 def started(task: TaskRow, now: int) -> TaskRow:
-    """A waiting task that becomes ready, unless a child or dependency has not ended."""
-    if (reason := _awaited(task)) is not None:
-        return replace(_free(task, now, WAITING), wait_reason=reason)
-    due = None if task.not_before is None else _later(task.not_before, now)
-    return replace(_free(task, now, READY), due=due)
+    """Make a waiting task ready, unless a child or dependency is unfinished."""
+    if (reason := _wait_reason(task)) is not None:
+        return replace(_with_state(task, now, WAITING), wait_reason=reason)
+    due = None if task.not_before is None else _if_future(task.not_before, now)
+    return replace(_with_state(task, now, READY), due=due)
 
 
 def edited(
     task: TaskRow, now: int, *, queue: int, priority: int, not_before: int | None, cancel_at: int | None
 ) -> TaskRow:
-    """A task that nobody holds, with other terms. It counts as changed if it may start at another time or
-    place; a task that is parked comes back when it would have.
+    """Change the queue, priority or timing of a task that is not leased.
+
+    `updated_at` changes only if the queue or start time does. A parked task keeps its timeout.
     """
     moves = (queue, not_before) != (task.queue, task.not_before)
     due = task.due
     if task.state == READY and not_before != task.not_before:
-        due = None if not_before is None else _later(not_before, now)
+        due = None if not_before is None else _if_future(not_before, now)
     return replace(
         task,
         revision=task.revision + 1,
@@ -237,22 +237,22 @@ def edited(
 
 
 def cancelled(task: TaskRow, now: int, reason: str) -> TaskRow:
-    """A task that is to be done no more."""
-    return replace(_free(task, now, CANCELLED), cancel_reason=reason)
+    """Mark a task as cancelled."""
+    return replace(_with_state(task, now, CANCELLED), cancel_reason=reason)
 
 
 def dismissed(task: TaskRow, reason: str | None) -> TaskRow:
-    """A dead task that needs nobody, and why; without a reason it needs somebody again."""
+    """Mark a dead task as needing no attention. A reason of None undoes this."""
     return replace(task, revision=task.revision + 1, cancel_reason=reason)
 
 
 def unreadable(task: TaskRow, now: int, error: str) -> TaskRow:
-    """A ready task whose brief cannot be handed out."""
-    return replace(_free(task, now, DEAD), last_error=error)
+    """Dead-letter a ready task whose brief is corrupt."""
+    return replace(_with_state(task, now, DEAD), last_error=error)
 
 
-def _free(task: TaskRow, now: int, state: int) -> TaskRow:
-    """A task that nobody holds and that waits for nothing: where most moves begin."""
+def _with_state(task: TaskRow, now: int, state: int) -> TaskRow:
+    """Return the task in a new state, with its lease, timer and wait reason cleared."""
     return replace(
         task,
         revision=task.revision + 1,
@@ -271,13 +271,13 @@ def _free(task: TaskRow, now: int, state: int) -> TaskRow:
     )
 
 
-def _awaited(task: TaskRow | NewTask) -> int | None:
-    """The wait reason of a task that is not parked; None if it has nothing to wait for."""
+def _wait_reason(task: TaskRow | NewTask) -> int | None:
+    """Return the wait reason of a task that is not parked, or None if nothing blocks it."""
     if task.pending_children:
         return CHILDREN
     return DEPENDENCIES if task.pending_deps else None
 
 
-def _later(instant: int, now: int) -> int | None:
-    """An instant if it is still to come."""
+def _if_future(instant: int, now: int) -> int | None:
+    """Return `instant` if it is in the future, otherwise None."""
     return instant if instant > now else None

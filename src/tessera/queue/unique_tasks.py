@@ -1,7 +1,7 @@
-"""Tasks that are unique by a key: while one of them stands for its key, no second one is made.
+"""Deduplicate tasks by unique key: while one task holds a key, no other task is created with it.
 
-The row of a key names the task that stands for it. Whoever puts another task in its place compares that row.
-So if two processes find a key free at the same time, one makes the task and the other finds that task.
+The key's row identifies its holder and is replaced by compare-and-swap. If two processes both find a key
+free, one creates the task and the other gets that task.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from tessera.queue.rows import KeyHolder, QueueRow, TaskKey, TaskRow, UniqueKey
 from tessera.queue.transitions import NewTask
 from tessera.storage.port import Transaction
 
-CLAIMED: Final = "claimed"  # the word for a key that is free again once its task was claimed
+CLAIMED: Final = "claimed"  # the `unique_until` value that frees a key once its task is claimed
 
 
 def holders(tx: Transaction, specs: Sequence[TaskSpec]) -> dict[tuple[int, str], KeyHolder]:
-    """Which tasks were last made for the keys of some specs, by queue and key."""
+    """Return the latest task created with each spec's unique key, by queue number and key."""
     wanted: dict[str, set[str]] = {}
     for spec in specs:
         if spec.unique_key is not None:
@@ -43,7 +43,11 @@ def _holders(tx: Transaction, wanted: Mapping[int, set[str]]) -> dict[tuple[int,
 
 
 def stands(holder: KeyHolder, now: int) -> bool:
-    """Whether the task still stands for its key: it waits, or waits or runs, or has succeeded lately."""
+    """Return True if a task still holds its unique key.
+
+    Depending on `unique_until`, it does so until it is claimed, or until it ends. After a success,
+    `unique_seconds` extends that.
+    """
     if holder.after_end is None:
         return holder.attempts == 0 and holder.state not in ENDED
     if holder.state == DONE:
@@ -52,23 +56,25 @@ def stands(holder: KeyHolder, now: int) -> bool:
 
 
 def after_end(spec: TaskSpec) -> int | None:
-    """For how many microseconds after its end a new task stands for its key; None: until it is claimed."""
+    """Return the microseconds that a task keeps its key after success, or None if a claim frees the key."""
     if spec.unique_until == CLAIMED:
         return None
     return int(spec.unique_seconds * SECOND_US)
 
 
 class Inheritance:
-    """Passes the unique keys of requeued tasks on to their successors."""
+    """The transfer of unique keys from requeued tasks to their successors."""
 
     def __init__(self, tx: Transaction) -> None:
         self._tx = tx
         self._keys: dict[int, TaskKey] = {}
         self._holders: dict[tuple[int, str], KeyHolder] = {}
-        self._taken: dict[tuple[int, str], str] = {}  # by successors in this transaction
+        self._taken: dict[tuple[int, str], str] = {}  # keys taken by successors in this transaction
 
     def load(self, queues: Mapping[int, int]) -> None:
-        """Load the keys of some tasks and their holders. `queues` maps serials to the successors' queues."""
+        """Load the tasks' keys and current holders. `queues` maps task serials to their successors'
+        queues.
+        """
         wanted: dict[int, set[str]] = {}
         for key in self._tx.all("original_keys", serials=json_text(sorted(queues))):
             self._keys[key.serial] = key
@@ -76,10 +82,10 @@ class Inheritance:
         self._holders |= _holders(self._tx, wanted)
 
     def take(self, new: NewTask, lineage: Sequence[int]) -> NewTask:
-        """Return a successor with the key of its lineage (loaded serials), if that has one.
+        """Give a successor the unique key of its lineage, if there is one.
 
-        Raises:
-            InvalidState: Another task holds the key.
+        `lineage` lists serials that were passed to `load`. Raise `InvalidState` if another task holds the
+        key.
         """
         key = next((self._keys[serial] for serial in lineage if serial in self._keys), None)
         if key is None:
@@ -89,14 +95,16 @@ class Inheritance:
         if holder is not None and holder.serial not in lineage and stands(holder, self._tx.now):
             other = holder.task_id
         if other is not None:
-            raise InvalidState(f"task {other} holds its unique key: use that task, or requeue after it ends")
+            raise InvalidState(
+                f"task {other} holds the same unique key: use that task, or requeue after it ends"
+            )
         self._taken[place] = new.task_id
         before = 0 if holder is None else holder.serial
         return replace(new, unique_key=key.unique_key, unique_after=key.after_end, unique_before=before)
 
 
 class Move(Struct, frozen=True):
-    """A key that goes with its task to another queue."""
+    """A unique key that moves to another queue with its task."""
 
     old: UniqueKey
     queue: int
@@ -112,8 +120,10 @@ class Move(Struct, frozen=True):
 
 
 def moved(tx: Transaction, moving: Sequence[TaskRow]) -> tuple[list[Move], dict[str, str]]:
-    """The keys that go with some tasks, given as they are in their new queues. And the tasks that cannot go,
-    each with the task that stands for its key there.
+    """Plan the key moves for tasks that change queue. `moving` holds their rows after the change.
+
+    Also return the ids of the tasks that cannot move, each mapped to the task that holds its key in the new
+    queue.
     """
     by_serial = {task.serial: task for task in moving}
     keys: list[UniqueKey] = tx.all("keys_of_tasks", serials=json_text(sorted(by_serial))) if moving else []
@@ -121,7 +131,8 @@ def moved(tx: Transaction, moving: Sequence[TaskRow]) -> tuple[list[Move], dict[
     taken: dict[str, str] = {}
     for key in keys:
         task = by_serial[key.serial]
-        if key.queue == task.queue or (key.after_end is None and task.attempts):  # it is there, or free again
+        # Skip a key that is already in the right queue, or that a claim has freed.
+        if key.queue == task.queue or (key.after_end is None and task.attempts):
             continue
         holder = tx.one("key_holders", queue=task.queue, keys=json_text([key.unique_key]))
         standing = holder if holder is not None and stands(holder, tx.now) else None
@@ -135,8 +146,8 @@ def moved(tx: Transaction, moving: Sequence[TaskRow]) -> tuple[list[Move], dict[
 
 
 def refuse_unclear(spec: TaskSpec) -> None:
-    """Refuse what says how long a key counts without a key, or in two ways."""
+    """Raise `InvalidRequest` if a spec's uniqueness options are incomplete or contradictory."""
     if spec.unique_key is None and (spec.unique_until is not None or spec.unique_seconds):
-        raise InvalidRequest("unique_key: missing, and without it nothing makes the task unique")
+        raise InvalidRequest("unique_key: required when unique_until or unique_seconds is set")
     if spec.unique_until == CLAIMED and spec.unique_seconds:
-        raise InvalidRequest("unique_seconds: counts from the task's end, so leave out unique_until")
+        raise InvalidRequest("unique_seconds: cannot be combined with unique_until 'claimed'")

@@ -1,4 +1,4 @@
-"""What may be waited out: work for a claim, the end of a task, more of a feed. Pure. (Contract §3.)"""
+"""Long polling for requests that can wait: claims, task lookups and feed polls."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from tessera.core.states import ENDED_STATES
 from tessera.queue.models import AskTask, Claim, Empty, TaskView
 from tessera.records.models import FeedPage, PollFeed
 
-FIELDS: Final = ("wait_seconds", "wait")  # of requests that may wait
+FIELDS: Final = ("wait_seconds", "wait")  # request fields that hold a wait time
 
 
-def seconds(ask: Model) -> float:
-    """For how long a request may wait; 0 for one that never does."""
-    if isinstance(ask, Claim):
-        return ask.wait_seconds
-    return ask.wait if isinstance(ask, (AskTask, PollFeed)) else 0
+def seconds(request: Model) -> float:
+    """Return the number of seconds that a request may wait, or 0 if it cannot wait."""
+    if isinstance(request, Claim):
+        return request.wait_seconds
+    return request.wait if isinstance(request, (AskTask, PollFeed)) else 0
 
 
 def is_enough(answer: Any) -> bool:
-    """Whether an answer is what was waited for."""
+    """Return True if a response ends the wait: a lease, a finished task, or new feed items."""
     match answer:
         case TaskView():
             return answer.state in ENDED_STATES

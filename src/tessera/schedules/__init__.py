@@ -1,1 +1,4 @@
-"""Tasks that are due again and again: by a cron expression in a time zone, or every so often."""
+"""Recurring tasks, scheduled by a cron expression or at a fixed interval.
+
+A *slot* is one point in time at which a schedule is due.
+"""

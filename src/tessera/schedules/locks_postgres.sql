@@ -1,5 +1,5 @@
--- What a verb locks before it reads a row, other than a task's, that it decides by and another one may change.
+-- Row locks that an operation takes before it reads a schedule that another transaction may change.
 
 -- name: schedule_named
--- A schedule.
+-- Lock a schedule.
 select s.name from schedules s where s.name = :name for no key update;

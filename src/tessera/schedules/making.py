@@ -1,7 +1,7 @@
-"""Whoever settles what is due makes the tasks of the slots that have come: the reaper, and every claim.
+"""Create the tasks for due schedule slots. Both the reaper and claims trigger this.
 
-A slot's task has the slot in its id. So a slot has one task, however many look at the schedule, and however
-often the wall clock passes the slot.
+A task's id contains its slot time. Each slot therefore gets at most one task, even if several processes run
+the schedule or the wall clock is set back.
 
 Why: docs/decisions/schedules.md
 """
@@ -33,7 +33,7 @@ from tessera.schedules.slot_clock import LATE_US, wall_clock
 from tessera.schedules.slots import Times, checked, latest_slots, next_slot
 from tessera.storage.port import Transaction
 
-_PAGE_CHARS_MAX: Final = 128 << 10  # of the task descriptions on a page, not counting the last one
+_PAGE_CHARS_MAX: Final = 128 << 10  # total size of a page's task templates, excluding the last
 
 
 def settle_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
@@ -53,42 +53,44 @@ def settle_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
     for row in due:
         try:
             times = checked(times_of(row))
-        except InvalidRequest as refusal:  # such as a time zone that this machine does not know
-            invalid.append((row, refusal))
+        except InvalidRequest:  # for example, a time zone that is unknown on this machine
+            invalid.append((row, cause))
             continue
-        task_ids = [f"{row.name}:{rfc3339(slot)[:19]}Z" for slot in _chosen(row, times, now)]
+        task_ids = [f"{row.name}:{rfc3339(slot)[:19]}Z" for slot in _due_slots(row, times, now)]
         page.append(Slots(replace(row, settled_at=now, next_at=next_slot(times, now)), task_ids))
         room -= max(1, len(task_ids))
         if room <= 0:
             break
     named = [task_id for slots in page for task_id in slots.task_ids]
-    there = tasks.named(tx, named) | removed_tasks.named(tx, named)
-    page = [Slots(one.row, [task_id for task_id in one.task_ids if task_id not in there]) for one in page]
-    made = plan(tx, runtime, OWNER, page)
+    existing = tasks.named(tx, named) | removed_tasks.named(tx, named)
+    page = [
+        Slots(entry.row, [task_id for task_id in entry.task_ids if task_id not in existing]) for entry in page
+    ]
+    planned = plan(tx, runtime, OWNER, page)
     runtime.reach("settle_schedule.read")
 
     for row, error in invalid:
         tx.save("save_schedule", replace(row, revision=row.revision + 1, paused=1))
         data = {"schedule": row.name, "slots": [], "refusal": error.code}
         tx.event("slots_skipped", row.queue, data=json_text(data))
-    made.write(tx, OWNER)
+    planned.write(tx, OWNER)
     runtime.reach("settle_schedule.written")
-    return len(made.new.tasks)
+    return len(planned.new.tasks)
 
 
 def times_of(row: ScheduleRow) -> Times:
-    """When a schedule's slots are."""
+    """Return a schedule's timing."""
     return Times(row.cron, row.timezone, row.every_seconds)
 
 
 def spec_of(task: str, task_id: str | None = None, depends_on: str | None = None) -> TaskSpec:
-    """The task to enqueue that a schedule describes. Refuses a description that is none."""
+    """Build a task spec from a schedule's template. Raise `InvalidRequest` if the template is invalid."""
     try:
         spec = decode(task.encode(), TaskSpec)
-    except InvalidRequest as refusal:
-        raise InvalidRequest(f"task: {refusal.detail}") from refusal
+    except InvalidRequest:
+        raise InvalidRequest(f"task: {error.detail}") from error
     if spec.task_id is not None or spec.depends_on:
-        raise InvalidRequest("task: task_id and depends_on are for the schedule to give")
+        raise InvalidRequest("task: omit task_id and depends_on, which the schedule sets")
     return replace(spec, task_id=task_id, depends_on=[] if depends_on is None else [depends_on])
 
 
@@ -100,20 +102,20 @@ class Slots(Struct, frozen=True):
 
 
 class Outcome(Struct, frozen=True):
-    """What becomes of one schedule's slots."""
+    """The planned result of one schedule's due slots."""
 
     row: ScheduleRow  # as it will be saved
     skipped: Sequence[str]  # ids of tasks that are not created
     replaced: int | None = None  # serial of the previous task, if the new one cancels it
 
 
-class Made(Struct, frozen=True):
-    """The tasks that some schedules are about to create or cancel."""
+class Plan(Struct, frozen=True):
+    """The tasks that a page of schedules will create and cancel."""
 
     new: NewTasks
     outcomes: list[Outcome]
     cancelled: Cancellation | None = None
-    refusal: TesseraError | None = None  # why no task could be created; only with a single schedule
+    refusal: TesseraError | None = None  # why no task could be created; set only for a page of one schedule
 
     def write(self, tx: Transaction, caller: Caller) -> None:
         """Save the schedules, cancel the replaced tasks and add the new ones."""
@@ -121,9 +123,10 @@ class Made(Struct, frozen=True):
             tx.save_all("save_schedule", [outcome.row for outcome in self.outcomes])
         if self.cancelled is not None:
             successors = {outcome.replaced: outcome.row.last_task_id for outcome in self.outcomes}
-            for root in self.cancelled.roots:  # each has its own reason; what they share is written last
+            # Each root has its own reason. Shared changes are written last.
+            for root in self.cancelled.roots:
                 alone = replace(self.cancelled, roots=[root], waiters=[], running={})
-                carry_out(tx, alone, f"{successors[root.serial]} takes its place", caller.key_id)
+                carry_out(tx, alone, f"replaced by {successors[root.serial]}", caller.key_id)
             carry_out(tx, replace(self.cancelled, roots=[]), "", caller.key_id)
         enqueue.add(tx, caller, self.new)
         for outcome in self.outcomes:
@@ -134,35 +137,36 @@ class Made(Struct, frozen=True):
                 tx.event("slots_skipped", outcome.row.queue, key_id=caller.key_id, data=json_text(data))
 
 
-def plan(tx: Transaction, runtime: Runtime, caller: Caller, page: list[Slots]) -> Made:
-    """Plan the slots of several schedules together, with the same result as one after the other.
+def plan(tx: Transaction, runtime: Runtime, caller: Caller, page: list[Slots]) -> Plan:
+    """Plan the slots of several schedules at once, with the same result as planning them in sequence.
 
-    If one schedule is refused, or cancels a task that another one refers to, only the first part of the page
-    is planned. The other schedules stay due.
+    If one schedule is rejected, or cancels a task that another refers to, only the first part of the page is
+    planned. The other schedules stay due.
     """
     unfinished = _unfinished(tx, [slots.row for slots in page if slots.task_ids])
     while True:
         try:
-            made = _plan_together(tx, runtime, caller, page, unfinished)
+            planned = _plan_together(tx, runtime, caller, page, unfinished)
         except TesseraError as refusal:
             if len(page) <= 1:
                 refused = [
-                    Outcome(replace(one.row, revision=one.row.revision + 1), one.task_ids) for one in page
+                    Outcome(replace(entry.row, revision=entry.row.revision + 1), entry.task_ids)
+                    for entry in page
                 ]
-                return Made(enqueue.plan(tx, runtime, caller, []), refused, refusal=refusal)
+                return Plan(enqueue.plan(tx, runtime, caller, []), refused, refusal=refusal)
         else:
-            if len(page) <= 1 or not _interfere(made, [unfinished.get(slots.row.name) for slots in page]):
-                return made
+            if len(page) <= 1 or not _interfere(planned, [unfinished.get(slots.row.name) for slots in page]):
+                return planned
         page = page[: len(page) // 2]
 
 
 def _plan_together(
     tx: Transaction, runtime: Runtime, caller: Caller, page: list[Slots], unfinished: Mapping[str, TaskRow]
-) -> Made:
+) -> Plan:
     specs = [_specs(slots, unfinished.get(slots.row.name)) for slots in page]
     new = enqueue.plan(tx, runtime, caller, list(chain.from_iterable(specs)))
     created = {task.task_id for task in new.tasks}
-    resulting_ids = iter(new.task_ids)  # a unique key may give the id of an existing task
+    resulting_ids = iter(new.task_ids)  # with a unique key, this may be an existing task
     outcomes: list[Outcome] = []
     replaced: list[TaskRow] = []
     for slots, wanted in zip(page, specs, strict=True):
@@ -176,13 +180,13 @@ def _plan_together(
             replaced.append(before)
             outcome = replace(outcome, replaced=before.serial)
         outcomes.append(outcome)
-    return Made(new, outcomes, plan_cancellation(tx, replaced) if replaced else None)
+    return Plan(new, outcomes, plan_cancellation(tx, replaced) if replaced else None)
 
 
 def _specs(slots: Slots, before: TaskRow | None) -> list[TaskSpec]:
-    """The tasks to enqueue for a schedule's slots, given its unfinished task."""
+    """Return the specs for a schedule's slots, given its unfinished previous task."""
     row, wanted = slots.row, slots.task_ids
-    if row.overlap in ("skip", "cancel"):  # one at a time, so of several slots the last
+    if row.overlap in ("skip", "cancel"):  # one task at a time, so keep only the last slot
         wanted = [] if row.overlap == "skip" and before is not None else wanted[-1:]
     specs: list[TaskSpec] = []
     previous = before.task_id if row.overlap == "wait" and before is not None else None
@@ -192,20 +196,23 @@ def _specs(slots: Slots, before: TaskRow | None) -> list[TaskSpec]:
     return specs
 
 
-def _interfere(made: Made, unfinished: list[TaskRow | None]) -> bool:
-    """Whether one schedule cancels the unfinished task of another. Unique keys can make them share one."""
-    if made.cancelled is None:
+def _interfere(planned: Plan, unfinished: list[TaskRow | None]) -> bool:
+    """Return True if one schedule cancels another's unfinished task, which unique keys make possible."""
+    if planned.cancelled is None:
         return False
-    affected = [task for task in unfinished if task is not None and task.serial in made.cancelled.family]
-    return len(affected) != len({task.serial for task in made.cancelled.roots})
+    affected = [task for task in unfinished if task is not None and task.serial in planned.cancelled.family]
+    return len(affected) != len({task.serial for task in planned.cancelled.roots})
 
 
 def _unfinished(tx: Transaction, rows: list[ScheduleRow]) -> dict[str, TaskRow]:
-    """The task that each schedule's next one would overlap, by name, where the overlap policy needs it."""
-    asked = [(row.name, row.last_task_id) for row in rows if row.last_task_id and row.overlap != "allow"]
-    if not asked:
+    """Return each schedule's unfinished previous task by name, unless the schedule allows overlap."""
+    previous = [(row.name, row.last_task_id) for row in rows if row.last_task_id and row.overlap != "allow"]
+    if not previous:
         return {}
-    newest = {one.name: one.task_id for one in tx.all("unfinished_of_schedules", schedules=json_text(asked))}
+    newest = {
+        entry.name: entry.task_id
+        for entry in tx.all("unfinished_of_schedules", schedules=json_text(previous))
+    }
     found = tasks.each_known(tx, list(newest.values())) if newest else {}
     return {
         name: task
@@ -214,11 +221,11 @@ def _unfinished(tx: Transaction, rows: list[ScheduleRow]) -> dict[str, TaskRow]:
     }
 
 
-def _chosen(row: ScheduleRow, times: Times, now: int) -> list[int]:
-    """The slots that get a task now. One is missed if it is later than a minute."""
+def _due_slots(row: ScheduleRow, times: Times, now: int) -> list[int]:
+    """Return the slots that get a task now. A slot counts as missed once it is over a minute late."""
     if row.settled_at <= now + LATE_US:
         slots = latest_slots(times, row.settled_at, now, MISSED_SLOTS_MAX)
-    else:  # the clock was put back, and slots come again; those that have a task keep it
+    else:  # the clock was set back, so slots repeat; those that already have a task keep it
         slots = latest_slots(times, now - LATE_US, now, MISSED_SLOTS_MAX) or latest_slots(times, 0, now, 1)
     if row.missed == "all":
         return slots

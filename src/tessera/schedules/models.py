@@ -1,4 +1,4 @@
-"""What travels of schedules: requests and answers."""
+"""Request and response models for schedules."""
 
 from __future__ import annotations
 
@@ -17,28 +17,30 @@ Overlap = Literal["wait", "skip", "cancel", "allow"]
 
 
 class DefineSchedule(Model, frozen=True):
-    """When tasks are to be made, and which. What is left out keeps its value, or gets the default on a new
-    schedule, which needs `task`, and either `cron` or `every_seconds`.
+    """Settings for a new or existing schedule.
+
+    An omitted field keeps its current value, or gets the default if the schedule is new. A new schedule
+    requires `task`, and either `cron` or `every_seconds`.
     """
 
     name: Name
-    task: Document = NULL  # the fields of `enqueue` but `task_id` and `depends_on`; those left out stay
-    cron: Cron | None = None  # minute, hour, day of the month, month, day of the week
-    timezone: Zone | UnsetType = UNSET  # by whose clocks; UTC
-    every_seconds: Every | None = None  # counted from 1970, so 3,600 is at every full hour
-    missed: Missed | UnsetType = UNSET  # which slots get a task late if nobody could make it in time; last
-    overlap: Overlap | UnsetType = UNSET  # what becomes of a slot whose predecessor has not ended; wait
+    task: Document = NULL  # `enqueue` fields except `task_id` and `depends_on`; merged with the old
+    cron: Cron | None = None  # minute, hour, day of month, month, day of week
+    timezone: Zone | UnsetType = UNSET  # the time zone for `cron`; default: UTC
+    every_seconds: Every | None = None  # aligned to the Unix epoch, so 3,600 runs on the hour
+    missed: Missed | UnsetType = UNSET  # which missed slots still get a task; default: last
+    overlap: Overlap | UnsetType = UNSET  # what to do if the previous task is unfinished; default: wait
     paused: bool | UnsetType = UNSET
 
 
 class ScheduleRef(Model, frozen=True):
-    """Names a schedule."""
+    """A request that identifies a schedule."""
 
     name: Name
 
 
 class Schedule(Answer, frozen=True):
-    """A schedule: when it makes which task, when next, and the latest that it made."""
+    """A schedule, with its next run time and the id of the last task it created."""
 
     name: str
     task: Document
@@ -53,7 +55,9 @@ class Schedule(Answer, frozen=True):
 
 
 class Schedules(Answer, frozen=True):
-    """A page of schedules, by name; `next` is the cursor of the page that follows, null at the end."""
+    """A page of schedules, sorted by name. `next` is the cursor of the next page, or null on the last
+    page.
+    """
 
     schedules: list[Schedule]
     next: str | None

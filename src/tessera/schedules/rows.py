@@ -1,4 +1,4 @@
-"""What statements about schedules answer with."""
+"""Row types returned by the statements in `statements.sql`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 
 
 class ScheduleRow(Row, frozen=True):
-    """A schedule. Its instants are the wall clock's, not the store's."""
+    """A schedule. Its times are wall-clock times, not times of the store's monotonic clock."""
 
     name: str
     revision: int
@@ -24,7 +24,7 @@ class ScheduleRow(Row, frozen=True):
 
 
 class SlotClock(Row, frozen=True):
-    """When the next slot of a queue's schedules is, and when one of them was last settled."""
+    """The next slot among a set of schedules, and the last time that one of them was processed."""
 
     next_at: int | None
     settled_at: int | None

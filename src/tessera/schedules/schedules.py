@@ -1,4 +1,4 @@
-"""define_schedule, schedules, run_schedule, remove_schedule."""
+"""Operations that define, list, run and remove schedules."""
 
 from __future__ import annotations
 
@@ -28,15 +28,17 @@ from tessera.schedules.slots import checked, next_slot
 from tessera.storage.port import Transaction
 
 
-def define_schedule(tx: Transaction, runtime: Runtime, caller: Caller, ask: DefineSchedule) -> Schedule:
-    """Make tasks again and again from now on, or change a schedule that exists. One that was paused, or gets
-    other times, begins with the next slot. Any other keeps the slots that are due. Tasks that were made stay.
+def define_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: DefineSchedule) -> Schedule:
+    """Create a schedule that enqueues a task repeatedly, or update an existing schedule.
+
+    If the schedule was paused or its timing changes, it starts at the next slot. Otherwise, slots that are
+    already due still run. Existing tasks are not affected.
     """
     grants.is_admin(caller)
-    before: ScheduleRow | None = tx.one("schedule_named", name=ask.name)
+    before: ScheduleRow | None = tx.one("schedule_named", name=request.name)
     if before is not None:
-        _is_covered(tx, caller, before)
-    after = _changed(before, ask, runtime.now_us())
+        _check_access(tx, caller, before)
+    after = _changed(before, request, runtime.now_us())
     spec = making.spec_of(after.task)
     briefs.accepted(spec.brief, "task.brief")
     unique_tasks.refuse_unclear(spec)
@@ -44,69 +46,71 @@ def define_schedule(tx: Transaction, runtime: Runtime, caller: Caller, ask: Defi
     runtime.reach("define_schedule.read")
 
     tx.save("save_schedule", after)
-    tx.event("schedule_defined", after.queue, key_id=caller.key_id, data=_named(after))
+    tx.event("schedule_defined", after.queue, key_id=caller.key_id, data=_event_data(after))
     runtime.reach("define_schedule.written")
-    return _shown(after)
+    return _to_model(after)
 
 
-def schedules(tx: Transaction, runtime: Runtime, caller: Caller, ask: ListNames) -> Schedules:
-    """A page of the schedules for the caller's queues, by name."""
+def schedules(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Schedules:
+    """List the schedules of the queues that the caller can access, sorted by name."""
     queues = tasks.all_covered(tx, caller)
-    rows = tx.all("schedules_page", after=ask.after or "", queues=queues, limit=ask.limit + 1)
-    page, after = page_of(rows, ask.limit, "name")
-    return Schedules(schedules=[_shown(row) for row in page], next=after)
+    rows = tx.all("schedules_page", after=request.after or "", queues=queues, limit=request.limit + 1)
+    page, after = page_of(rows, request.limit, "name")
+    return Schedules(schedules=[_to_model(row) for row in page], next=after)
 
 
-def run_schedule(tx: Transaction, runtime: Runtime, caller: Caller, ask: ScheduleRef) -> Enqueued:
-    """Make a schedule's task now, beside its slots, also while it is paused. If the one before has not ended
-    and the schedule skips slots then, nothing is made, and the answer names that task.
+def run_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: ScheduleRef) -> Enqueued:
+    """Enqueue a schedule's task now, in addition to its regular slots, even if it is paused.
+
+    If `overlap` is `skip` and the previous task is unfinished, no task is created and the response identifies
+    the previous task.
     """
     grants.is_admin(caller)
-    row = _known(tx, caller, ask)
-    made = making.plan(tx, runtime, caller, [making.Slots(row, [runtime.new_id(f"{row.name}:now_")])])
-    if made.refusal is not None:
-        raise made.refusal
+    row = _get_schedule(tx, caller, request)
+    planned = making.plan(tx, runtime, caller, [making.Slots(row, [runtime.new_id(f"{row.name}:now_")])])
+    if planned.refusal is not None:
+        raise planned.refusal
     runtime.reach("run_schedule.read")
-    if not made.new.tasks:
-        return EnqueuedBefore(task_id=made.outcomes[0].row.last_task_id or "")
+    if not planned.new.tasks:
+        return EnqueuedBefore(task_id=planned.outcomes[0].row.last_task_id or "")
 
-    made.write(tx, caller)
+    planned.write(tx, caller)
     runtime.reach("run_schedule.written")
-    return Enqueued(task_id=made.new.task_ids[-1])
+    return Enqueued(task_id=planned.new.task_ids[-1])
 
 
-def remove_schedule(tx: Transaction, runtime: Runtime, caller: Caller, ask: ScheduleRef) -> Schedule:
-    """Make no more tasks by a schedule. Those that were made stay."""
+def remove_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: ScheduleRef) -> Schedule:
+    """Delete a schedule. The tasks that it has created are kept."""
     grants.is_admin(caller)
-    row = _known(tx, caller, ask)
+    row = _get_schedule(tx, caller, request)
     runtime.reach("remove_schedule.read")
 
     tx.write("remove_schedule", name=row.name, revision=row.revision)
-    tx.event("schedule_removed", row.queue, key_id=caller.key_id, data=_named(row))
+    tx.event("schedule_removed", row.queue, key_id=caller.key_id, data=_event_data(row))
     runtime.reach("remove_schedule.written")
-    return _shown(replace(row, next_at=None))
+    return _to_model(replace(row, next_at=None))
 
 
-def _known(tx: Transaction, caller: Caller, ask: ScheduleRef) -> ScheduleRow:
-    row: ScheduleRow | None = tx.one("schedule_named", name=ask.name)
+def _get_schedule(tx: Transaction, caller: Caller, request: ScheduleRef) -> ScheduleRow:
+    row: ScheduleRow | None = tx.one("schedule_named", name=request.name)
     if row is None:
-        raise NotFound(f"no schedule {ask.name}: tessera schedules list shows what there is")
-    _is_covered(tx, caller, row)
+        raise NotFound(f"schedule {request.name} does not exist: see tessera schedules list")
+    _check_access(tx, caller, row)
     return row
 
 
-def _is_covered(tx: Transaction, caller: Caller, row: ScheduleRow) -> None:
+def _check_access(tx: Transaction, caller: Caller, row: ScheduleRow) -> None:
     grants.covers_queue(caller, tx.one("queue_numbered", queue=row.queue).name)
 
 
-def _changed(before: ScheduleRow | None, ask: DefineSchedule, now: int) -> ScheduleRow:
-    """A schedule with what is given."""
+def _changed(before: ScheduleRow | None, request: DefineSchedule, now: int) -> ScheduleRow:
+    """Apply a request to an existing schedule, or to the defaults if there is none."""
     if before is None:
-        if ask.task == NULL:
+        if request.task == NULL:
             needs = "a task (queue, kind, brief), and cron or every_seconds"
-            raise NotFound(f"no schedule {ask.name}: a new one needs {needs}")
+            raise NotFound(f"schedule {request.name} does not exist: a new schedule needs {needs}")
         before = ScheduleRow(
-            name=ask.name,
+            name=request.name,
             revision=-1,
             queue=0,
             task="{}",
@@ -121,47 +125,49 @@ def _changed(before: ScheduleRow | None, ask: DefineSchedule, now: int) -> Sched
             last_task_id=None,
         )
     times = making.times_of(before)
-    if ask.cron is not None or ask.every_seconds is not None:
-        times = replace(times, cron=ask.cron, every_seconds=ask.every_seconds)
-    if ask.timezone is not UNSET:
-        times = replace(times, timezone=ask.timezone)
+    if request.cron is not None or request.every_seconds is not None:
+        times = replace(times, cron=request.cron, every_seconds=request.every_seconds)
+    if request.timezone is not UNSET:
+        times = replace(times, timezone=request.timezone)
     checked(times)
-    if times.cron is not None and times.cron != before.cron:  # a stored expression stays valid
+    if times.cron is not None and times.cron != before.cron:  # expressions that are already stored stay valid
         reject_oversized_steps(times.cron)
-    given: dict[str, Any] = {
-        name: value for name in ("missed", "overlap", "paused") if (value := getattr(ask, name)) is not UNSET
+    changes: dict[str, Any] = {
+        name: value
+        for name in ("missed", "overlap", "paused")
+        if (value := getattr(request, name)) is not UNSET
     }
     if before.paused or times != making.times_of(before):
-        given |= {"settled_at": now, "next_at": next_slot(times, now)}
+        changes |= {"settled_at": now, "next_at": next_slot(times, now)}
     return replace(
         before,
         revision=before.revision + 1,
-        task=_merged(before.task, ask.task),
+        task=_merged(before.task, request.task),
         cron=times.cron,
         timezone=times.timezone,
         every_seconds=times.every_seconds,
-        **given,
+        **changes,
     )
 
 
-def _merged(before: str, given: Raw) -> str:
-    """A task's description with the fields that are given; null takes a field away."""
-    if given == NULL:
+def _merged(before: str, changes: Raw) -> str:
+    """Merge fields into a task template. A null value removes the field."""
+    if changes == NULL:
         return before
     try:
-        fields = msgspec.json.decode(given, type=dict[str, Raw])
+        fields = msgspec.json.decode(changes, type=dict[str, Raw])
     except msgspec.MsgspecError as error:
         raise InvalidRequest("task: must be an object with the fields of enqueue") from error
     fields = {**msgspec.json.decode(before, type=dict[str, Raw]), **fields}
-    kept = {name: value for name, value in fields.items() if value != NULL}
-    return canonical(Raw(msgspec.json.encode(kept)), "task", BRIEF_BYTES_MAX)
+    merged = {name: value for name, value in fields.items() if value != NULL}
+    return canonical(Raw(msgspec.json.encode(merged)), "task", BRIEF_BYTES_MAX)
 
 
-def _named(row: ScheduleRow) -> str:
+def _event_data(row: ScheduleRow) -> str:
     return json_text({"schedule": row.name})
 
 
-def _shown(row: ScheduleRow) -> Schedule:
+def _to_model(row: ScheduleRow) -> Schedule:
     return Schedule(
         name=row.name,
         task=Raw(row.task.encode()),

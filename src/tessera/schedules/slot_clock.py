@@ -1,4 +1,4 @@
-"""Whether a schedule has a slot to settle, and when the next one is. Every claim asks."""
+"""Check cheaply whether any schedule is due. Every claim runs this check."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ LATE_US = SLOT_LATE_SECONDS * SECOND_US
 
 
 def wall_clock(runtime: Runtime) -> int:
-    """This machine's time in whole seconds, as slots are: so a verb that runs again asks for the same."""
+    """Return the wall-clock time truncated to seconds, so that a rerun operation repeats the same query."""
     return runtime.now_us() // SECOND_US * SECOND_US
 
 
 def is_due(clock: SlotClock, now: int) -> bool:
-    """Whether a slot has come, or the wall clock was put back, so that slots come again."""
+    """Return True if a slot is due, or if the wall clock was set back so that slots repeat."""
     if clock.next_at is not None and clock.next_at <= now:
         return True
     return clock.settled_at is not None and clock.settled_at > now + LATE_US
 
 
 def next_of_all(tx: Transaction, runtime: Runtime) -> SlotClock:
-    """A look: the same for every queue together."""
+    """Return the `SlotClock` of all queues combined."""
     clock: SlotClock = tx.one("slot_clock_of_all")
     return clock

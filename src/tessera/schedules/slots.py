@@ -1,7 +1,7 @@
-"""When the slots of a schedule are. Pure: instants go in and come out, in microseconds since 1970.
+"""Compute a schedule's slots. All times are microseconds since the Unix epoch.
 
-CronSim reads the expressions as Debian's cron does, also where clocks change. A slot at a time of day that is
-left out comes right after the change, and one at a time that comes twice is the first of both.
+CronSim follows Debian's cron, including at daylight saving changes: a slot in a skipped hour runs right after
+the change, and a slot in a repeated hour runs only the first time.
 """
 
 from __future__ import annotations
@@ -22,13 +22,11 @@ from tessera.core.limits import SECOND_US
 from tessera.schedules.models import Schedule
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_CHANGE: Final = timedelta(days=1)  # more than any change of clocks
+_CLOCK_SHIFT_MAX: Final = timedelta(days=1)  # longer than any daylight saving shift
 
 
 class Times(Struct, frozen=True):
-    """When slots are: by a cron expression and the clocks of a time zone, or every so many seconds since
-    1970.
-    """
+    """A schedule's timing: a cron expression in a time zone, or an interval aligned to the Unix epoch."""
 
     cron: str | None
     timezone: str
@@ -36,28 +34,30 @@ class Times(Struct, frozen=True):
 
 
 def checked(times: Times) -> Times:
-    """The same, or a refusal with what is wrong."""
+    """Return `times` unchanged, or raise `InvalidRequest` if it is invalid."""
     if (times.cron is None) == (times.every_seconds is None):
-        raise InvalidRequest("cron: give either cron or every_seconds")
+        raise InvalidRequest("cron: specify exactly one of cron and every_seconds")
     try:
         _zone(times.timezone)
     except (ValueError, OSError, LookupError) as error:
-        raise InvalidRequest("timezone: no such time zone: a name such as Europe/Berlin or UTC") from error
+        raise InvalidRequest(
+            "timezone: unknown time zone: use a name such as Europe/Berlin or UTC"
+        ) from error
     if times.cron is None:
         return times
     cron_syntax.validate(times.cron)
     if next_slot(times, 0) is None:
-        raise InvalidRequest("cron: no day is ever like this")
+        raise InvalidRequest("cron: the expression never matches a date")
     return times
 
 
 def next_slot(times: Times, after: int) -> int | None:
-    """The first slot after an instant; None if there is none within 50 years."""
+    """Return the first slot after a time, or None if there is none within 50 years."""
     return next(_slots(times, after), None)
 
 
 def latest_slots(times: Times, after: int, until: int, most: int) -> list[int]:
-    """The last slots after an instant and up to another one, at most so many, in order."""
+    """Return the last `most` slots in the interval (`after`, `until`], in order."""
     found = list(islice(takewhile(lambda slot: slot <= until, _slots(times, after)), most + 1))
     if len(found) <= most:
         return found
@@ -66,16 +66,16 @@ def latest_slots(times: Times, after: int, until: int, most: int) -> list[int]:
 
 
 def described(schedule: Schedule) -> str:
-    """When a schedule's slots are, in words."""
+    """Describe a schedule's timing in English."""
     if schedule.every_seconds is not None:
-        return f"Every {_lasting(schedule.every_seconds)}"
+        return f"Every {_format_duration(schedule.every_seconds)}"
     assert schedule.cron is not None
-    said = cron_syntax.explained(schedule.cron)
-    return f"{said}, {schedule.timezone}"
+    description = cron_syntax.explained(schedule.cron)
+    return f"{description}, {schedule.timezone}"
 
 
-def _lasting(seconds: int) -> str:
-    """A duration in words, such as 1 h 30 min."""
+def _format_duration(seconds: int) -> str:
+    """Format a duration, for example as `1 h 30 min`."""
     parts: list[str] = []
     for unit, length in (("d", 86_400), ("h", 3_600), ("min", 60), ("s", 1)):
         number, seconds = divmod(seconds, length)
@@ -85,7 +85,7 @@ def _lasting(seconds: int) -> str:
 
 
 def _slots(times: Times, after: int) -> Iterator[int]:
-    """All slots after an instant, in order."""
+    """Yield all slots after a time, in order."""
     if times.every_seconds is not None:
         every = times.every_seconds * SECOND_US
         slot = after - after % every
@@ -96,20 +96,21 @@ def _slots(times: Times, after: int) -> Iterator[int]:
     start = (_EPOCH + timedelta(microseconds=after)).astimezone(_zone(times.timezone))
     for found in CronSim(cron_syntax.normalized(times.cron), start):
         slot = int(found.timestamp()) * SECOND_US
-        if slot > after:  # in an hour that comes twice the first one of both is found
+        if slot > after:  # in a repeated hour, CronSim returns the first occurrence
             yield slot
 
 
 def _start_of_last(times: Times, until: int, most: int) -> int:
-    """An instant before the last slots. CronSim reads a change of clocks differently when it goes back in
-    time, so this is a place to begin at and no more.
+    """Return a time before the last `most` slots, from which to iterate forwards.
+
+    CronSim treats daylight saving changes differently in reverse, so the result is only a lower bound.
     """
     if times.every_seconds is not None:
         return until - (most + 1) * times.every_seconds * SECOND_US
     assert times.cron is not None
     end = (_EPOCH + timedelta(microseconds=until)).astimezone(_zone(times.timezone))
     first = deque(islice(CronSim(cron_syntax.normalized(times.cron), end, reverse=True), most), maxlen=1)[0]
-    return int((first - _CHANGE).timestamp()) * SECOND_US
+    return int((first - _CLOCK_SHIFT_MAX).timestamp()) * SECOND_US
 
 
 def _zone(name: str) -> tzinfo:

@@ -1,19 +1,19 @@
 -- name: slot_clock
 -- row: SlotClock
 -- remembered until: save_schedule, remove_schedule
--- When the next slot of a queue's schedules is, and when one of them was last settled.
+-- Get the next slot of a queue's schedules, and the last time that one of them was processed.
 select (select min(next_at) from schedules where queue = :queue and paused = 0) as next_at,
   (select max(settled_at) from schedules where queue = :queue and paused = 0) as settled_at;
 
 -- name: slot_clock_of_all
 -- row: SlotClock
--- The same for every queue together.
+-- Get the next slot of all schedules, and the last time that one of them was processed.
 select min(next_at) as next_at, max(settled_at) as settled_at from schedules where paused = 0;
 
 -- name: queues_with_slots
 -- row: Scalar
--- The queues with a schedule that has a slot to settle, or was settled in what is the future (`ahead`) by a clock that
--- has been put back since.
+-- List the queues with a schedule that is due, or that was processed after `ahead` because the clock has since been
+-- set back.
 select q.queue as value from queues q
 where (select min(next_at) from schedules where queue = q.queue and paused = 0) <= :now
    or (select max(settled_at) from schedules where queue = q.queue and paused = 0) > :ahead
@@ -21,7 +21,7 @@ order by q.queue;
 
 -- name: schedules_due
 -- row: ScheduleRow
--- A page of a queue's due schedules, longest due first. It ends after about `chars` characters of task descriptions.
+-- List a queue's due schedules, earliest first, up to about `chars` characters of task templates.
 select name, revision, queue, task, cron, timezone, every_seconds, missed, overlap, paused, settled_at, next_at,
   last_task_id
 from (
@@ -40,18 +40,18 @@ from (
 
 -- name: schedule_named
 -- row: ScheduleRow
--- One schedule.
+-- Get a schedule by name.
 select s.* from schedules s where s.name = :name;
 
 -- name: schedules_page
 -- row: ScheduleRow
--- A page of the schedules of some queues (a JSON array of numbers; null: all), by name.
+-- List schedules by name. `queues` is a JSON array of numbers, or null for all.
 select s.* from schedules s
 where s.name > :after and (:queues is null or s.queue in (select value from json_each(:queues)))
 order by s.name limit :limit;
 
 -- name: save_schedule
--- A schedule as it shall be, if nobody has changed it since it was read; a new one has revision 0.
+-- Save a schedule, unless it has changed since it was read. A new schedule has revision 0.
 insert into schedules (name, revision, queue, task, cron, timezone, every_seconds, missed, overlap, paused, settled_at,
                        next_at, last_task_id)
 values (:name, :revision, :queue, :task, :cron, :timezone, :every_seconds, :missed, :overlap, :paused, :settled_at,
@@ -63,14 +63,14 @@ on conflict (name) do update set revision = excluded.revision, queue = excluded.
 where schedules.revision = excluded.revision - 1;
 
 -- name: remove_schedule
--- A schedule that makes no more tasks.
+-- Delete a schedule, unless it has changed since it was read.
 delete from schedules where name = :name and revision = :revision;
 
 -- name: unfinished_of_schedules
 -- row: ScheduleTask
--- The tasks that the next task of some schedules would overlap, oldest first: a schedule's last task, or one that it was
--- requeued as. If a task of the schedule was cancelled, the one that it waited for counts too. `schedules` is a JSON
--- array of pairs: name and last task id.
+-- List the unfinished tasks that each schedule's next task would overlap, oldest first. These are its last task and
+-- that task's successors. If a task was cancelled, the one it waited for counts too. `schedules` is a JSON array of
+-- [name, last task id].
 with recursive earlier (name, serial, state, task_id) as (
   select j.value ->> 0, t.serial, t.state, t.task_id
   from json_each(:schedules) j cross join tasks t on t.task_id = j.value ->> 1

@@ -1,6 +1,6 @@
 -- name: save_schedule
 -- rows: as arrays
--- Save schedules, each only if it has not changed since it was read. A new one has revision 0.
+-- Save a schedule, unless it has changed since it was read. A new schedule has revision 0.
 insert into schedules (name, revision, queue, task, cron, timezone, every_seconds, missed, overlap, paused, settled_at,
                        next_at, last_task_id)
 select :name, :revision, :queue, :task, :cron, :timezone, :every_seconds, :missed, :overlap, :paused, :settled_at,

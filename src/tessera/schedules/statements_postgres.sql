@@ -1,6 +1,6 @@
 -- name: schedules_page
 -- row: ScheduleRow
--- A page of the schedules of some queues (a JSON array of numbers; null: all), by name.
+-- List schedules by name. `queues` is a JSON array of numbers, or null for all.
 select s.* from schedules s
 where s.name > :after and (cast(:queues as text) is null
   or s.queue = any (array(select json_array_elements_text(cast(:queues as json))::bigint)))
@@ -8,8 +8,8 @@ order by s.name limit :limit;
 
 -- name: schedules_due
 -- row: ScheduleRow
--- A page of a queue's due schedules, longest due first. It ends after about `chars` characters of task descriptions.
--- It locks its own rows: a node that waits for another one then continues with the schedules that are still due.
+-- List a queue's due schedules, earliest first, up to about `chars` characters of task templates. Locks the rows, so
+-- a node that waits for another one continues with the schedules that are still due.
 select name, revision, queue, task, cron, timezone, every_seconds, missed, overlap, paused, settled_at, next_at,
   last_task_id
 from (
@@ -28,9 +28,9 @@ from (
 
 -- name: unfinished_of_schedules
 -- row: ScheduleTask
--- The tasks that the next task of some schedules would overlap, oldest first: a schedule's last task, or one that it was
--- requeued as. If a task of the schedule was cancelled, the one that it waited for counts too. `schedules` is a JSON
--- array of pairs: name and last task id.
+-- List the unfinished tasks that each schedule's next task would overlap, oldest first. These are its last task and
+-- that task's successors. If a task was cancelled, the one it waited for counts too. `schedules` is a JSON array of
+-- [name, last task id].
 with recursive earlier (name, serial, state, task_id) as (
   select j.value ->> 0, t.serial, t.state, t.task_id
   from json_array_elements(cast(:schedules as json)) j (value) cross join tasks t on t.task_id = j.value ->> 1

@@ -1,4 +1,8 @@
-"""Which tasks of a limited queue may start now, as one transaction of claims sees it.
+"""Find the tasks of a limited queue that may start now.
+
+Tasks that use resources are read by group (see `task_groups.py`). A blocked group is closed, or *held*, under
+a key: the name of the resource, or a *wait line* (`resource*mark`), which keeps the groups waiting for a lock
+in rank order.
 
 Why: docs/decisions/limits.md
 """
@@ -22,20 +26,18 @@ from tessera.limits.reservations import LAST
 from tessera.limits.resources import ALONE, INSIDE, TOGETHER, USED_INSIDE
 from tessera.limits.rows import GroupedRow, GroupRow, LimitStateRow, NamedRank
 from tessera.limits.task_groups import Known
-from tessera.limits.usage import Rules, Thing, Usage, Used, usage_of
+from tessera.limits.usage import Rules, Target, Usage, Used, usage_of
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Overdue, Transaction
 
-Filters = tuple[str | None, str | None]  # kinds and effects as JSON, None: any
+Filters = tuple[str | None, str | None]  # kinds and effect classes as JSON (None: any)
 _STATES = msgspec.json.Decoder(list[LimitStateRow])
-_BUSY_GROUPS_MAX: Final = (
-    16  # that a claim passes over because other transactions have locked their resources
-)
-_LOOKS_MAX: Final = 3  # for the rest of a batch, once some of it is found
+_BUSY_GROUPS_MAX: Final = 16  # groups that a claim skips because other transactions locked their resources
+_SCANS_MAX: Final = 3  # scans to fill a batch, once at least one task is found
 
 
-class Mark(Struct, frozen=True):
-    """Where a group stands from now on: when it was served, if it was, and the resource that holds it."""
+class GroupUpdate(Struct, frozen=True):
+    """An update to a group: when it was served (None if it was not), and the key that holds it, if any."""
 
     task_group: int
     turn: int | None
@@ -43,26 +45,26 @@ class Mark(Struct, frozen=True):
 
 
 class Start(Struct, frozen=True):
-    """A task that may start, and what limits have to know of that."""
+    """A task that may start, and the usage updates that starting it requires."""
 
     task: TaskRow
-    group: Mark | None = None  # None: it uses nothing
+    group: GroupUpdate | None = None  # None if the task uses no resources
     uses: Sequence[Used] = ()
 
     def write(self, tx: Transaction) -> None:
-        """Keep that it has started."""
+        """Save the usage updates."""
         if self.group is not None:
             tx.save("mark_group", self.group)
-        for one in self.uses:
-            tx.save("use_resource", one)
-            if one.due is not None:
-                tx.alarm(one.queue, one.due)
+        for use in self.uses:
+            tx.save("use_resource", use)
+            if use.due is not None:
+                tx.alarm(use.queue, use.due)
 
 
 def first_start(tx: Transaction, queue: QueueRow, filters: Filters) -> Start | None:
-    """The task that goes first in a queue that is not limited itself, read at once with all that a claim
-    has to know. None: it takes a closer look, because another task may go first or what is ready may not
-    start.
+    """Find the next task with a minimum of queries, in a queue that only has limits on resources.
+
+    Return None if the full search is needed, because another task may come first or the first is blocked.
     """
     kinds, effects = filters
     lanes = tx.one("lanes_matching", queue=queue.queue, kinds=kinds, effects=effects).value
@@ -75,8 +77,8 @@ def first_start(tx: Transaction, queue: QueueRow, filters: Filters) -> Start | N
         or (first is None and tx.all("next_groups", lanes=lanes, skip=None, limit=1))
     ):
         return None
-    loose = tx.all("next_ready", queue=queue.queue, limit=1)
-    return Start(loose[0]) if loose else None
+    ungrouped = tx.all("next_ready", queue=queue.queue, limit=1)
+    return Start(ungrouped[0]) if ungrouped else None
 
 
 def _start(tx: Transaction, queue: QueueRow, task: GroupedRow) -> Start | None:
@@ -96,13 +98,14 @@ def _start(tx: Transaction, queue: QueueRow, task: GroupedRow) -> Start | None:
         if at := usage.opens_at(mark, now):
             held = name
             usage.recheck_at(at)
-    return Start(task, Mark(task.task_group, now, held), [usage.used() for usage in usages.values()])
+    return Start(task, GroupUpdate(task.task_group, now, held), [usage.used() for usage in usages.values()])
 
 
-class Looked(Struct, frozen=True):
-    """What a look has found: tasks in the order in which they go, how far it looked, and whether it has seen
-    every group. `cut` has a task of each group that may have more than were read, and `floor` is the
-    highest priority that other unread tasks may have.
+class Scan(Struct, frozen=True):
+    """The result of one scan: tasks in claim order, and the scan's depth.
+
+    `whole` is true if the scan saw every group. `cut` has one task from each group that may have unread
+    tasks. `floor` is the highest priority that any other unread task can have.
     """
 
     tasks: list[TaskRow]
@@ -113,7 +116,10 @@ class Looked(Struct, frozen=True):
 
 
 class Reopening(Struct, frozen=True):
-    """The first groups held under one key, up to a rank, in some lanes (a JSON array; None: any)."""
+    """A request to reopen the first groups held under `key`, up to `rank`.
+
+    `lanes` restricts it to a JSON array of lanes. None means all lanes.
+    """
 
     queue: int
     key: str
@@ -122,12 +128,12 @@ class Reopening(Struct, frozen=True):
     limit: int = GROUPS_LOOKED_AT_AGAIN
 
     def write(self, tx: Transaction) -> None:
-        """Reopen them."""
+        """Reopen the groups."""
         tx.save_any("reopen_line" if "*" in self.key else "reopen_held", [self])
 
 
 class Closing(Struct, frozen=True):
-    """All open groups that contain `needle` and rank after `after`, and the key that will hold them."""
+    """A request to hold under `key` all open groups that contain `needle` and rank after `after`."""
 
     queue: int
     key: str
@@ -135,8 +141,8 @@ class Closing(Struct, frozen=True):
     after: str
 
 
-class Openings:
-    """The tasks of one queue that may start. Whatever has been handed out counts as started."""
+class StartableTasks:
+    """The tasks of one limited queue that may start. Tasks taken in this transaction count as started."""
 
     def __init__(self, tx: Transaction, queue: QueueRow) -> None:
         self._tx = tx
@@ -146,48 +152,50 @@ class Openings:
         self._group_of: dict[tuple[int, int, str], int] = {}
         self._served: set[int] = set()
         self._taken: list[TaskRow] = []
-        self._looked: dict[Filters, Looked] = {}
-        self._drawn: set[str] = set()  # the lanes that were looked at
-        self._first_held: dict[str, str] = {}  # by key, of resources that hold more groups than are open
+        self._scans: dict[Filters, Scan] = {}
+        self._scanned_lanes: set[str] = set()  # JSON arrays of the lanes that were scanned
+        # Rank of the first held group by key, for resources that still hold groups.
+        self._first_held: dict[str, str] = {}
 
     def first(self, filters: Filters, limit: int, wanted: int, taken: set[int]) -> list[TaskRow]:
-        """Up to `limit` tasks that may start together and that no claim has taken. `wanted` is how many all
-        the claims may get that look for the same.
+        """Return up to `limit` tasks that may start together and are not in `taken`.
+
+        `wanted` is the total demand of all similar claims in the transaction.
         """
-        if self._queue.limited == reservations.LOCKING and filters not in self._looked:
+        if self._queue.limited == reservations.LOCKING and filters not in self._scans:
             self._capacity.reservations.note_claim(
                 msgspec.json.decode(self._matching(*filters), type=set[int])
             )
-        looks = 0
-        while True:  # deeper each time, past what may not start
-            looked = self._looked.get(filters)
-            if looked is None or looks:
-                depth = wanted + len(taken) if looked is None else 4 * looked.depth
-                looked = self._looked[filters] = self._look(filters, depth, wanted + len(taken))
-            found, whole = self._fitting(looked, limit, taken)
-            looks += 1
-            if len(found) == limit or whole or (found and looks == _LOOKS_MAX):
+        scans = 0
+        while True:  # scan deeper each time, to get past blocked tasks
+            scan = self._scans.get(filters)
+            if scan is None or scans:
+                depth = wanted + len(taken) if scan is None else 4 * scan.depth
+                scan = self._scans[filters] = self._scan(filters, depth, wanted + len(taken))
+            found, whole = self._fitting(scan, limit, taken)
+            scans += 1
+            if len(found) == limit or whole or (found and scans == _SCANS_MAX):
                 break
-        self._look_at_more(filters, found[-1].priority if found else -PRIORITY_MAX - 1)
+        self._reopen_more(filters, found[-1].priority if found else -PRIORITY_MAX - 1)
         return found
 
     def take(self, task: TaskRow) -> None:
-        """A task is handed out."""
+        """Count a claimed task as started."""
         self._start(task, self._capacity.usages)
         if task.uses is not None:
-            self._served.add(self._number(task))
+            self._served.add(self._group_number(task))
             self._taken.append(task)
 
     def soonest(self) -> int | None:
-        """When time lets something start that may not start now; None: time alone does not."""
+        """Return the earliest time at which a pause or rate limit ends, or None."""
         instants = (usage.opens_at(TOGETHER, self._tx.now) for usage in self._capacity.usages.values())
         return min((at for at in instants if 0 < at < NEVER_US), default=None)
 
     def waits_for_leases(self) -> bool:
-        """Whether tasks may be ready that can start once a lease has ended."""
+        """Return True if ready tasks may be waiting for a lease to end."""
         capacity = self._capacity
         if any(
-            capacity.opens_at([(TOGETHER, thing)]) == NEVER_US for thing in capacity.usages if not thing[1]
+            capacity.opens_at([(TOGETHER, target)]) == NEVER_US for target in capacity.usages if not target[1]
         ):
             return True
         holds = (capacity.hold(group) for group in self._groups.values())
@@ -196,17 +204,15 @@ class Openings:
         return self._tx.one("held_back", queue=self._queue.queue, limit=1).value > 0
 
     def passed_over(self) -> bool:
-        """Whether groups are open that could not be looked at, because others hold them just now."""
+        """Return True if open groups were skipped because another transaction has locked them."""
         seen, skip = json_text(sorted(self._groups)), self._capacity.skip()
         return any(
             self._tx.one("groups_passed_over", lanes=lanes, seen=seen, skip=skip).value
-            for lanes in self._drawn
+            for lanes in self._scanned_lanes
         )
 
     def write(self) -> None:
-        """Record what this transaction has started, close the groups that are blocked, and reopen the next
-        ones of each resource that has room left.
-        """
+        """Save the new usage, close blocked groups, and reopen groups of resources with spare capacity."""
         tx, capacity = self._tx, self._capacity
         for reopening in self._next_held():
             reopening.write(tx)
@@ -233,18 +239,18 @@ class Openings:
                 if hold.key == hold.resource:
                     held = hold.key
                 else:
-                    lined_up.append(Mark(number, None, hold.key))
+                    lined_up.append(GroupUpdate(number, None, hold.key))
             if number in self._served:
-                marks.append(Mark(number, self._tx.now, held))
+                marks.append(GroupUpdate(number, self._tx.now, held))
             elif held is not None or group.head is None:
-                marks.append(Mark(number, None, held))
+                marks.append(GroupUpdate(number, None, held))
         if marks:
             self._tx.save_all("mark_group", marks)
         if lined_up:
             self._tx.save_any("line_up_group", lined_up)
 
     def _next_held(self) -> Iterator[Reopening]:
-        """The groups to reopen next, for each resource with more. One that admits none stops being asked."""
+        """Yield the groups to reopen for each resource flagged `more`, and clear the flag if none can."""
         for (_, name), usage in self._capacity.usages.items():
             if usage.more:
                 admitted = list(self._admitted(name, usage, self._first_held, None))
@@ -252,38 +258,39 @@ class Openings:
                 usage.recheck_at(usage.opens_at(TOGETHER, self._tx.now))
                 yield from admitted
 
-    def _look(self, filters: Filters, depth: int, needed: int) -> Looked:
-        """Read the first `depth` tasks that use nothing, and the first task of as many groups that are not
-        blocked. Of a group that may have to supply several tasks, read `needed`.
+    def _scan(self, filters: Filters, depth: int, needed: int) -> Scan:
+        """Scan the first `depth` tasks without resources, and the first `depth` unblocked groups.
+
+        Read one task per group, or `needed` tasks from a group that may have to supply several.
         """
         tx, queue = self._tx, self._queue.queue
         if self._capacity.opens_at([(TOGETHER, QUEUE)]):
-            return Looked([], depth, whole=True)
+            return Scan([], depth, whole=True)
         lanes, are_all = self._lanes(filters)
-        self._drawn.add(lanes)
-        loose: list[TaskRow]
+        self._scanned_lanes.add(lanes)
+        ungrouped: list[TaskRow]
         if are_all:
-            loose = tx.all("next_ready", queue=queue, limit=depth)
+            ungrouped = tx.all("next_ready", queue=queue, limit=depth)
         else:
-            loose = tx.all("next_ready_in_lanes", lanes=lanes, limit=depth)
+            ungrouped = tx.all("next_ready_in_lanes", lanes=lanes, limit=depth)
         groups = self._free_groups(lanes, depth)
-        floors = [found[-1].priority for found in (loose, groups) if len(found) >= depth]
-        # If there are enough groups, those of the lowest priority take turns with one task each.
-        several = [one for one in groups if len(groups) < depth or one.priority > groups[-1].priority]
+        floors = [found[-1].priority for found in (ungrouped, groups) if len(found) >= depth]
+        # If there are enough groups, those with the lowest priority take turns, one task each.
+        deep = [group for group in groups if len(groups) < depth or group.priority > groups[-1].priority]
         grouped: list[TaskRow] = []
         cut: list[TaskRow] = []
-        for some, each in ((several, needed), (groups[len(several) :], 1)):
-            if some:
-                numbers = json_text([one.task_group for one in some])
+        for subset, each in ((deep, needed), (groups[len(deep) :], 1)):
+            if subset:
+                numbers = json_text([group.task_group for group in subset])
                 tasks: list[TaskRow] = tx.all("first_in_groups", groups=numbers, limit=each)
-                read = Counter(map(self._number, tasks))
-                last = {self._number(task): task for task in tasks}
+                read = Counter(map(self._group_number, tasks))
+                last = {self._group_number(task): task for task in tasks}
                 cut += [task for number, task in last.items() if read[number] == each]
                 grouped += tasks
-        ordered = _merged(loose, self._in_turns(grouped))
-        return Looked(ordered, depth, not floors, cut, max(floors, default=-PRIORITY_MAX))
+        ordered = _merged(ungrouped, self._round_robin(grouped))
+        return Scan(ordered, depth, not floors, cut, max(floors, default=-PRIORITY_MAX))
 
-    def _number(self, task: TaskRow) -> int:
+    def _group_number(self, task: TaskRow) -> int:
         """Return the number of a task's group."""
         return self._group_of[task.lane, task.priority, task.uses or ""]
 
@@ -305,7 +312,7 @@ class Openings:
             limit *= 4
 
     def _without_busy(self, groups: list[GroupRow]) -> list[GroupRow]:
-        """Read the resources of some groups. Return the groups for which all could be locked."""
+        """Load the groups' resources, and return the groups whose resources could all be locked."""
         usages, queue = self._capacity.usages, self._queue.queue
         names = self._capacity.read(groups)
         unread = {name for name in names if ("", name) not in usages}
@@ -315,16 +322,18 @@ class Openings:
             for row in self._tx.all("states_named", queue=queue, resources=part)
         }
         if unread - busy:
-            raise Overdue(partial(_make_known, queue, sorted(unread - busy)))
+            raise Overdue(partial(_add_usage_rows, queue, sorted(unread - busy)))
         holding = {name: usages["", name] for name in names if name not in busy and usages["", name].more}
         self._first_held |= self._held(holding, None)
         if not busy:
             return groups
-        return [one for one in groups if busy.isdisjoint(name for _, name in resources.marked(one.uses))]
+        return [
+            group for group in groups if busy.isdisjoint(name for _, name in resources.marked(group.uses))
+        ]
 
     def _held(self, usages: dict[str, Usage], lanes: str | None) -> dict[str, str]:
-        """Return the rank of the first held group by key, for the keys that some resources have room for."""
-        holds = {hold.key: hold for name, usage in usages.items() for hold in self._with_room(name, usage)}
+        """Return the rank of the first held group for each key whose resource has spare capacity."""
+        holds = {hold.key: hold for name, usage in usages.items() for hold in self._lifted_holds(name, usage)}
         if not holds:
             return {}
         rows: list[NamedRank] = self._tx.all(
@@ -334,8 +343,8 @@ class Openings:
         self._capacity.reservations.read((holds[key].mark, holds[key].resource) for key in first)
         return first
 
-    def _with_room(self, name: str, usage: Usage) -> Iterator[Hold]:
-        """Each way in which a resource may have held groups that its usage no longer blocks."""
+    def _lifted_holds(self, name: str, usage: Usage) -> Iterator[Hold]:
+        """Yield a hold for each way of using a resource that its current usage no longer blocks."""
         for mark in (TOGETHER, ALONE, INSIDE, USED_INSIDE):
             if not usage.opens_at(mark, self._tx.now):
                 if mark == TOGETHER:
@@ -346,11 +355,12 @@ class Openings:
     def _admitted(
         self, name: str, usage: Usage, first: dict[str, str], lanes: str | None
     ) -> Iterator[Reopening]:
-        """The held groups of a resource that neither its usage nor a reservation of it blocks."""
-        for hold in self._with_room(name, usage):
+        """Yield reopenings for a resource's held groups that neither usage nor a reservation blocks."""
+        for hold in self._lifted_holds(name, usage):
             if hold.key in first:
                 rank = self._capacity.reservations.first(hold.mark, name)
-                # A reservation's end reopens only lines, so other groups must be reopened to join one.
+                # Ending a reservation reopens only wait lines, so other groups must be reopened to join a
+                # line.
                 if hold.key == name or first[hold.key] <= rank:
                     yield Reopening(self._queue.queue, hold.key, rank, lanes)
 
@@ -361,62 +371,61 @@ class Openings:
         return lanes
 
     def _lanes(self, filters: Filters) -> tuple[str, bool]:
-        """The lanes that a look may draw from, without those of kinds that may not start, and whether these
-        are all of the queue.
-        """
-        lanes, shut = self._matching(*filters), self._capacity.blocked_kinds()
-        if not shut:
+        """Return the matching lanes whose kinds are not blocked, and True if those are all the lanes."""
+        lanes, blocked = self._matching(*filters), self._capacity.blocked_kinds()
+        if not blocked:
             return lanes, filters == (None, None)
-        without = self._matching(json_text(shut), None)
+        without = self._matching(json_text(blocked), None)
         numbers = {*msgspec.json.decode(lanes, type=list[int])}
         return json_text(sorted(numbers - {*msgspec.json.decode(without, type=list[int])})), False
 
-    def _fitting(self, looked: Looked, limit: int, taken: set[int]) -> tuple[list[TaskRow], bool]:
-        """The first tasks that may start together, and whether a deeper look would find no more."""
-        tried: dict[Thing, Usage] = {}
+    def _fitting(self, scan: Scan, limit: int, taken: set[int]) -> tuple[list[TaskRow], bool]:
+        """Return the first tasks that may start together, and True if a deeper scan would find no more."""
+        tried: dict[Target, Usage] = {}
         found: list[TaskRow] = []
-        for task in looked.tasks:
+        for task in scan.tasks:
             if len(found) == limit:
                 break
             if task.serial not in taken and self._may_start(task, tried):
-                higher = (one for one in looked.cut if one.priority > task.priority)
-                if task.priority < looked.floor or any(self._may_start(one, tried) for one in higher):
+                higher = (last for last in scan.cut if last.priority > task.priority)
+                if task.priority < scan.floor or any(self._may_start(last, tried) for last in higher):
                     return found, False  # an unread task may have a higher priority
                 self._start(task, tried)
                 found.append(task)
         if self._capacity.opens_at([(TOGETHER, QUEUE)], tried):
             return found, True
-        return found, looked.whole and not any(self._may_start(task, tried) for task in looked.cut)
+        return found, scan.whole and not any(self._may_start(task, tried) for task in scan.cut)
 
-    def _may_start(self, task: TaskRow, tried: dict[Thing, Usage]) -> bool:
-        if self._capacity.opens_at(self._things(task), tried):
+    def _may_start(self, task: TaskRow, tried: dict[Target, Usage]) -> bool:
+        if self._capacity.opens_at(self._targets(task), tried):
             return False
         return task.uses is None or reservations.rank(task) <= self._capacity.last_admitted(task.uses)
 
-    def _things(self, task: TaskRow) -> list[tuple[str, Thing]]:
-        """Whatever may keep a task from starting, and how the task uses it."""
-        own = [(TOGETHER, thing) for thing in (QUEUE, (task.kind, "")) if thing in self._capacity.usages]
+    def _targets(self, task: TaskRow) -> list[tuple[str, Target]]:
+        """Return a (mark, target) pair for everything that can block a task."""
+        own = [(TOGETHER, target) for target in (QUEUE, (task.kind, "")) if target in self._capacity.usages]
         return own + used_by(task.uses or "[]")
 
-    def _start(self, task: TaskRow, usages: dict[Thing, Usage]) -> None:
-        for mark, thing in self._things(task):
-            if thing not in usages:
-                usages[thing] = self._capacity.usages[thing].copy()
-            usages[thing].start(mark, self._tx.now)
+    def _start(self, task: TaskRow, usages: dict[Target, Usage]) -> None:
+        for mark, target in self._targets(task):
+            if target not in usages:
+                usages[target] = self._capacity.usages[target].copy()
+            usages[target].start(mark, self._tx.now)
 
-    def _in_turns(self, tasks: list[TaskRow]) -> list[TaskRow]:
-        """Tasks of groups in the order in which they go: by priority, then one of each group in turn."""
+    def _round_robin(self, tasks: list[TaskRow]) -> list[TaskRow]:
+        """Sort grouped tasks by priority, then round-robin across groups."""
         places: Counter[int] = Counter()
         ordered = []
         for task in tasks:
-            number = self._number(task)
+            number = self._group_number(task)
             ordered.append(((-task.priority, places[number], self._groups[number].turn, number), task))
             places[number] += 1
-        return [task for _, task in sorted(ordered, key=lambda one: one[0])]
+        return [task for _, task in sorted(ordered, key=lambda pair: pair[0])]
 
-    def _look_at_more(self, filters: Filters, above: int) -> None:
-        """Reopen held groups above a priority that this claim could draw from and whose resource has room,
-        then run the claim again. The number doubles with each round, so the total work stays linear.
+    def _reopen_more(self, filters: Filters, above: int) -> None:
+        """Reopen held groups above a priority that this claim could now use, and rerun the claim.
+
+        The number of groups doubles with each rerun, so the total work stays linear.
         """
         tx, capacity = self._tx, self._capacity
         if capacity.opens_at([(TOGETHER, QUEUE)]):
@@ -431,23 +440,25 @@ class Openings:
         bound = reservations.priority_rank(above)
         first = {key: rank for key, rank in self._held(usages, lanes).items() if rank < bound}
         admitted = [
-            one for name, usage in usages.items() for one in self._admitted(name, usage, first, lanes)
+            reopening
+            for name, usage in usages.items()
+            for reopening in self._admitted(name, usage, first, lanes)
         ]
         if admitted:
             limit = max(GROUPS_LOOKED_AT_MORE, tx.settled)
             chosen = admitted[:limit]
             raise Overdue(
-                partial(_reopen, [structs.replace(one, limit=limit // len(chosen)) for one in chosen])
+                partial(
+                    _reopen, [structs.replace(reopening, limit=limit // len(chosen)) for reopening in chosen]
+                )
             )
 
 
-def _merged(loose: list[TaskRow], grouped: list[TaskRow]) -> list[TaskRow]:
-    """Tasks that use nothing and the others, each in their order: of two that could be next the older one
-    goes.
-    """
-    if not grouped or not loose:
-        return loose or grouped
-    left, right = deque(loose), deque(grouped)
+def _merged(ungrouped: list[TaskRow], grouped: list[TaskRow]) -> list[TaskRow]:
+    """Merge two ordered task lists by priority, then by age."""
+    if not grouped or not ungrouped:
+        return ungrouped or grouped
+    left, right = deque(ungrouped), deque(grouped)
     merged = []
     while left and right:
         first = (-left[0].priority, left[0].created_at) < (-right[0].priority, right[0].created_at)
@@ -455,8 +466,8 @@ def _merged(loose: list[TaskRow], grouped: list[TaskRow]) -> list[TaskRow]:
     return [*merged, *left, *right]
 
 
-def _make_known(queue: int, names: list[str], tx: Transaction, runtime: Runtime) -> int:
-    """Give resources a row that tasks brought along from another queue."""
+def _add_usage_rows(queue: int, names: list[str], tx: Transaction, runtime: Runtime) -> int:
+    """Create the usage rows for resources of tasks that were moved from another queue."""
     runtime.reach("settle.read")
     tx.save_any("add_limit_state", [Known(queue, name) for name in names])
     runtime.reach("settle.written")
@@ -465,7 +476,7 @@ def _make_known(queue: int, names: list[str], tx: Transaction, runtime: Runtime)
 
 def _reopen(reopenings: Sequence[Reopening], tx: Transaction, runtime: Runtime) -> int:
     runtime.reach("settle.read")
-    for one in reopenings:
-        one.write(tx)
+    for reopening in reopenings:
+        reopening.write(tx)
     runtime.reach("settle.written")
-    return sum(one.limit for one in reopenings)
+    return sum(reopening.limit for reopening in reopenings)
