@@ -221,7 +221,7 @@ def test_a_downstream_task_that_cannot_be_requeued_is_reported(harness):
     harness.dead("r", task_id="total", depends_on=["part"])
     limited = harness.key(scopes=["admin"], queues=["q"])
 
-    with pytest.raises(InvalidState, match="task total would have to be requeued too"):
+    with pytest.raises(InvalidState, match="task total must also be requeued"):
         limited.requeue("part", downstream=True)
     answer = limited.requeue_tasks(["part"], downstream=True)
 

@@ -143,7 +143,7 @@ def test_an_id_given_twice_is_one_task(store: Tessera) -> None:
     assert [(line.task_id, line.data) for line in lines] == [("a", {"traceparent": TRACES[0]}), ("b", None)]
     before = tables(store)
     assert store.enqueue_batch(twice[::-1]) == ["b", "b", "a", "a"]
-    with pytest.raises(InvalidRequest, match="another brief"):
+    with pytest.raises(InvalidRequest, match="a different brief"):
         store.enqueue_batch([spec(task_id="c", brief={"n": 1}), spec(task_id="c", brief={"n": 2})])
     assert tables(store) == before
 

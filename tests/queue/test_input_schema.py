@@ -76,8 +76,8 @@ def test_what_is_no_schema(schema: Any) -> None:
 def test_what_is_wrong_with_a_schema_is_told_where_it_stands() -> None:
     """A fault far inside a schema is named by its path, in words that say what would do."""
     for wrong, why in (
-        ({"type": "text"}, "type: not a type of JSON Schema: string, number"),
-        ({"pattern": "(?=a)b"}, "pattern: not a pattern, or one that looks around"),
+        ({"type": "text"}, "type: must be one of string, number"),
+        ({"pattern": "(?=a)b"}, "pattern: must be a valid regular expression without lookaround"),
         ({"minimum": "1"}, "minimum: the value is not of type"),
     ):
         refusal = refusal_of(validate_schema, text_of({"properties": {"n": wrong}}))

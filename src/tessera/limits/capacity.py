@@ -31,7 +31,7 @@ class Hold(Struct, frozen=True):
 
     resource: str
     mark: str
-    until: int  # `NEVER_US` if the hold does not expire by itself
+    until: int  # `NEVER_US` if the hold has no expiry time
     after: str = ""  # the rank of the reservation that blocks later tasks; empty if all are blocked
 
     @property

@@ -185,7 +185,7 @@ class Selection:
     def _add_unnamed(self, task: TaskRow, *, is_listed: bool = True) -> bool:
         try:
             self.add(task, is_listed=is_listed)
-        except TesseraError:
+        except TesseraError as error:
             self.refused[task.task_id] = error.detail
             return False
         return True

@@ -39,7 +39,7 @@ def known(
     if task is None:
         reject_removed(tx, caller, task_id)
     if task is None or not in_sight(tx, caller, task):
-        raise NotFound("the task does not exist")
+        raise NotFound("no such task")
     return task
 
 
@@ -199,7 +199,7 @@ def edit(tx: Transaction, before: TaskRow, after: TaskRow) -> None:
 
 
 def next_due(task: TaskRow | NewTask) -> int | None:
-    """Return when an unleased task next changes by itself: it starts, times out, or is cancelled."""
+    """Return when an unleased task is next due to start, time out, or be cancelled automatically."""
     if task.state in ENDED or task.cancel_at is None:
         return task.due
     return task.cancel_at if task.due is None else min(task.due, task.cancel_at)

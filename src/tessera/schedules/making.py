@@ -53,7 +53,7 @@ def settle_schedules(queue: int, tx: Transaction, runtime: Runtime) -> int:
     for row in due:
         try:
             times = checked(times_of(row))
-        except InvalidRequest:  # for example, a time zone that is unknown on this machine
+        except InvalidRequest as cause:  # for example, a time zone that is unknown on this machine
             invalid.append((row, cause))
             continue
         task_ids = [f"{row.name}:{rfc3339(slot)[:19]}Z" for slot in _due_slots(row, times, now)]
@@ -87,7 +87,7 @@ def spec_of(task: str, task_id: str | None = None, depends_on: str | None = None
     """Build a task spec from a schedule's template. Raise `InvalidRequest` if the template is invalid."""
     try:
         spec = decode(task.encode(), TaskSpec)
-    except InvalidRequest:
+    except InvalidRequest as error:
         raise InvalidRequest(f"task: {error.detail}") from error
     if spec.task_id is not None or spec.depends_on:
         raise InvalidRequest("task: omit task_id and depends_on, which the schedule sets")
