@@ -16,7 +16,7 @@ from tessera.access.grants import OWNER
 from tessera.alerts.detection import Known, detect
 from tessera.alerts.rules_file import Channel, Rule, Rules
 from tessera.cli.main import main
-from tessera.cli.monitoring.top_picture import picture
+from tessera.cli.monitoring.dashboard import read_dashboard
 from tessera.limits.stalled import STALLED_SECONDS
 from tessera.service.pages.trouble import Watch
 from tessera.surface import SURFACE
@@ -51,7 +51,7 @@ def is_stalled(scene: Scene) -> bool:
     reports = {
         "health": scene.store.health().queues[queue].stalled,
         "doctor": any(f"queue {queue} is stalled" in one.says for one in engine.read(contents)),
-        "top": any(line.cells[:2] == (queue, "stalled") for line in picture(scene.store).lines),
+        "top": any(line.cells[:2] == (queue, "stalled") for line in read_dashboard(scene.store).rows),
         "overview": queue in on_the_overview(scene),
         "alerts": any(change.subject == f"stalled {queue}" for change in alerts),
     }
