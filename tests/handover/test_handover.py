@@ -1,4 +1,4 @@
-"""Notes, questions, instructions, progress: what workers pass on to each other."""
+"""Notes, questions, instructions and progress passed between workers."""
 
 from __future__ import annotations
 
@@ -17,21 +17,19 @@ VERBS = (
 KIB = 1 << 10
 
 
-def passed_on(lease: Lease) -> Handover:
-    """What others pass on with a lease."""
+def handover_of(lease: Lease) -> Handover:
+    """Return a lease's handover."""
     assert isinstance(lease.handover, Handover)
     return lease.handover
 
 
 def test_a_failed_attempt_hands_over_to_the_next(harness: StoreHarness) -> None:
-    """The next holder has the notes on task and queue, how far the last one was, its checkpoint and the
-    answer to its question; so has whoever works on a dead task that was requeued.
-    """
+    """The next worker gets the notes, progress, checkpoint and answers, even after a requeue."""
     harness.queue("q", max_attempts=2)
     task_id = harness.enqueue(brief={"subject": "Audit  the\npages"})
     harness.store.note("Look at b.py, not at a.py.", queue="q", worker="ann")
     first = harness.claim(worker="one", handover=True)
-    assert (passed_on(first).title, passed_on(first).checkpoint) == ("Audit the pages", None)
+    assert (handover_of(first).title, passed_on(first).checkpoint) == ("Audit the pages", None)
     harness.store.heartbeat(task_id, 1, progress="page 3", fraction=0.5, checkpoint={"page": 3})
     harness.store.heartbeat(task_id, 1, fraction=0.6)
     asked = harness.store.ask(task_id, 1, "Which licence?")
@@ -40,32 +38,35 @@ def test_a_failed_attempt_hands_over_to_the_next(harness: StoreHarness) -> None:
     assert harness.store.answer(asked.question_id, "MIT", worker="ann").answered_by == "ann"
 
     second = harness.claim(worker="two", handover=True)
-    told = passed_on(second)
-    assert [(one.text, one.worker) for one in told.notes] == [
+    handover = handover_of(second)
+    assert [(one.text, one.worker) for one in handover.notes] == [
         ("Look at b.py, not at a.py.", "ann"),
         ("Page 4 is long.", "one"),
     ]
-    assert told.progress is not None
-    assert (told.progress.line, told.progress.fraction, told.checkpoint) == ("page 3", 0.6, {"page": 3})
-    assert [(one.question, one.asked_by, one.answer, one.answered_by) for one in told.questions] == [
+    assert handover.progress is not None
+    assert (handover.progress.line, handover.progress.fraction, handover.checkpoint) == (
+        "page 3",
+        0.6,
+        {"page": 3},
+    )
+    assert [(one.question, one.asked_by, one.answer, one.answered_by) for one in handover.questions] == [
         ("Which licence?", "one", "MIT", "ann")
     ]
-    assert harness.store.handover(task_id) == told
+    assert harness.store.handover(task_id) == handover
     harness.fail(second)
 
     again = harness.store.requeue(task_id)
-    third = passed_on(harness.claim(worker="three", handover=True))
-    assert (third.title, third.notes, third.questions) == (told.title, told.notes, told.questions)
+    third = handover_of(harness.claim(worker="three", handover=True))
+    assert (third.title, third.notes, third.questions) == (handover.title, handover.notes, handover.questions)
     assert (third.progress, third.checkpoint) == (None, {"page": 3})
-    assert harness.store.note("It was the disk.", task_id).task_id == task_id  # also after its end
+    # a finished task accepts notes too
+    assert harness.store.note("It was the disk.", task_id).task_id == task_id
     assert [one.text for one in harness.store.handover(again).notes][-1] == "It was the disk."
     assert harness.store.verify().ok
 
 
 def test_a_parks_question_outlives_its_time(harness: StoreHarness) -> None:
-    """A park's question is listed as open, stays so when the park's time is up, and can still be answered;
-    whoever holds the task sees question, asker and answer together.
-    """
+    """A park's question stays open after the park times out, and the next worker sees its answer."""
     lease = harness.leased(task_id="t")
     harness.store.park("t", 1, "Which licence?", 5, input_schema={"type": "string"})
     (question,) = harness.store.questions(open=True).questions
@@ -73,7 +74,7 @@ def test_a_parks_question_outlives_its_time(harness: StoreHarness) -> None:
     harness.world.pass_seconds(5)
     late = harness.claim(worker="late", handover=True)
     assert [one.input for one in late.inputs] == [{"timed_out": True}]
-    (open_,) = passed_on(late).questions
+    (open_,) = handover_of(late).questions
     assert (open_.timed_out, open_.answered_at, open_.answer) == (True, None, None)
     assert harness.store.questions("t", open=True).questions == [open_]
     refused(harness, "invalid_request", harness.store.answer, question.question_id, 7)
@@ -85,7 +86,7 @@ def test_a_parks_question_outlives_its_time(harness: StoreHarness) -> None:
 
 
 def test_answering_the_question_of_a_park_resumes_its_task(harness: StoreHarness) -> None:
-    """`answer` and `resume` do the same for a parked task, and either shows who answered."""
+    """`answer` and `resume` both resume a parked task and record who answered."""
     key = harness.key(name="Ann")
     for verb in ("answer", "resume"):
         task_id = harness.parked(reason="go on?").task_id
@@ -100,35 +101,31 @@ def test_answering_the_question_of_a_park_resumes_its_task(harness: StoreHarness
         assert [one.input for one in harness.claim().inputs] == ["yes"]
         assert (
             unchanged(harness, key.answer, question.question_id, "yes") == answered
-        )  # a lost answer costs nothing
+        )  # repeating an answer is harmless
 
 
 def test_instructions_are_shown_once(harness: StoreHarness) -> None:
-    """A worker gets the text of each version with one lease, and with that lease again if its answer was
-    lost.
-    """
+    """A worker gets each version's text with one lease, and again only if that claim is replayed."""
     harness.store.set_instructions("q", "Read first.")
     harness.store.set_instructions("q", "Only for audits.", kind="audit")
     harness.store.set_instructions("q", "Not for these.", kind="other")
     for _ in range(4):
         harness.enqueue(kind="audit")
     claim: dict[str, Any] = {"handover": True, "idempotency_key": "1"}
-    texts = [[one.text for one in passed_on(harness.claim(**claim)).instructions] for _ in range(2)]
+    texts = [[one.text for one in handover_of(harness.claim(**claim)).instructions] for _ in range(2)]
     assert texts == [["Read first.", "Only for audits."]] * 2
     harness.world.pass_seconds(1)
-    assert [one.text for one in passed_on(harness.claim(handover=True)).instructions] == [None, None]
+    assert [one.text for one in handover_of(harness.claim(handover=True)).instructions] == [None, None]
     harness.store.set_instructions("q", "Read twice.")
     harness.store.set_instructions("q", "", kind="audit")
-    (new,) = passed_on(harness.claim(handover=True)).instructions
+    (new,) = handover_of(harness.claim(handover=True)).instructions
     assert (new.text, new.version) == ("Read twice.", 2)
     assert [one.text for one in harness.store.instructions("q")] == ["Read twice.", "Not for these."]
     assert unchanged(harness, harness.store.set_instructions, "q", "Read twice.").version == 2
 
 
-def test_the_short_list(harness: StoreHarness) -> None:
-    """A task's line has its title, who works on it since when and how far that is, or who did, and the last
-    word.
-    """
+def test_overview(harness: StoreHarness) -> None:
+    """A task summary has the title, worker, start time, progress and latest note."""
     harness.enqueue(brief={"name": "by its brief"}, title=" by itself ", task_id="a")
     harness.enqueue(brief={"goal": "first words"}, task_id="b")
     lease = harness.claim(worker="one")
@@ -153,7 +150,7 @@ def test_the_short_list(harness: StoreHarness) -> None:
 
 
 def test_pages_and_events(harness: StoreHarness) -> None:
-    """Notes and questions come in pages; whoever follows the log hears of each, and of no text."""
+    """Notes and questions are paginated, and each one logs an event without its text."""
     harness.leased(task_id="t")
     seq = harness.seq()
     notes = [harness.store.note(f"note {number}", "t") for number in range(3)]
@@ -163,7 +160,7 @@ def test_pages_and_events(harness: StoreHarness) -> None:
     assert harness.store.notes(queue="q", after=notes[1].note_id).notes == [notes[2], mine]
     assert harness.store.notes(limit=1).notes == notes[:1]
     questions = [harness.store.ask("t", 1, f"question {number}") for number in range(3)]
-    assert harness.store.ask("t", 1, "question 1") == questions[1]  # asked twice, it is the same question
+    assert harness.store.ask("t", 1, "question 1") == questions[1]  # a repeated question is deduplicated
     first = harness.store.questions(queue="q", limit=1)
     assert first.questions + harness.store.questions("t", after=first.next).questions == questions
     harness.store.answer(questions[0].question_id, 1)
@@ -178,7 +175,7 @@ def test_pages_and_events(harness: StoreHarness) -> None:
 
 @pytest.fixture
 def asked(harness: StoreHarness) -> str:
-    """A question about the leased task `t`, asked by a key of its own."""
+    """Ask a question about the leased task `t` with a new API key."""
     harness.enqueue(task_id="t")
     asker = harness.key(name="asker")
     asker.claim("q", "w")
@@ -187,8 +184,8 @@ def asked(harness: StoreHarness) -> str:
     return question_id
 
 
-def test_who_may_not(harness: StoreHarness, asked: str) -> None:
-    """Each verb refuses keys of other queues, what does not exist, and what is too long."""
+def test_permissions_and_limits(harness: StoreHarness, asked: str) -> None:
+    """Each operation rejects keys for other queues, missing objects and oversized text."""
     store, other, plain = harness.store, harness.key(queues=["other"]), harness.key()
     refused(harness, "forbidden", other.overview, "q")
     refused(harness, "forbidden", other.handover, "t")
@@ -226,7 +223,7 @@ def test_who_may_not(harness: StoreHarness, asked: str) -> None:
 
 
 def test_what_has_ended(harness: StoreHarness, asked: str) -> None:
-    """Only the lease's holder asks, and an answer is given once: by whoever may start such work."""
+    """Only the lease holder can ask. A question is answered once, by a key that may start the task."""
     refused(harness, "stale_lease", harness.store.ask, "t", 2, "?")
     harness.world.pass_seconds(LAPSE)
     refused_after_lapse(harness, "stale_lease", harness.store.ask, "t", 1, "?")

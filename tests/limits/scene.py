@@ -1,4 +1,4 @@
-"""A queue of its own in a shared store, with short names for the steps that tests of locks repeat."""
+"""A private queue in a shared store, with helpers for the lock tests."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ on_every_engine = pytest.mark.parametrize("scene", ["sqlite", "postgres", "d1"],
 
 @dataclass
 class Scene:
-    """A queue whose leases last for an hour. Tasks are called by a short name."""
+    """A queue with one-hour leases, whose tasks are identified by short names."""
 
     engine: str
     store: Tessera

@@ -1,4 +1,4 @@
-"""Exclusive locks: what conflicts with them, and how a waiting lock is reserved."""
+"""Conflicts between exclusive locks, and reservations for waiting locks."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.limits.scene import Scene, on_every_engine
 
 
 def test_a_lock_excludes_tasks_that_use_something_inside(scene: Scene) -> None:
-    """It does so whichever of the two is leased first."""
+    """The conflict applies whichever task is leased first."""
     scene.put("lock", alone=["path:src"])
     scene.put("inside", uses=["path:src/api"])
     scene.put("beside", uses=["path:src2/api"])
@@ -37,7 +37,7 @@ def test_a_task_may_use_a_name_and_something_inside_it(scene: Scene) -> None:
 
 
 def test_a_pause_does_not_reach_shared_names_inside(scene: Scene) -> None:
-    """It does reach locks inside."""
+    """A pause on a parent resource still blocks locks inside it."""
     scene.store.pause_starts(scene.queue, 60, resource="org")
     scene.put("locks", alone=["org/a"])
     scene.put("shares", uses=["org/b"])
@@ -63,7 +63,7 @@ def test_the_longest_list_of_resources(scene: Scene) -> None:
     ids=str,
 )
 def test_nothing_overtakes_a_waiting_lock(scene: Scene, later: dict[str, list[str]], priority: int) -> None:
-    """This holds for each of its locks, and for a group whose turn would come first."""
+    """Each of a task's locks is reserved, even against a group whose turn comes first."""
     scene.put("before", **later)
     scene.put("running", alone=["src/a"])
     assert scene.claim_all() == ["before", "running"]
@@ -154,7 +154,7 @@ def test_a_reservation_outlasts_a_rate_limit(scene: Scene) -> None:
 
 @on_every_engine
 def test_only_a_task_with_a_worker_reserves(scene: Scene) -> None:
-    """A kind that nobody claims reserves nothing, and one whose worker has left for 90 seconds at most."""
+    """An unclaimed kind reserves nothing, and a reservation outlives its worker by at most 90 seconds."""
     scene.put("running", alone=["src/a"])
     scene.put("wide", alone=["src"], kind="wide")
     scene.put("unhindered", alone=["src/b"])
@@ -171,13 +171,13 @@ def test_only_a_task_with_a_worker_reserves(scene: Scene) -> None:
 
 
 def within(inner: str, outer: str) -> bool:
-    """Return whether a name is another one or lies inside it."""
+    """Return True if a name equals another or is nested inside it."""
     return f"{inner}/".startswith(f"{outer}/")
 
 
 @dataclass
 class Task:
-    """What the rules need to know of a task."""
+    """The task fields that the locking rules depend on."""
 
     name: str
     kind: str
@@ -186,7 +186,7 @@ class Task:
     priority: int
 
     def locks_out(self, other: Task) -> bool:
-        """Return whether one of its locks conflicts with another task."""
+        """Return True if one of this task's locks conflicts with another task."""
         return any(
             any(within(name, lock) for name in other.uses + other.alone)
             or any(within(lock, name) for name in other.alone)
@@ -194,7 +194,7 @@ class Task:
         )
 
     def ranks_before(self, other: Task) -> bool:
-        """Return whether it has the higher priority, or the same and is older."""
+        """Return True if this task has a higher priority, or the same priority and is older."""
         return (-self.priority, self.name) < (-other.priority, other.name)
 
 
@@ -216,7 +216,7 @@ class RandomRun:
         self.has_worker: set[str] = set()  # kinds that were claimed while one of their tasks needed a lock
 
     def step(self) -> None:
-        """Do one thing."""
+        """Run one random operation."""
         self.random.choice(
             [self.enqueue] * 3 + [self.claim] * 4 + [self.end] * 3 + [self.change, self.pause]
         )()
@@ -235,7 +235,7 @@ class RandomRun:
             self.ready[task.name] = task
 
     def claim(self) -> None:
-        """Claim, and check that nothing starts that may not and that nothing waits in vain."""
+        """Claim, and check that no rule is broken and no startable task is left waiting."""
         kinds = self.random.choice([None, None, ["k0"], ["k1"]])
         wanted = [task for task in self.ready.values() if kinds is None or task.kind in kinds]
         self.has_worker |= {task.kind for task in wanted if task.alone}
@@ -249,11 +249,11 @@ class RandomRun:
         assert self.scene.held_back() == sum(not self.may_start(task) for task in self.ready.values())
 
     def is_paused(self, task: Task) -> bool:
-        """Return whether a pause holds a task back."""
+        """Return True if a pause blocks a task."""
         return any(name in task.uses or any(within(one, name) for one in task.alone) for name in self.paused)
 
     def may_start(self, task: Task) -> bool:
-        """Return whether no lease, limit, pause or reservation holds a task back."""
+        """Return True if no lease, limit, pause or reservation blocks a task."""
         leased = self.leased.values()
         limits = [(name, at_once) for name, at_once in self.AT_ONCE.items() if name in task.uses]
         return not (
@@ -307,7 +307,7 @@ class RandomRun:
 
 @on_every_engine
 def test_claims_follow_the_rules(scene: Scene) -> None:
-    """Seeded random runs. TESSERA_LOCK_RUNS asks for more of them."""
+    """Seeded random runs. Set TESSERA_LOCK_RUNS for more."""
     runs, steps = {"sqlite": (2, 250), "postgres": (1, 150), "d1": (1, 30)}[scene.engine]
     for seed in range(int(os.environ.get("TESSERA_LOCK_RUNS", runs))):
         run = RandomRun(Scene(scene.engine, scene.store, scene.world, f"{scene.queue}.{seed}"), seed)

@@ -35,7 +35,7 @@ def behind_a_reservation(scene: Scene, number: int) -> Callable[[], object]:
 
 
 def behind_a_shared_use(scene: Scene, number: int) -> Callable[[], object]:
-    """Tasks that all need the same lock, and each another one."""
+    """Tasks that need one common lock and one lock of their own."""
     scene.put("holder", uses=["port"])
     assert scene.claim() == ["holder"]
     scene.put_all([scene.spec(f"m{n:05}", alone=["port", f"m{n:05}"]) for n in range(number)])
@@ -113,7 +113,7 @@ def test_a_claim_finds_its_kind_behind_many_others(scene: Scene) -> None:
 
 
 def test_a_held_task_keeps_its_priority(scene: Scene) -> None:
-    """It starts before a free task of a lower priority, although the groups ahead of it are still blocked."""
+    """A held task starts before a free one of lower priority, even if earlier groups are still blocked."""
     scene.put("holder", alone=["src"])
     assert scene.claim() == ["holder"]
     scene.put_all([scene.spec(f"m{n}", uses=["account", f"src/m{n}"], priority=1) for n in range(9)])
@@ -126,7 +126,7 @@ def test_a_held_task_keeps_its_priority(scene: Scene) -> None:
 
 
 def test_groups_at_a_limit_start_when_a_reservation_ends(scene: Scene) -> None:
-    """They were closed for the limit, and the reservation was made and withdrawn while they were."""
+    """The groups were closed by the limit, and the reservation was made and withdrawn in the meantime."""
     unblock = at_a_limit(scene, 20)
     scene.put("wide", alone=["account", "other"], priority=1)
     scene.put("other", alone=["other"], priority=2)
@@ -181,7 +181,7 @@ def test_later_claims_cost_the_same_at_any_size(tmp_path: Path, shape: Shape) ->
 
 
 def test_a_claim_does_not_wait_for_further_resources(dsn: str, world: World) -> None:
-    """It holds the row of the first group's resource by then, so waiting for another could deadlock."""
+    """The claim has already locked one resource row, so waiting for another could deadlock."""
     with tessera.open(dsn, runtime=world.runtime()) as store, psycopg.connect(dsn) as other:
         scene = Scene("postgres", store, world, "q")
         store.pause_starts("q", 60, resource="paused")

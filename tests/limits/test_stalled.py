@@ -45,7 +45,7 @@ def on_the_overview(scene: Scene) -> list[str]:
 
 
 def is_stalled(scene: Scene) -> bool:
-    """Return whether the queue is reported as stalled. Every report must agree."""
+    """Return True if the queue is reported as stalled. Every report must agree."""
     engine, queue = scene.store._door._engine, scene.queue
     alerts = engine.read(detect, RULES, Known(place=0), True).changes
     reports = {
@@ -61,14 +61,14 @@ def is_stalled(scene: Scene) -> bool:
 
 @pytest.fixture
 def alone(tmp_path: Path, world: World) -> Iterator[Scene]:
-    """A queue in a SQLite store of its own."""
+    """A queue in a separate SQLite store."""
     with tessera.open(str(tmp_path / "store.db"), runtime=world.runtime()) as store:
         yield Scene("sqlite", store, world, "q")
 
 
 @pytest.mark.parametrize("uses", [[], ["account"]])
 def test_a_queue_stalls_without_workers(alone: Scene, uses: list[str]) -> None:
-    """A claim, a heartbeat and a submit each show that a worker is there."""
+    """A claim, a heartbeat and a submit each count as worker activity."""
     alone.store.define_queue("q", heartbeat_seconds=600, miss_limit=2, lease_seconds=3_600)
     alone.store.define_limit("q", at_once=3)
     for name in "ab":
@@ -133,7 +133,7 @@ def test_a_pause_does_not_hide_other_tasks(scene: Scene) -> None:
 
 @pytest.fixture
 def run(tmp_path: Path) -> Callable[..., str]:
-    """Run a command on a store with the queue `q`, and return all that it printed."""
+    """Run a command on a store with the queue `q`, and return its output."""
 
     def run(command: str, **env: str) -> str:
         env["TESSERA_STORE"] = str(tmp_path / "store.db")

@@ -22,7 +22,7 @@ FIRST_DATA_STATEMENT = "insert into lock_requests"
 
 
 def as_released(uses: list[str]) -> str:
-    """Return what a released version stored for shared names: no mark for their parents."""
+    """Encode shared resources as a released version did, without marks for their parents."""
     return json_text(sorted(f"+{name}" for name in resources.named(resources.kept(uses, []), "+")))
 
 
@@ -30,7 +30,7 @@ def as_released(uses: list[str]) -> str:
 def test_stored_tasks_follow_the_new_rules(
     engine: str, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
-    """A live lease inside a path keeps its lock out, and a ready lock is reserved."""
+    """A live lease inside a path blocks a lock on it, and a ready task's lock is reserved."""
     url = request.getfixturevalue("dsn") if engine == "postgres" else str(tmp_path / "store.db")
     world = World()
     with tessera.open(url, runtime=world.runtime()) as store:
@@ -68,7 +68,7 @@ def test_stored_tasks_follow_the_new_rules(
 
 @pytest.mark.parametrize("way", ["backup", "export"])
 def test_a_copy_of_a_store_keeps_reservations(way: str, tmp_path: Path) -> None:
-    """The wide task, which waits for an account, still keeps the narrow one out."""
+    """The wide task, which waits for an account, still blocks the narrow one."""
     source, file, target = (str(tmp_path / name) for name in ("source.db", "copy", "target.db"))
     with tessera.open(source) as store:
         scene = Scene("sqlite", store, World(), "q")

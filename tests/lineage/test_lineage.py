@@ -129,7 +129,7 @@ def test_retention_keeps_the_inputs_of_an_unresolved_failure(harness, what):
 
 
 @pytest.mark.parametrize("what", ["tasks", "outputs"])
-def test_a_requeue_without_its_inputs_is_refused(harness, what):
+def test_a_requeue_without_its_inputs_is_rejected(harness, what):
     dead_fan_in(harness)
     harness.store.dismiss_tasks(["total"])
 

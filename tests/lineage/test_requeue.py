@@ -1,4 +1,4 @@
-"""requeue: give a dead task's work another chance. (Contract §3.)"""
+"""The `requeue` operation."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ VERBS = ("requeue",)
 
 @pytest.fixture
 def dead(harness: StoreHarness) -> str:
-    """A task that has died of its only attempt."""
+    """Create a task that is dead after its only attempt."""
     harness.queue("q", max_attempts=1)
     return harness.dead(task_id="gone", kind="sad", brief={"n": 1}, priority=4, effect_class="write-internal")
 
 
-def test_a_new_task_goes_on(harness: StoreHarness, dead: str) -> None:
-    """The dead task stays dead; a new one with its work is ready, and says whom it goes on for."""
+def test_requeue_creates_a_successor(harness: StoreHarness, dead: str) -> None:
+    """The dead task stays dead. Its successor is ready and refers back to it."""
     before = harness.store.task(dead)
     harness.world.pass_seconds(1)
     new = harness.store.requeue(dead)
@@ -41,7 +41,7 @@ def test_a_new_task_goes_on(harness: StoreHarness, dead: str) -> None:
     assert (lease.task_id, lease.brief, lease.fencing_token) == (new, {"n": 1}, 1)
 
 
-def test_the_log_of_a_requeue(harness: StoreHarness, dead: str) -> None:
+def test_requeue_event(harness: StoreHarness, dead: str) -> None:
     """One event names the new task, the dead one and the key."""
     key = harness.key(scopes=["admin"], effect_classes=["write-internal"])
     seq = harness.seq()
@@ -52,7 +52,7 @@ def test_the_log_of_a_requeue(harness: StoreHarness, dead: str) -> None:
 
 
 def test_requeuing_twice(harness: StoreHarness, dead: str) -> None:
-    """While the new task has not ended, asking again gives its id and changes nothing; then anew."""
+    """Requeuing returns the unfinished successor's id, and creates a new task only after that one ends."""
     first = harness.store.requeue(dead)
     assert unchanged(harness, harness.store.requeue, dead) == first
     lease = harness.claim()
@@ -65,7 +65,7 @@ def test_requeuing_twice(harness: StoreHarness, dead: str) -> None:
 
 @pytest.mark.parametrize("state", ["ready", "leased", "waiting", "done", "cancelled"])
 def test_only_the_dead(harness: StoreHarness, state: str) -> None:
-    """A task in any other state is not requeued."""
+    """Only a dead task can be requeued."""
     task_id = harness.enqueue()
     if state != "ready":
         lease = harness.claim()
@@ -78,8 +78,8 @@ def test_only_the_dead(harness: StoreHarness, state: str) -> None:
     refused(harness, "invalid_state", harness.store.requeue, task_id)
 
 
-def test_a_child_goes_on_as_a_root(harness: StoreHarness) -> None:
-    """The new task of a dead child has no parent: the old one has counted the child already."""
+def test_a_requeued_child_becomes_a_root(harness: StoreHarness) -> None:
+    """The successor of a dead child has no parent if the parent has already counted that child."""
     harness.queue("q", max_attempts=1)
     harness.leased(task_id="p", kind="p")
     harness.store.split("p", 1, [{"brief": {}, "kind": "c", "task_id": "c"}])
@@ -90,7 +90,7 @@ def test_a_child_goes_on_as_a_root(harness: StoreHarness) -> None:
 
 
 def test_a_damaged_brief(harness: StoreHarness, dead: str) -> None:
-    """Work whose brief no longer matches its hash is not started again."""
+    """A task with a corrupt brief cannot be requeued."""
     file = apsw.Connection(str(harness.path))
     file.execute("update briefs set brief = '{}'")
     file.close()
@@ -102,14 +102,14 @@ def test_an_unknown_task(harness: StoreHarness, dead: str) -> None:
     refused(harness, "not_found", harness.store.requeue, "none")
 
 
-def test_what_names_no_task(harness: StoreHarness, dead: str) -> None:
+def test_malformed_task_id(harness: StoreHarness, dead: str) -> None:
     """A task id is 1 to 128 characters of text."""
     for task_id in ["", "x" * 129, None, 1]:
         refused(harness, "invalid_request", harness.store.requeue, task_id)
 
 
 def test_what_a_key_needs(harness: StoreHarness, dead: str) -> None:
-    """Requeuing is for admin keys of the queue and the kind that hold the effect class."""
+    """Requeuing needs an admin key for the task's queue, kind and effect class."""
     grant = {"scopes": ["admin"], "effect_classes": ["write-internal"]}
     refused(harness, "scope_denied", harness.key(effect_classes=["write-internal"]).requeue, dead)
     refused(harness, "forbidden", harness.key(**grant, queues=["other"]).requeue, dead)

@@ -1,4 +1,4 @@
-"""A model job that was asked to stop ends after an hour without a report, and still accepts its bill."""
+"""A model job that was asked to stop ends after an hour without a report, but still accepts its cost."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_it_ends_an_hour_after_the_last_report(stopped: StoreHarness) -> None:
 
 
 def test_late_reports_record_the_cost(stopped: StoreHarness, tmp_path: Path) -> None:
-    """The status is final, and neither the task nor its next lease is affected. An export keeps all that."""
+    """The status is final, the task and its next lease are unaffected, and an export preserves this."""
     stopped.world.pass_seconds(HOUR)
     stopped.claim()
 

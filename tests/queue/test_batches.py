@@ -1,4 +1,4 @@
-"""enqueue_batch, claim_batch: many at once, by the rules of one."""
+"""`enqueue_batch` and `claim_batch` follow the rules of their single forms."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ MIB = 1 << 20
 
 
 def spec(**fields: Any) -> dict[str, Any]:
-    """A task for `q`."""
+    """Build a task spec for `q`."""
     return {"queue": "q", "kind": "k", "brief": {}, **fields}
 
 
@@ -33,7 +33,7 @@ def ids(leases: list[Lease]) -> list[str]:
 
 
 def test_a_thousand_tasks_at_once(store: Tessera) -> None:
-    """A batch of 1,000 answers their ids in the order given, and they are claimed in that order."""
+    """A batch of 1,000 returns ids in request order, and the tasks are claimed in that order."""
     made = store.enqueue_batch(spec(brief={"n": n}) for n in range(1_000))
 
     assert store.counts(recount=True).queues["q"].ready == 1_000
@@ -46,43 +46,43 @@ def test_a_thousand_tasks_at_once(store: Tessera) -> None:
 
 @pytest.mark.parametrize("number", [0, 1_001])
 def test_how_many_a_batch_may_be(harness: StoreHarness, store: Tessera, number: int) -> None:
-    """No task and more than a thousand are refused whole."""
+    """An empty batch and a batch of more than 1,000 tasks are rejected."""
     assert "tasks" in refused(harness, "invalid_request", store.enqueue_batch, [spec()] * number).detail
 
 
 def a_thousand(**bad: Any) -> list[dict[str, Any]]:
-    """999 good tasks and a bad one."""
+    """Build 999 valid tasks and one invalid task."""
     return [spec(task_id=f"fresh-{n}", kind=f"k{n % 7}") for n in range(999)] + [spec(**bad)]
 
 
-def test_one_bad_task_refuses_a_thousand(harness: StoreHarness, store: Tessera) -> None:
-    """The thousandth being refused, nothing is left of the 999 before it, and the refusal names it."""
+def test_one_bad_task_rejects_a_thousand(harness: StoreHarness, store: Tessera) -> None:
+    """If the last task is rejected, none of the others is stored, and the error gives its index."""
     harness.queue("other")
     store.enqueue(spec(queue="other", task_id="taken"))
-    said = []
+    details = []
     for bad in ({"brief": []}, {"brief": {"n": 2**53}}, {"brief": {"text": "x" * MIB}}):
-        said.append(refused(harness, "invalid_request", store.enqueue_batch, a_thousand(**bad)))
+        details.append(refused(harness, "invalid_request", store.enqueue_batch, a_thousand(**bad)))
     for bad in ({"queue": "absent"}, {"depends_on": ["absent"]}, {"task_id": "self", "depends_on": ["self"]}):
-        said.append(refused(harness, "not_found", store.enqueue_batch, a_thousand(**bad)))
+        details.append(refused(harness, "not_found", store.enqueue_batch, a_thousand(**bad)))
     for bad in ({"task_id": "taken"}, {"task_id": "fresh-0", "queue": "other"}):
-        said.append(refused(harness, "idempotency_conflict", store.enqueue_batch, a_thousand(**bad)))
+        details.append(refused(harness, "idempotency_conflict", store.enqueue_batch, a_thousand(**bad)))
 
-    assert all(refusal.detail.startswith("tasks[999]: ") for refusal in said)
+    assert all(refusal.detail.startswith("tasks[999]: ") for refusal in details)
     assert len(store.enqueue_batch(a_thousand())) == 1_000
 
 
 @pytest.mark.parametrize(
     "bad", [{"surprise": 1}, {"priority": 1_001}, {"kind": "K"}, {"task_id": "claim"}, {"delay_seconds": -1}]
 )
-def test_one_malformed_task_refuses_all(harness: StoreHarness, store: Tessera, bad: dict[str, Any]) -> None:
-    """What breaks the form of a task is refused by its path, before anything else."""
-    said = refused(harness, "invalid_request", store.enqueue_batch, [spec(), spec(), spec(**bad)]).detail
+def test_one_malformed_task_rejects_all(harness: StoreHarness, store: Tessera, bad: dict[str, Any]) -> None:
+    """A malformed task is rejected with its path before any other check."""
+    details = refused(harness, "invalid_request", store.enqueue_batch, [spec(), spec(), spec(**bad)]).detail
 
-    assert "tasks[2]" in said
+    assert "tasks[2]" in details
 
 
 def test_a_batch_needs_what_each_task_needs(harness: StoreHarness, store: Tessera) -> None:
-    """A key may enqueue a batch if it might enqueue each of its tasks, and not otherwise."""
+    """A key can enqueue a batch only if it could enqueue each of its tasks."""
     store.define_queue("other")
     hidden = store.enqueue(spec(queue="other"))
     grant = store.issue_key(queues=["q"], kinds=["k"], effect_classes=["read"])
@@ -96,7 +96,7 @@ def test_a_batch_needs_what_each_task_needs(harness: StoreHarness, store: Tesser
 
 
 def test_dependencies_within_a_batch(harness: StoreHarness, store: Tessera) -> None:
-    """A later task may depend on earlier ones, new or known; one that comes after is unknown yet."""
+    """A task can depend on earlier tasks of the batch or on stored tasks, but not on later ones."""
     store.enqueue(spec(task_id="done", priority=9))
     store.submit("done", store.claim("q", "w").fencing_token, None, "key")
     diamond = [
@@ -127,9 +127,7 @@ def test_dependencies_within_a_batch(harness: StoreHarness, store: Tessera) -> N
 
 
 def test_an_id_given_twice_is_one_task(store: Tessera) -> None:
-    """The first of two tasks with one id and brief is made, whatever else the second says; both are answered
-    with it. Two briefs are refused.
-    """
+    """Of two tasks with the same id and brief, the first is created. Different briefs are rejected."""
     twice = [
         spec(task_id="a", brief={"n": 1}, traceparent=TRACES[0]),
         spec(task_id="a", brief={"n": 1}, traceparent=TRACES[1], depends_on=["absent"]),
@@ -149,7 +147,7 @@ def test_an_id_given_twice_is_one_task(store: Tessera) -> None:
 
 
 def test_a_batch_of_one_is_an_enqueue() -> None:
-    """A batch of one leaves every table as the single verb does."""
+    """A batch of one writes the same rows as `enqueue`."""
 
     def left_by(act: Callable[[Tessera], list[str]]) -> tuple[list[str], Tables]:
         with temporary_store(World()) as store:
@@ -165,7 +163,7 @@ def test_a_batch_of_one_is_an_enqueue() -> None:
 
 
 def test_a_batch_is_claimed_in_order(store: Tessera) -> None:
-    """The highest priority first, then the oldest, each under its own token, and no more than asked for."""
+    """Tasks are leased by priority and then age, each with its own token, up to the limit."""
     low, usual, high = ([store.enqueue(spec(priority=priority)) for _ in range(3)] for priority in (-1, 0, 1))
     first, second = store.claim_batch("q", "w", 5), store.claim_batch("q", "w", 5)
 
@@ -181,14 +179,14 @@ def test_a_batch_is_claimed_in_order(store: Tessera) -> None:
 
 @pytest.mark.parametrize("limit", [0, 101, -1, 1.5, "2", None, True])
 def test_how_many_may_be_claimed(harness: StoreHarness, store: Tessera, limit: Any) -> None:
-    """One to a hundred, an integer."""
+    """The limit must be an integer from 1 to 100."""
     store.enqueue_batch([spec()] * 120)
     assert "limit" in refused(harness, "invalid_request", store.claim_batch, "q", "w", limit).detail
     assert (len(store.claim_batch("q", "w", 1)), len(store.claim_batch("q", "w", 100))) == (1, 100)
 
 
 def test_a_batch_of_one_is_a_claim() -> None:
-    """A batch of one leaves every table as the single verb does, and gives the same lease."""
+    """A batch of one writes the same rows and returns the same lease as `claim`."""
 
     def left_by(act: Callable[[Tessera], list[Lease]]) -> tuple[list[Lease], Tables]:
         with temporary_store(World()) as store:
@@ -201,7 +199,7 @@ def test_a_batch_of_one_is_a_claim() -> None:
 
 
 def test_filters_of_a_batch(harness: StoreHarness, store: Tessera) -> None:
-    """Kinds and effect classes narrow a batch, and a key's grant narrows it when nothing is asked for."""
+    """Kinds and effect classes filter a batch. Without filters, the key's permissions do."""
     kinds = [store.enqueue(spec(kind=kind)) for kind in "abab"]
     broad = store.enqueue(spec(kind="a", effect_class="write-internal", priority=9))
     keyed = store.as_key(store.issue_key(kinds=["a"]).key)

@@ -1,4 +1,4 @@
-"""claim_batch: keys, several queues, damaged briefs, and what each lease carries."""
+"""`claim_batch` with idempotency keys, several queues, corrupt briefs and lease contents."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def store(harness: StoreHarness) -> Tessera:
 
 
 def fill(store: Tessera, number: int, queue: str = "q", **fields: Any) -> list[str]:
-    """New tasks, each with its number in its brief."""
+    """Enqueue tasks whose briefs contain their number."""
     return store.enqueue_batch(
         {"queue": queue, "kind": "k", "brief": {"n": n}, **fields} for n in range(number)
     )
@@ -36,13 +36,13 @@ def ids(leases: list[Lease]) -> list[str]:
 
 
 def end(store: Tessera, *leases: Lease) -> None:
-    """Hand in success for each."""
+    """Submit a success for each lease."""
     for lease in leases:
         store.submit(lease.task_id, lease.fencing_token, {"by": lease.task_id}, f"end-{lease.task_id}")
 
 
 def damage(store: Tessera, *task_ids: str) -> None:
-    """Change stored briefs behind the store's back."""
+    """Corrupt stored briefs directly in the database."""
     with closing(file_of(store)) as file:
         for task_id in task_ids:
             file.execute(
@@ -53,9 +53,7 @@ def damage(store: Tessera, *task_ids: str) -> None:
 
 
 def test_the_same_key_gives_the_same_leases(store: Tessera) -> None:
-    """A batch that is asked for again gives its leases, in their order and whatever it asks for, and changes
-    nothing.
-    """
+    """A repeated batch returns the same leases in order, whatever its other fields, and writes nothing."""
     fill(store, 9), fill(store, 2, priority=1)
     first = store.claim_batch("q", "w", 5, idempotency_key="key")
     before = tables(store)
@@ -68,7 +66,7 @@ def test_the_same_key_gives_the_same_leases(store: Tessera) -> None:
 
 
 def test_a_key_gives_what_is_left_of_its_leases(store: Tessera, world: World) -> None:
-    """Those that have ended are left out, and only when all have does the key claim anew."""
+    """A replay omits ended leases, and claims new tasks only after all have ended."""
     store.define_queue("q", lease_seconds=60)
     fill(store, 6)
     first = store.claim_batch("q", "w", 3, idempotency_key="key")
@@ -86,7 +84,7 @@ def test_a_key_gives_what_is_left_of_its_leases(store: Tessera, world: World) ->
 
 
 def test_a_key_belongs_to_a_grant_and_a_queue(store: Tessera) -> None:
-    """The same idempotency key is another claim for another grant, and on another queue."""
+    """An idempotency key is scoped to one API key and one queue."""
     fill(store, 4), fill(store, 2, "r")
     one, two = (store.as_key(store.issue_key().key) for _ in range(2))
 
@@ -99,7 +97,7 @@ def test_a_key_belongs_to_a_grant_and_a_queue(store: Tessera) -> None:
 
 
 def test_a_key_whose_grant_was_narrowed_gives_nothing_away(harness: StoreHarness, store: Tessera) -> None:
-    """A replay needs the right on each queue that it names, like any claim."""
+    """A replay needs permission for each queue it names, like any claim."""
     fill(store, 2)
     keyed = store.as_key(store.issue_key(queues=["q"]).key)
     assert len(keyed.claim_batch("q", "w", 2, idempotency_key="key")) == 2
@@ -109,7 +107,7 @@ def test_a_key_whose_grant_was_narrowed_gives_nothing_away(harness: StoreHarness
 
 @pytest.mark.parametrize("limit", [1, 7])
 def test_two_queues_are_emptied_together(store: Tessera, limit: int) -> None:
-    """Of several queues each gives its own in its own order, and all of them are served."""
+    """Every queue is served, each in its own task order."""
     expected = fill(store, 10, priority=1) + fill(store, 10), fill(store, 15, "r")
     claimed: list[Lease] = []
     while leases := store.claim_batch(["q", "r"], "w", limit):
@@ -122,7 +120,7 @@ def test_two_queues_are_emptied_together(store: Tessera, limit: int) -> None:
 
 
 def test_queues_are_named_one_way(harness: StoreHarness, store: Tessera) -> None:
-    """Neither, both, none and too many are refused; a queue named twice counts once."""
+    """Exactly one of `queue` and `queues` is required, within size limits. Duplicates count once."""
     fill(store, 3)
     call = store._door.call
     for names in (b"", b'"queue":"q","queues":["q"],', b'"queues":[],', b'"queue":null,', b'"queues":"q",'):
@@ -135,7 +133,7 @@ def test_queues_are_named_one_way(harness: StoreHarness, store: Tessera) -> None
 
 
 def test_damage_in_the_middle_of_a_batch(store: Tessera) -> None:
-    """A task whose brief is damaged ends with a tombstone, and the batch goes on past it."""
+    """A task with a corrupt brief is dead-lettered, and the batch continues past it."""
     tasks = fill(store, 5)
     damage(store, tasks[2])
 
@@ -150,7 +148,7 @@ def test_damage_in_the_middle_of_a_batch(store: Tessera) -> None:
 
 @pytest.mark.parametrize("queues", ["q", ["q", "r"]])
 def test_much_damage_in_a_batch(store: Tessera, queues: Any) -> None:
-    """More damaged briefs than one turn settles are all ended, and what is whole is leased."""
+    """Corrupt briefs beyond one transaction's bound are all dead-lettered, and intact tasks are leased."""
     tasks = fill(store, 60)
     damage(store, *tasks[:30], *tasks[35:])
 
@@ -160,7 +158,7 @@ def test_much_damage_in_a_batch(store: Tessera, queues: Any) -> None:
 
 
 def test_damage_under_a_live_lease_is_null_again(store: Tessera) -> None:
-    """A replay of a batch shows `null` for a brief that was damaged since, and ends nothing."""
+    """A replay returns `null` for a brief that was corrupted after the claim, and ends no lease."""
     tasks = fill(store, 2)
     store.claim_batch("q", "w", 2, idempotency_key="key")
     damage(store, tasks[0])
@@ -172,7 +170,7 @@ def test_damage_under_a_live_lease_is_null_again(store: Tessera) -> None:
 
 
 def test_each_lease_carries_its_own(store: Tessera) -> None:
-    """Children, dependencies and inputs go with the lease whose they are."""
+    """Each lease contains its own task's children, dependencies and inputs."""
     (parent,) = fill(store, 1)
     children = store.split(parent, store.claim("q", "w").fencing_token, [{"brief": {}}, {"brief": {}}])
     end(store, *store.claim_batch("q", "w", 2))
@@ -192,8 +190,8 @@ def test_each_lease_carries_its_own(store: Tessera) -> None:
     assert carried == {(2, 0, 0), (0, 1, 0), (0, 0, 1), (0, 0, 0)}
 
 
-def test_what_is_due_is_settled_first(store: Tessera, world: World) -> None:
-    """Lapses, delayed tasks and parks whose time is up, of all queues named, are settled before a batch."""
+def test_overdue_work_is_processed_first(store: Tessera, world: World) -> None:
+    """Expired leases, delays and park timeouts in all named queues are processed before the batch."""
     lapsing = fill(store, 150) + fill(store, 3, "r")
     while store.claim_batch(["q", "r"], "w", 100):
         pass
@@ -208,7 +206,7 @@ def test_what_is_due_is_settled_first(store: Tessera, world: World) -> None:
 
 
 def test_an_empty_batch_says_when_to_come_back(store: Tessera) -> None:
-    """With nothing ready the soonest due time of the queues tells the seconds, from 1 to 30."""
+    """An empty response gives the seconds until the queues' earliest due time, from 1 to 30."""
     assert store.claim_batch_or_wait(["q", "r"], "w", 5).retry_after_seconds == 30
     fill(store, 1, "r", delay_seconds=4.2), fill(store, 1, "q", delay_seconds=7)
     assert store.claim_batch_or_wait(["q", "r"], "w", 5).retry_after_seconds == 5

@@ -1,4 +1,4 @@
-"""submit_batch: several outcomes, each standing alone."""
+"""`submit_batch` accepts or rejects each result independently."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ KIB = 1 << 10
 
 
 def leased(store: Tessera, number: int, **fields: Any) -> list[str]:
-    """New tasks of `q`, each leased under token 1."""
+    """Enqueue and lease tasks in `q`, each with token 1."""
     tasks = store.enqueue_batch([{"queue": "q", "kind": "k", "brief": {}, **fields}] * number)
     leases = store.claim_batch("q", "w", number)
     assert sorted(lease.task_id for lease in leases) == sorted(tasks)
@@ -29,17 +29,17 @@ def leased(store: Tessera, number: int, **fields: Any) -> list[str]:
 
 
 def outcome(task_id: str, key: str | None = None, **fields: Any) -> dict[str, Any]:
-    """A submit under token 1."""
+    """Build a submit with token 1."""
     return {"task_id": task_id, "fencing_token": 1, "idempotency_key": key or f"k-{task_id}", **fields}
 
 
 def words(results: list[Receipt | TesseraError]) -> list[str]:
-    """Each result as one word: its code, or the task's state after it."""
+    """Summarize each result as its error code or the task's new state."""
     return [one.code if isinstance(one, TesseraError) else one.state for one in results]
 
 
 def test_each_stands_alone(store: Tessera, world: World) -> None:
-    """Refused ones of every kind leave the others be; each result stands where its submit stood."""
+    """Rejected submits do not affect the others, and results keep the request order."""
     store.define_queue("short", **SETTINGS)
     lapsed = store.enqueue(queue="short", kind="k", brief={})
     assert store.claim("short", "w") is not None
@@ -85,8 +85,8 @@ def test_each_stands_alone(store: Tessera, world: World) -> None:
     assert [row["output"] for row in tables(store)["results"]] == ['"first"', "0", "null", "9"]
 
 
-def test_a_batch_of_refusals_leaves_nothing(store: Tessera) -> None:
-    """When every submit is refused, every table is as it was."""
+def test_a_batch_of_rejections_leaves_nothing(store: Tessera) -> None:
+    """If every submit is rejected, no table changes."""
     tasks = leased(store, 2)
     store.submit(tasks[0], 1, None, "used")
     before = tables(store)
@@ -101,7 +101,7 @@ def test_a_batch_of_refusals_leaves_nothing(store: Tessera) -> None:
 
 
 def test_a_key_submits_only_its_own(store: Tessera) -> None:
-    """In one batch a key is refused where it lacks the queue or the lease, and heard where it has both."""
+    """In one batch, a key's submits succeed only where it has both the queue and the lease."""
     store.define_queue("r", **SETTINGS)
     mine, theirs = (store.as_key(store.issue_key(queues=["q"]).key) for _ in range(2))
     specs = [{"queue": queue, "kind": "k", "brief": {}} for queue in "qqr"]
@@ -115,12 +115,12 @@ def test_a_key_submits_only_its_own(store: Tessera) -> None:
 
 
 def test_an_earlier_submit_counts_as_stored(store: Tessera) -> None:
-    """In a batch a key replays, conflicts with another task, and ends a lease once, as between batches."""
+    """Replays, key conflicts and stale leases behave the same within a batch as between batches."""
     one, two, three = leased(store, 3)
 
     results = store.submit_batch(
         [
-            outcome(one, key="a", fencing_token=3),  # refused, so the key is still unused
+            outcome(one, key="a", fencing_token=3),  # rejected, so the key is still unused
             outcome(one, key="a", output=1),
             outcome(one, key="a", output=2, ok=False),
             outcome(two, key="a"),
@@ -152,8 +152,9 @@ def test_an_earlier_submit_counts_as_stored(store: Tessera) -> None:
 
 
 def test_what_waits_for_two_results_of_a_batch_starts_once(store: Tessera) -> None:
-    """A parent and a dependent whose last two come in one batch are ready, with one line each; one that
-    waits for more counts both.
+    """A parent and a dependent whose last two prerequisites finish in one batch become ready once.
+
+    A task with further prerequisites counts both.
     """
     store.define_queue("q", max_attempts=1)
     (parent,) = leased(store, 1)
@@ -184,7 +185,7 @@ def test_what_waits_for_two_results_of_a_batch_starts_once(store: Tessera) -> No
 
 
 def test_failures_of_a_batch_leave_their_tombstones(store: Tessera) -> None:
-    """Each last failure of a batch buries its own task; others are tried again."""
+    """Each final failure in a batch dead-letters its task, and other failures are retried."""
     tasks = leased(store, 2)
     store.define_queue("once", **{**SETTINGS, "max_attempts": 1})
     fragile = [store.enqueue(queue="once", kind="k", brief={}) for _ in range(3)]
@@ -203,7 +204,7 @@ def test_failures_of_a_batch_leave_their_tombstones(store: Tessera) -> None:
 
 
 def test_many_lapses_in_a_batch(store: Tessera, world: World) -> None:
-    """More leases that have just lapsed than one turn settles are all settled for good, and all refused."""
+    """Expired leases beyond one transaction's bound are all recorded as expired and all rejected."""
     store.define_queue("short", **SETTINGS)
     lapsed = store.enqueue_batch([{"queue": "short", "kind": "k", "brief": {}}] * 40)
     store.claim_batch("short", "w", 100)
@@ -221,17 +222,17 @@ def test_many_lapses_in_a_batch(store: Tessera, world: World) -> None:
 @pytest.mark.parametrize(
     "bad", [{"surprise": 1}, {"fencing_token": 0}, {"idempotency_key": "a b"}, {"ok": "yes"}, {"task_id": ""}]
 )
-def test_what_breaks_the_form_refuses_the_whole(
+def test_a_malformed_submit_rejects_the_batch(
     harness: StoreHarness, store: Tessera, bad: dict[str, Any]
 ) -> None:
-    """A submit that is no submit is named by its path, and none of the batch is stored."""
+    """A malformed submit is reported by its path, and nothing in the batch is stored."""
     tasks = leased(store, 2)
     batch = [outcome(tasks[0]), {**outcome(tasks[1]), **bad}]
     assert "submits[1]" in refused(harness, "invalid_request", store.submit_batch, batch).detail
 
 
 def test_how_many_may_be_submitted(harness: StoreHarness, store: Tessera) -> None:
-    """One to a hundred."""
+    """A batch has 1 to 100 submits."""
     tasks = leased(store, 100)
     for number in (0, 101):
         refused(harness, "invalid_request", store.submit_batch, [outcome(tasks[0])] * number)
@@ -239,16 +240,14 @@ def test_how_many_may_be_submitted(harness: StoreHarness, store: Tessera) -> Non
 
 
 def unordered(found: Tables) -> Tables:
-    """Tables without what the order of work within one instant decides: the place of a line in the log, and
-    how often a waiting row was saved.
-    """
+    """Return the tables without order-dependent values: event numbers and revisions of waiting tasks."""
     for table, column in (("events", "seq"), ("tasks", "revision")):
         found[table] = sorted(({**row, column: None} for row in found[table]), key=repr)
     return found
 
 
 def played(seed: int, batch: bool) -> tuple[list[Any], Tables]:
-    """A random family of tasks, then random submits at one instant, together or one by one."""
+    """Build a random task tree, then run random submits at one instant, batched or one by one."""
     chance, world = random.Random(seed), World(u=0.5)
     with temporary_store(world) as store:
         store.define_queue("q", **{**SETTINGS, "max_attempts": chance.choice([1, 2])})
@@ -282,12 +281,12 @@ def played(seed: int, batch: bool) -> tuple[list[Any], Tables]:
 
 @pytest.mark.parametrize("seed", range(25))
 def test_a_batch_does_what_its_submits_do_one_by_one(seed: int) -> None:
-    """Random submits of a random family give the same answers and leave the same tables either way."""
+    """Random submits return the same responses and write the same rows, batched or not."""
     assert played(seed, batch=True) == played(seed, batch=False)
 
 
 def test_a_batch_of_one_is_a_submit() -> None:
-    """A batch of one leaves every table as the single verb does, and gives the same receipt."""
+    """A batch of one writes the same rows and returns the same receipt as `submit`."""
 
     def left_by(batch: bool, ok: bool) -> tuple[Receipt, Tables]:
         with temporary_store(World()) as store:

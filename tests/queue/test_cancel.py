@@ -1,4 +1,4 @@
-"""cancel: end a task that is to be done no more, and everything under it. (Contract §4.7.)"""
+"""The `cancel` operation."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ REASON_BYTES = 8 << 10
 
 
 def in_state(harness: StoreHarness, state: str) -> str:
-    """A task in a state that is not the end."""
+    """Create a task in the given unfinished state."""
     if state == "ready":
         return harness.enqueue()
     if state == "delayed":
@@ -34,8 +34,8 @@ STATES = ["ready", "delayed", "leased", "lapsed", "split", "parked", "dependent"
 
 
 @pytest.mark.parametrize("state", STATES)
-def test_the_whole_answer(harness: StoreHarness, state: str) -> None:
-    """From every state that is not the end a task is cancelled at once; the answer is the task as it is."""
+def test_the_full_response(harness: StoreHarness, state: str) -> None:
+    """A task in any unfinished state is cancelled immediately, and the response shows its new state."""
     task_id = in_state(harness, state)
     before = harness.store.task(task_id)
     harness.world.pass_seconds(1)
@@ -61,8 +61,8 @@ def test_the_whole_answer(harness: StoreHarness, state: str) -> None:
 
 
 @pytest.mark.parametrize("state", ["ready", "leased", "parked"])
-def test_the_log_of_a_cancel(harness: StoreHarness, state: str) -> None:
-    """One event names the task, the lease that ended and the key, and holds no reason."""
+def test_cancel_event(harness: StoreHarness, state: str) -> None:
+    """One event names the task, the ended lease and the key, but not the reason."""
     task_id = in_state(harness, state)
     key = harness.key()
     seq = harness.seq()
@@ -76,7 +76,7 @@ def test_the_log_of_a_cancel(harness: StoreHarness, state: str) -> None:
 
 @pytest.mark.parametrize("end", ["done", "dead", "cancelled"])
 def test_what_has_ended(harness: StoreHarness, end: str) -> None:
-    """A task that is done, dead or cancelled stays what it is."""
+    """A done, dead or cancelled task cannot be cancelled."""
     harness.queue("q", max_attempts=1)
     lease = harness.leased()
     if end == "done":
@@ -89,7 +89,7 @@ def test_what_has_ended(harness: StoreHarness, end: str) -> None:
 
 
 def family(harness: StoreHarness) -> dict[str, str]:
-    """A root with children in every state, one with a child of its own; task id by what it is."""
+    """Build a root with children in every state and one grandchild. Return their ids by role."""
     harness.queue("other")
     harness.leased(task_id="root")
     kinds = ["done", "leased", "middle", "parked", "ready", "waiting"]
@@ -119,7 +119,7 @@ def family(harness: StoreHarness) -> dict[str, str]:
 
 
 def test_everything_under_it(harness: StoreHarness) -> None:
-    """Unfinished descendants of every generation, queue and state go with it; what has ended stays."""
+    """Unfinished descendants in every generation, queue and state are cancelled. Finished ones are kept."""
     family(harness)
     key = harness.key()
     harness.world.pass_seconds(1)
@@ -151,15 +151,15 @@ def test_everything_under_it(harness: StoreHarness) -> None:
 
 
 def test_the_holders_of_descendants_learn_of_it(harness: StoreHarness) -> None:
-    """The next word of whoever worked under a cancelled root is refused."""
+    """A worker's next request is rejected after an ancestor of its task is cancelled."""
     family(harness)
     harness.store.cancel("root", "r")
     refused(harness, "stale_lease", harness.store.heartbeat, "leased", 1)
     refused(harness, "stale_lease", harness.store.submit, "grandchild", 1, None, "i")
 
 
-def test_what_waited_is_told(harness: StoreHarness) -> None:
-    """Cancelling counts as resolved: for the parent, and for dependents inside and outside the family."""
+def test_cancel_unblocks_waiting_tasks(harness: StoreHarness) -> None:
+    """A cancelled task counts as finished for its parent and for all its dependents."""
     family(harness)
     harness.enqueue(task_id="outside", depends_on=["grandchild", "ready", "middle"])
     harness.enqueue(task_id="patient", depends_on=["grandchild", "root"])
@@ -177,7 +177,7 @@ def test_what_waited_is_told(harness: StoreHarness) -> None:
 
 
 def test_the_last_child(harness: StoreHarness) -> None:
-    """Cancelling the last open child brings the parent back."""
+    """Cancelling the last unfinished child makes the parent ready."""
     harness.leased(task_id="p")
     (child,) = harness.store.split("p", 1, [{"brief": {}}])
     harness.store.cancel(child, "r")
@@ -186,7 +186,7 @@ def test_the_last_child(harness: StoreHarness) -> None:
 
 
 def test_dependents_are_not_descendants(harness: StoreHarness) -> None:
-    """A task that depends on a cancelled one is released, not cancelled."""
+    """A task that depends on a cancelled task is unblocked, not cancelled."""
     first = harness.enqueue(kind="first")
     dependent = harness.enqueue(depends_on=[first])
     harness.store.cancel(first, "r")
@@ -205,8 +205,8 @@ def test_the_size_of_a_reason(harness: StoreHarness, character: str) -> None:
 
 
 @pytest.mark.parametrize("reason", [None, 1, ["r"], "\ud800"], ids=ascii)
-def test_what_is_no_reason(harness: StoreHarness, reason: Any) -> None:
-    """A reason is a text that Unicode knows."""
+def test_invalid_reason(harness: StoreHarness, reason: Any) -> None:
+    """A reason must be valid Unicode text."""
     refused(harness, "invalid_request", harness.store.cancel, harness.enqueue(), reason)
 
 
@@ -223,7 +223,7 @@ def test_outside_the_grant(harness: StoreHarness) -> None:
 
 
 def test_effect_classes(harness: StoreHarness) -> None:
-    """A key needs the task's effect class, not the admin scope, and not the lease."""
+    """A key needs the task's effect class, but neither the admin scope nor the lease."""
     task_id = harness.leased(effect_class="write-repo").task_id
     refused(harness, "scope_denied", harness.key().cancel, task_id, "r")
     refused(harness, "scope_denied", harness.key(scopes=["admin"]).cancel, task_id, "r")

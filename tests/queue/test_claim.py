@@ -1,4 +1,4 @@
-"""claim: lease the next ready task of a queue. (Specification §5.2.)"""
+"""The `claim` operation."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ VERBS = ("claim",)
 
 
 def test_the_whole_lease(harness: StoreHarness) -> None:
-    """A lease carries every field of the contract, and the task shows the same."""
+    """A lease has every specified field, and the task shows the same values."""
     harness.queue("long", heartbeat_seconds=7, miss_limit=2, lease_seconds=600)
     task_id = harness.enqueue("long", kind="k", brief={"n": 1}, priority=3, effect_class="write-internal")
     harness.world.pass_seconds(1)
@@ -54,13 +54,13 @@ def test_the_whole_lease(harness: StoreHarness) -> None:
 def test_the_deadlines_of_a_lease(
     harness: StoreHarness, heartbeat: int, misses: int, lease: int, expires: int
 ) -> None:
-    """A lease lapses after its missed heartbeats or at its hard deadline, whichever comes first."""
+    """A lease expires after its missed heartbeats or at its hard deadline, whichever comes first."""
     harness.queue("d", heartbeat_seconds=heartbeat, miss_limit=misses, lease_seconds=lease)
     granted = harness.leased("d")
     assert (granted.expires_at, granted.hard_expires_at) == (harness.after(expires), harness.after(lease))
 
 
-def test_the_log_of_a_claim(harness: StoreHarness) -> None:
+def test_claim_event(harness: StoreHarness) -> None:
     """One event names the queue, the task, the worker, the token and the key."""
     key = harness.key(queues=["q"])
     task_id = harness.enqueue()
@@ -72,7 +72,7 @@ def test_the_log_of_a_claim(harness: StoreHarness) -> None:
 
 
 def test_every_claim_raises_token_and_attempts(harness: StoreHarness) -> None:
-    """Attempts and fencing token rise by one with each claim, failures only with a failure."""
+    """Each claim increments the attempts and fencing token. Only a failure increments the failures."""
     task_id = harness.enqueue()
     for number in (1, 2, 3):
         lease = harness.claim()
@@ -86,7 +86,7 @@ def test_every_claim_raises_token_and_attempts(harness: StoreHarness) -> None:
 
 
 def test_priority_then_age_then_id(harness: StoreHarness) -> None:
-    """The highest priority goes first, among equals the oldest, among those the smallest id."""
+    """Tasks are claimed by highest priority, then oldest, then smallest id."""
     for task_id, priority in (("m", 0), ("z", 1), ("low", -1000), ("high", 1000)):
         harness.enqueue(task_id=task_id, priority=priority)
     harness.enqueue(task_id="b")
@@ -111,7 +111,7 @@ def test_priority_then_age_then_id(harness: StoreHarness) -> None:
     ],
 )
 def test_filters(harness: StoreHarness, filters: dict[str, Any], got: list[str]) -> None:
-    """A filter takes only what it names, in the order that holds without it; an empty one takes nothing."""
+    """A filter selects matching tasks in the usual order. An empty filter matches nothing."""
     harness.enqueue(task_id="c1", kind="c", priority=9, effect_class="public")
     harness.enqueue(task_id="b1", kind="b", priority=5)
     harness.enqueue(task_id="a1", kind="a", priority=4)
@@ -122,7 +122,7 @@ def test_filters(harness: StoreHarness, filters: dict[str, Any], got: list[str])
 
 
 def test_without_filters_a_key_gets_what_it_covers(harness: StoreHarness) -> None:
-    """Leaving the filters out means every kind and effect class of the grant, and no other."""
+    """Without filters, a claim gets exactly the kinds and effect classes that its key covers."""
     harness.enqueue(kind="other", priority=9)
     harness.enqueue(effect_class="write-internal", priority=8)
     mine = harness.enqueue()
@@ -135,7 +135,7 @@ def test_without_filters_a_key_gets_what_it_covers(harness: StoreHarness) -> Non
 
 
 def test_nothing_to_claim(harness: StoreHarness) -> None:
-    """An empty queue gives no lease, writes nothing, and says to come back within half a minute."""
+    """A claim on an empty queue writes nothing and says to retry within 30 seconds."""
     assert unchanged(harness, harness.store.claim, "q", "w") is None
     assert unchanged(harness, harness.store.claim_or_wait, "q", "w") == Empty(retry_after_seconds=30)
 
@@ -144,20 +144,20 @@ def test_nothing_to_claim(harness: StoreHarness) -> None:
     ("due", "seconds"), [(0.000001, 1), (0.999999, 1), (1, 1), (1.25, 2), (29.5, 30), (31, 30)]
 )
 def test_when_to_come_back(harness: StoreHarness, due: float, seconds: int) -> None:
-    """An empty answer says, in whole seconds from 1 to 30, when the queue's next task may be due."""
+    """An empty response gives the whole seconds, from 1 to 30, until the next task may be due."""
     harness.enqueue(delay_seconds=due)
     assert harness.store.claim_or_wait("q", "w") == Empty(retry_after_seconds=seconds)
 
 
 def test_a_lease_that_may_lapse_counts_as_due(harness: StoreHarness) -> None:
-    """The next lapse is a reason to come back as well."""
+    """The next lease expiry also shortens the retry time."""
     harness.leased()
     harness.world.pass_seconds(7.5)
     assert harness.store.claim_or_wait("q", "w") == Empty(retry_after_seconds=3)
 
 
-def test_a_claim_settles_its_queue_first(harness: StoreHarness) -> None:
-    """Lapses, retries and parks of the queue that are due are settled before the claim looks, others not."""
+def test_a_claim_processes_overdue_work_first(harness: StoreHarness) -> None:
+    """A claim first processes expired leases, retries and park timeouts, in its own queue only."""
     harness.queue("other")
     lapsed, elsewhere = harness.leased(), harness.leased("other")
     parked = harness.leased()
@@ -170,8 +170,8 @@ def test_a_claim_settles_its_queue_first(harness: StoreHarness) -> None:
     assert harness.store.health().queues["other"].expired_leases == 1
 
 
-def test_an_empty_claim_keeps_what_it_settled(harness: StoreHarness) -> None:
-    """A claim that finds nothing for itself still settles what was due."""
+def test_an_empty_claim_commits_overdue_work(harness: StoreHarness) -> None:
+    """A claim that finds no task still commits the overdue work it processed."""
     lease = harness.leased()
     harness.world.pass_seconds(LAPSE)
     assert harness.store.claim("q", "w", kinds=["none"]) is None
@@ -180,7 +180,7 @@ def test_an_empty_claim_keeps_what_it_settled(harness: StoreHarness) -> None:
 
 
 def test_the_same_key_gets_the_same_lease(harness: StoreHarness) -> None:
-    """A claim repeated under its idempotency key, by any worker and filter, costs no second attempt."""
+    """Repeating an idempotency key costs no second attempt, even with another worker or filter."""
     harness.enqueue()
     harness.enqueue()
     lease = harness.claim(idempotency_key="i")
@@ -191,8 +191,8 @@ def test_the_same_key_gets_the_same_lease(harness: StoreHarness) -> None:
 
 
 @pytest.mark.parametrize("end", ["submit", "release", "lapse", "cancel"])
-def test_once_its_lease_is_over_a_key_claims_anew(harness: StoreHarness, end: str) -> None:
-    """However the lease ended, the same idempotency key then takes another one."""
+def test_once_its_lease_is_over_a_key_claims_again(harness: StoreHarness, end: str) -> None:
+    """However a lease ended, its idempotency key can then claim a new one."""
     harness.enqueue(priority=5)
     harness.enqueue()
     lease = harness.claim(idempotency_key="i")
@@ -212,7 +212,7 @@ def test_once_its_lease_is_over_a_key_claims_anew(harness: StoreHarness, end: st
 
 
 def test_idempotency_keys_of_claims_are_apart(harness: StoreHarness) -> None:
-    """The key counts for one grant and one queue only: elsewhere the same text claims its own lease."""
+    """An idempotency key is scoped to one API key and one queue."""
     harness.queue("other")
     for queue in ("q", "q", "q", "other"):
         harness.enqueue(queue)
@@ -220,11 +220,11 @@ def test_idempotency_keys_of_claims_are_apart(harness: StoreHarness) -> None:
     leases = [store.claim("q", "w", idempotency_key="i") for store in (harness.store, *keys)]
     leases.append(harness.claim("other", idempotency_key="i"))
     assert len({lease.task_id for lease in leases if lease}) == 4
-    harness.store.submit(leases[0].task_id, 1, None, "i")  # a submit's keys are another matter
+    harness.store.submit(leases[0].task_id, 1, None, "i")  # submits have a separate key space
 
 
 def test_a_claim_while_another_connection_writes(harness: StoreHarness) -> None:
-    """What another process wrote meanwhile is seen by the next claim: a queue, a task, a paused queue."""
+    """A claim sees another process's changes: a new queue, a new task and a pause."""
     with harness.beside() as beside:
         assert harness.store.claim("q", "w") is None
         task_id = beside.enqueue(queue="q", kind="new-kind", brief={})
@@ -236,8 +236,8 @@ def test_a_claim_while_another_connection_writes(harness: StoreHarness) -> None:
         harness.claim()
 
 
-def test_reading_a_lease_twice_from_one_answer(harness: StoreHarness) -> None:
-    """An empty claim of a quiet queue leaves the file as it is, however often it is repeated."""
+def test_empty_claims_write_nothing(harness: StoreHarness) -> None:
+    """Repeated empty claims on an idle queue do not modify the database file."""
     harness.leased()
     before = dump(harness.path)
     for _ in range(20):

@@ -1,4 +1,4 @@
-"""claim: everything it refuses, and the damage it serves past."""
+"""Errors from `claim`, and its handling of corrupt briefs."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ def test_names_of_workers(harness: StoreHarness) -> None:
         assert lease.worker == harness.store.task(lease.task_id).worker == harness.log()[-1].worker == worker
 
 
-def test_what_is_no_name_of_a_worker(harness: StoreHarness) -> None:
-    """No name, one character too many and broken text are refused."""
+def test_invalid_worker_name(harness: StoreHarness) -> None:
+    """An empty, overlong or invalid Unicode worker name is rejected."""
     for worker in ["", "w" * 201, "€" * 201, None, 1, ["w"], "\ud800"]:
         harness.enqueue()
         refused(harness, "invalid_request", harness.store.claim, "q", worker)
@@ -37,8 +37,8 @@ def test_idempotency_keys(harness: StoreHarness, key: str) -> None:
     assert harness.claim(idempotency_key=key) == harness.claim(idempotency_key=key)
 
 
-def test_what_is_no_idempotency_key(harness: StoreHarness) -> None:
-    """Spaces, control characters, other alphabets and one character too many are refused."""
+def test_invalid_idempotency_key(harness: StoreHarness) -> None:
+    """Spaces, control characters, non-ASCII characters and overlong keys are rejected."""
     for key in NO_KEYS:
         harness.enqueue()
         refused(harness, "invalid_request", harness.store.claim, "q", "w", idempotency_key=key)
@@ -59,8 +59,8 @@ NO_FILTERS: list[Any] = [
 ]  # fmt: skip
 
 
-def test_what_is_no_filter(harness: StoreHarness) -> None:
-    """A filter is a list of names; neither a lone text nor a wildcard is one."""
+def test_invalid_filter(harness: StoreHarness) -> None:
+    """A filter must be a list of names, not a string or a wildcard."""
     for filters in NO_FILTERS:
         refused(harness, "invalid_request", harness.store.claim, "q", "w", **filters)
 
@@ -72,7 +72,7 @@ def test_an_unknown_queue(harness: StoreHarness) -> None:
 
 
 def test_asking_for_more_than_the_grant(harness: StoreHarness) -> None:
-    """A queue, kind or effect class outside the grant is refused, though others asked for are inside."""
+    """One queue, kind or effect class outside the key's permissions rejects the whole claim."""
     harness.queue("other")
     harness.enqueue()
     key = harness.key(queues=["q"], kinds=["k"], effect_classes=["read", "write-internal"])
@@ -92,8 +92,8 @@ def test_admin_grants_neither_queues_nor_effects(harness: StoreHarness) -> None:
     assert admin.claim("q", "w") is None
 
 
-def test_a_refused_claim_settles_nothing(harness: StoreHarness) -> None:
-    """What is overdue waits for a claim that is allowed: a stranger moves nothing in a queue."""
+def test_a_rejected_claim_expires_nothing(harness: StoreHarness) -> None:
+    """A rejected claim does not process overdue work."""
     harness.queue("other")
     harness.leased()
     harness.world.pass_seconds(100)
@@ -111,14 +111,14 @@ DAMAGE = {
 
 
 def damaged(harness: StoreHarness, how: str) -> None:
-    """Damage the first task's brief as a broken disk or a stray program would."""
+    """Corrupt the first task's brief, as a faulty disk or program would."""
     file = apsw.Connection(str(harness.path))
     file.execute(DAMAGE[how])
     file.close()
 
 
 @pytest.mark.parametrize("how", DAMAGE)
-def test_a_damaged_brief_is_buried(harness: StoreHarness, how: str) -> None:
+def test_a_damaged_brief_is_dead_lettered(harness: StoreHarness, how: str) -> None:
     """A task whose stored brief does not match its hash is dead-lettered by the claim that meets it, and the
     next one is served.
     """
@@ -135,7 +135,7 @@ def test_a_damaged_brief_is_buried(harness: StoreHarness, how: str) -> None:
 
 @pytest.mark.parametrize("how", DAMAGE)
 def test_a_brief_damaged_under_a_lease(harness: StoreHarness, how: str) -> None:
-    """Who holds the lease has the brief already: heartbeats, the claim again and the submit go on."""
+    """The worker already has the brief, so heartbeats, a replayed claim and the submit still succeed."""
     harness.enqueue()
     lease = harness.claim(idempotency_key="i")
     damaged(harness, how)

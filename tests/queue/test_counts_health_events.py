@@ -1,4 +1,4 @@
-"""backlog, counts, health, events: look at the store as a whole. (Specification §5.5; contract §3.)"""
+"""The `backlog`, `counts`, `health` and `events` operations."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ VERBS = ("backlog", "counts", "health", "events")
 
 
 def one_of_each(harness: StoreHarness) -> None:
-    """One task in each state of the queue `q`."""
+    """Create one task in each state in the queue `q`."""
     harness.queue("q", max_attempts=1)
     harness.ok(harness.leased())
     harness.dead()
@@ -27,7 +27,7 @@ def one_of_each(harness: StoreHarness) -> None:
 
 
 def test_counts(harness: StoreHarness) -> None:
-    """Counts show all six states of every queue, and a recount beside them only when asked."""
+    """Counts cover all six states of every queue, and include a recount only on request."""
     one_of_each(harness)
     harness.queue("empty")
     answer = unchanged(harness, harness.store.counts)
@@ -38,7 +38,7 @@ def test_counts(harness: StoreHarness) -> None:
     assert harness.key(queues=["empty"]).counts().queues == answer.queues
 
 
-def test_what_is_no_wish_for_a_recount(harness: StoreHarness) -> None:
+def test_invalid_recount(harness: StoreHarness) -> None:
     """`recount` is a boolean."""
     for recount in [None, 1, "true", []]:
         refused(harness, "invalid_request", harness.store.counts, recount)
@@ -62,7 +62,7 @@ def test_health(harness: StoreHarness) -> None:
 
 
 def test_the_oldest_that_could_be_claimed(harness: StoreHarness) -> None:
-    """The age is that of the oldest task claimable now, of whatever priority: not of one that is delayed."""
+    """The age is that of the oldest currently claimable task of any priority, ignoring delayed tasks."""
     late = harness.enqueue(delay_seconds=30)
     harness.world.pass_seconds(10)
     low = harness.enqueue(priority=-5)
@@ -79,8 +79,9 @@ def test_the_oldest_that_could_be_claimed(harness: StoreHarness) -> None:
 
 
 def test_the_age_counts_from_when_a_task_could_be_claimed(harness: StoreHarness) -> None:
-    """A task is as old as it has been claimable: since its delay or backoff was over, settled or not, since
-    what it waited for had ended, since it was given back; and the oldest need not be the first in line.
+    """A task's age counts from the end of its delay, backoff or wait, or from its release.
+
+    It does so even before the overdue work is processed, and the oldest task need not be next in line.
     """
     harness.queue("q", backoff_base_seconds=20, backoff_cap_seconds=20)
 
@@ -115,7 +116,7 @@ def test_the_age_counts_from_when_a_task_could_be_claimed(harness: StoreHarness)
 
 
 def test_an_event_has_every_field(harness: StoreHarness) -> None:
-    """A line has a number, a time, a type, and what it is about; what it is not about is null."""
+    """An event has a number, a time, a type and its subjects. Unused fields are null."""
     (line,) = harness.store.events()
     assert (line.seq, line.type, line.queue, line.at) == (1, "queue_defined", "q", harness.now())
     assert (line.task_id, line.worker, line.fencing_token, line.key_id, line.data) == (None,) * 5
@@ -123,7 +124,7 @@ def test_an_event_has_every_field(harness: StoreHarness) -> None:
 
 @pytest.mark.parametrize("limit", [1, 2, 7, 10_000])
 def test_pages_of_the_log(harness: StoreHarness, limit: int) -> None:
-    """Pages after a number follow each other without a gap; numbers rise; the end is an empty page."""
+    """Event pages have no gaps, numbers increase, and the last page is empty."""
     for _ in range(20):
         harness.enqueue()
     seen: list[int] = []
@@ -136,7 +137,7 @@ def test_pages_of_the_log(harness: StoreHarness, limit: int) -> None:
 
 
 def test_a_page_of_ten_thousand(harness: StoreHarness) -> None:
-    """A page has up to 10,000 lines and by default a hundred."""
+    """A page has up to 10,000 events, and 100 by default."""
     harness.queue("big", lease_seconds=3_600, heartbeat_seconds=600)
     harness.leased("big", task_id="root")
     for _ in range(101):
@@ -153,20 +154,20 @@ NO_PAGES: list[Any] = [
 ]  # fmt: skip
 
 
-def test_what_is_no_page(harness: StoreHarness) -> None:
-    """A page starts after a number from 0 to 2^53 - 1 and has at least one line."""
+def test_invalid_page(harness: StoreHarness) -> None:
+    """`after` must be from 0 to 2^53 - 1, and `limit` at least 1."""
     for ask in NO_PAGES:
         refused(harness, "invalid_request", harness.store.events, **ask)
 
 
 def test_only_an_admin_key_reads_the_log(harness: StoreHarness) -> None:
-    """The log tells of every queue: it is for admin keys, of whichever queues."""
+    """The event log covers every queue, and any admin key can read it."""
     refused(harness, "scope_denied", harness.key(scopes=["store"]).events)
     assert len(harness.key(scopes=["admin"], queues=["other"]).events()) == 3
 
 
-def test_a_refusal_is_no_event(harness: StoreHarness) -> None:
-    """What was refused leaves no line in the log."""
+def test_a_rejection_is_no_event(harness: StoreHarness) -> None:
+    """A rejected request logs no event."""
     seq = harness.seq()
     refused(harness, "invalid_request", harness.store.events, limit=0)
     refused(harness, "invalid_request", harness.store.counts, recount="yes")
@@ -174,7 +175,7 @@ def test_a_refusal_is_no_event(harness: StoreHarness) -> None:
 
 
 def test_no_document_is_in_the_log(harness: StoreHarness) -> None:
-    """Whatever briefs, outputs, errors, reasons, inputs and secrets went through, the log has none."""
+    """The event log never contains briefs, outputs, errors, reasons, inputs or secrets."""
     harness.queue("q", max_attempts=1)
     key = harness.key(scopes=["admin"])
     secret = harness.store.issue_key(name="hush-label").key
@@ -192,7 +193,7 @@ def test_no_document_is_in_the_log(harness: StoreHarness) -> None:
 
 
 def test_a_backlog(harness: StoreHarness) -> None:
-    """What has not ended, apart by what it waits for; of many parked tasks the first thousand are told."""
+    """The backlog splits unfinished tasks by what they wait for, and counts up to 1,000 parked tasks."""
     harness.parked()
     harness.leased()
     harness.enqueue(delay_seconds=60)

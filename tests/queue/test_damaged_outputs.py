@@ -1,4 +1,4 @@
-"""An output that was damaged in the store is given to nobody."""
+"""A corrupt stored output is never returned."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tessera.testing import World
 
 
 def test_a_success_with_an_error_is_whole(store: tessera.Tessera) -> None:
-    """A success may tell of an error too. Its output reaches whoever waited for it."""
+    """A success may also have an error. Its output still reaches the tasks that waited for it."""
     store.define_queue("q")
     first = store.enqueue(queue="q", kind="k", brief={})
     second = store.enqueue(queue="q", kind="k", brief={}, depends_on=[first])
@@ -24,10 +24,8 @@ def test_a_success_with_an_error_is_whole(store: tessera.Tessera) -> None:
 
 
 @pytest.mark.parametrize("damage", ["'{\"sum\":2}'", "cast(x'7bff7d' as text)"])
-def test_a_damaged_output_is_given_to_nobody(tmp_path: Path, world: World, damage: str) -> None:
-    """A result whose output no longer has its receipt's hash has none, and says why. Whoever depends on it,
-    or has split it off, gets null with the hash and the result's name.
-    """
+def test_a_damaged_output_is_withheld(tmp_path: Path, world: World, damage: str) -> None:
+    """A corrupt result has an error instead of an output. Leases get null with the hash and result id."""
     path = str(tmp_path / "s.db")
     with tessera.open(path, runtime=world.runtime()) as store:
         store.define_queue("q")

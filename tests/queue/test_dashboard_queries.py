@@ -1,4 +1,4 @@
-"""The looks behind the pages, on a scripted world: whose parks are listed, and what a log tells of a task."""
+"""The web UI's queries for parked tasks and for a task's events."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from tests.support.harness import StoreHarness
 VERBS = ()
 
 
-def look(harness: StoreHarness, verb: Any, ask: Any, caller: Caller = OWNER) -> Any:
-    """What a look without a door answers."""
+def query(harness: StoreHarness, verb: Any, ask: Any, caller: Caller = OWNER) -> Any:
+    """Run a dashboard query."""
     return harness.store._door._engine.read(Guarded(verb, None), caller, ask)
 
 
 def park(harness: StoreHarness, **more: Any) -> str:
-    """A task that is parked, by the owner."""
+    """Create a task and park it as the owner."""
     task_id = harness.store.enqueue(queue="q", kind="k", brief={})
     lease = harness.store.claim("q", worker="w")
     assert lease.task_id == task_id
@@ -33,9 +33,7 @@ def park(harness: StoreHarness, **more: Any) -> str:
 
 
 def test_the_longest_parked_come_first(harness: StoreHarness, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Parks are listed by how long they wait, not by the age of their tasks, up to a number, and the list
-    says whether there are more.
-    """
+    """Parks are listed by waiting time, not task age, and the list reports if it was truncated."""
     monkeypatch.setattr(dashboard_queries, "PARKED_SHOWN_MAX", 2)
     first = park(harness)
     harness.world.pass_seconds(1)
@@ -44,45 +42,43 @@ def test_the_longest_parked_come_first(harness: StoreHarness, monkeypatch: pytes
     harness.world.pass_seconds(1)
     lease = harness.store.claim("q", worker="w")
     harness.store.park(first, lease.fencing_token, "again")
-    found = look(harness, dashboard_queries.parked, dashboard_queries.AskParked())
+    found = query(harness, dashboard_queries.parked, dashboard_queries.AskParked())
     assert ([one.task_id for one in found.tasks], found.more) == ([second, first], False)
     harness.world.pass_seconds(1)
     park(harness)
-    found = look(harness, dashboard_queries.parked, dashboard_queries.AskParked())
+    found = query(harness, dashboard_queries.parked, dashboard_queries.AskParked())
 
     assert ([one.task_id for one in found.tasks], found.more) == ([second, first], True)
 
 
 def test_a_park_whose_time_is_up_is_not_offered(harness: StoreHarness) -> None:
-    """From the instant at which a park's time is up it is not listed, nor shown for an answer, though nobody
-    has settled it yet.
-    """
+    """A timed-out park is neither listed nor answerable, even before the timeout is processed."""
     task_id = park(harness, resume_within=10)
     harness.world.pass_seconds(9.9)
     assert [
-        one.task_id for one in look(harness, dashboard_queries.parked, dashboard_queries.AskParked()).tasks
+        one.task_id for one in query(harness, dashboard_queries.parked, dashboard_queries.AskParked()).tasks
     ] == [task_id]
     harness.world.pass_seconds(0.1)
 
-    assert look(harness, dashboard_queries.parked, dashboard_queries.AskParked()).tasks == []
+    assert query(harness, dashboard_queries.parked, dashboard_queries.AskParked()).tasks == []
     with pytest.raises(InvalidState):
-        look(harness, dashboard_queries.parked_task, TaskRef(task_id=task_id))
+        query(harness, dashboard_queries.parked_task, TaskRef(task_id=task_id))
 
 
-def told(harness: StoreHarness, task_id: str) -> tuple[list[int], int]:
-    """The lines that a task's stretches tell of, and how many stretches it took."""
+def paged_events(harness: StoreHarness, task_id: str) -> tuple[list[int], int]:
+    """Return all of a task's events, and the number of pages it took to read them."""
     seqs: list[int] = []
     since, stretches = None, 0
     while True:
-        story = look(harness, dashboard_queries.story, dashboard_queries.AskStory(task_id, since))
+        story = query(harness, dashboard_queries.story, dashboard_queries.AskStory(task_id, since))
         seqs += [one.seq for one in story.events]
         stretches += 1
         if (since := story.next) is None:
             return seqs, stretches
 
 
-def test_a_log_is_told_on_after_a_restore(harness: StoreHarness) -> None:
-    """A new epoch leaves a gap in the log's numbers; what comes after it is in the same story."""
+def test_events_continue_after_a_restore(harness: StoreHarness) -> None:
+    """Events after the gap that a restore leaves in the sequence numbers are still found."""
     task_id = harness.store.enqueue(queue="q", kind="k", brief={})
     harness.store.claim("q", "w")
     harness.store.close()
@@ -90,19 +86,17 @@ def test_a_log_is_told_on_after_a_restore(harness: StoreHarness) -> None:
     harness.reopened()
     harness.store.claim("q", "w")
 
-    story = look(harness, dashboard_queries.story, dashboard_queries.AskStory(task_id, None))
+    story = query(harness, dashboard_queries.story, dashboard_queries.AskStory(task_id, None))
 
     assert [one.type for one in story.events].count("claimed") == 2
     assert story.next is None
 
 
 @pytest.mark.parametrize(("searched", "shown"), [(500_000, 500), (7, 500), (500_000, 1), (1, 1)])
-def test_a_log_is_told_whole(
+def test_event_pages_are_complete(
     harness: StoreHarness, monkeypatch: pytest.MonkeyPatch, searched: int, shown: int
 ) -> None:
-    """However short the stretches, together they tell every line of a task once and in order, and none of
-    another's.
-    """
+    """At any page size, the pages contain each of a task's events once, in order, and no others."""
     monkeypatch.setattr(dashboard_queries, "EVENTS_SEARCHED_MAX", searched)
     monkeypatch.setattr(dashboard_queries, "EVENTS_SHOWN_MAX", shown)
     tasks = [park(harness) for _ in range(5) if harness.world.pass_seconds(1) is None]
@@ -113,21 +107,21 @@ def test_a_log_is_told_whole(
     for task_id in tasks:
         expected = [one.seq for one in lines if one.task_id == task_id]
         assert len(expected) == 4
-        seqs, stretches = told(harness, task_id)
+        seqs, stretches = paged_events(harness, task_id)
         assert seqs == expected
         assert (stretches > 1) == (searched < 500 or shown < 4)
 
 
 def test_a_family_has_its_bounds(harness: StoreHarness, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Of many relatives so many are told of, and the story says that it is not the whole family."""
+    """The list of relatives is bounded and reports when it is incomplete."""
     monkeypatch.setattr(dashboard_queries, "RELATIVES_MAX", 3)
     task_id = harness.store.enqueue(queue="q", kind="k", brief={})
     lease = harness.store.claim("q", worker="w")
     harness.store.split(task_id, lease.fencing_token, [{"brief": {}}] * 3)
-    whole = look(harness, dashboard_queries.story, dashboard_queries.AskStory(task_id)).family
+    whole = query(harness, dashboard_queries.story, dashboard_queries.AskStory(task_id)).family
     for _ in range(4):
         harness.store.enqueue(queue="q", kind="k", brief={}, depends_on=[task_id])
-    cut = look(harness, dashboard_queries.story, dashboard_queries.AskStory(task_id)).family
+    cut = query(harness, dashboard_queries.story, dashboard_queries.AskStory(task_id)).family
 
     assert (len(whole.relatives), whole.whole) == (3, True)
     assert (len(cut.relatives), cut.whole) == (6, False)

@@ -1,4 +1,4 @@
-"""define_queue: make a queue, change its settings. (Specification §4.)"""
+"""The `define_queue` operation."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ NO_NAMES = [
 
 
 def test_a_new_queue_has_the_specified_defaults(harness: StoreHarness) -> None:
-    """A queue defined by its name alone gets every default of the specification, and six counts of zero."""
+    """A queue defined with only a name gets the specified defaults and zero counts."""
     assert harness.store.define_queue("new") == QueueConfig(name="new", **DEFAULTS)
     assert set(asdict(harness.counts("new")).values()) == {0}
     assert [queue.name for queue in harness.store.queues()] == ["new", "q"]
 
 
 def test_defining_again_changes_what_is_given_only(harness: StoreHarness) -> None:
-    """A setting that is left out keeps its value, on a queue that exists."""
+    """An omitted setting of an existing queue keeps its value."""
     harness.store.define_queue("new", weight=7, lease_seconds=30, paused=True)
     changed = harness.store.define_queue("new", lease_seconds=31)
     assert changed == QueueConfig(
@@ -45,7 +45,7 @@ def test_defining_again_changes_what_is_given_only(harness: StoreHarness) -> Non
 
 
 def test_the_log_says_who_defined_what(harness: StoreHarness) -> None:
-    """Each definition is one event with the queue and the key, and a change of `paused` one more."""
+    """Each definition logs one event with the queue and key, plus one if `paused` changes."""
     seq = harness.seq()
     key = harness.key(scopes=["admin"])
     for paused in (False, True, True, False):
@@ -66,7 +66,7 @@ def test_the_log_says_who_defined_what(harness: StoreHarness) -> None:
 
 @pytest.mark.parametrize("setting", BOUNDS)
 def test_the_bounds_of_a_setting(harness: StoreHarness, setting: str) -> None:
-    """Both bounds are allowed; one below, one above, a fraction, a text and null are refused by name."""
+    """Both bounds are accepted. Out-of-range values, fractions, strings and null are rejected by name."""
     least, most = BOUNDS[setting]
     for allowed in (least, most):
         assert getattr(harness.store.define_queue("q", **{setting: allowed}), setting) == allowed
@@ -77,7 +77,7 @@ def test_the_bounds_of_a_setting(harness: StoreHarness, setting: str) -> None:
 
 @pytest.mark.parametrize("setting", [*BOUNDS, "paused"])
 def test_a_setting_is_an_integer(harness: StoreHarness, setting: str) -> None:
-    """No infinity, no NaN and no number with a point gets into a queue's arithmetic."""
+    """Infinity, NaN and floats are rejected."""
     for number in ("NaN", "Infinity", "-Infinity", "1e400", "1e3", "1.0"):
         ask = f'{{"name":"q","{setting}":{number}}}'.encode()
         refused(harness, "invalid_request", harness.raw, "define_queue", ask)
@@ -86,13 +86,13 @@ def test_a_setting_is_an_integer(harness: StoreHarness, setting: str) -> None:
 
 @pytest.mark.parametrize("name", NAMES)
 def test_names_of_queues(harness: StoreHarness, name: str) -> None:
-    """A name of the specified pattern makes a queue that works."""
+    """Any name that matches the specified pattern creates a working queue."""
     assert harness.store.define_queue(name).name == name
     harness.leased(name)
 
 
-def test_what_is_no_name_of_a_queue(harness: StoreHarness) -> None:
-    """The pattern holds for the whole name: no trailing newline, no other alphabet, not one letter more."""
+def test_invalid_queue_name(harness: StoreHarness) -> None:
+    """The whole name must match: no trailing newline, non-ASCII letter or extra character."""
     for name in NO_NAMES:
         refused(harness, "invalid_request", harness.store.define_queue, name)
         refused(harness, "invalid_request", harness.store.enqueue, queue=name, kind="k", brief={})
@@ -103,21 +103,21 @@ def test_what_is_no_name_of_a_queue(harness: StoreHarness) -> None:
 
 
 def test_only_an_admin_key_defines(harness: StoreHarness) -> None:
-    """A key without the admin scope is refused, whatever else it holds."""
+    """A key without the admin scope is rejected, whatever its other permissions."""
     key = harness.key(scopes=["store"], effect_classes=["read", "write-internal", "write-repo"])
     refused(harness, "scope_denied", key.define_queue, "q", weight=2)
     refused(harness, "scope_denied", key.define_queue, "new")
 
 
 def test_an_admin_key_defines_its_own_queues_only(harness: StoreHarness) -> None:
-    """Admin alone grants no queues: an admin key of one queue can neither change nor make another."""
+    """An admin key for one queue can neither change nor create another queue."""
     key = harness.key(scopes=["admin"], queues=["q"])
     assert key.define_queue("q", weight=2).weight == 2
     refused(harness, "forbidden", key.define_queue, "new")
 
 
 def test_the_hard_deadline_of_a_lease_that_is_out_stays(harness: StoreHarness) -> None:
-    """New settings count from the next heartbeat on, but never move a lease's hard deadline."""
+    """New settings apply from the next heartbeat, but never move a lease's hard deadline."""
     lease = harness.leased()
     harness.store.define_queue("q", heartbeat_seconds=2, lease_seconds=3_600)
     assert harness.store.task(lease.task_id).expires_at == lease.expires_at
@@ -127,7 +127,7 @@ def test_the_hard_deadline_of_a_lease_that_is_out_stays(harness: StoreHarness) -
 
 
 def test_fewer_attempts_count_from_the_next_failure(harness: StoreHarness) -> None:
-    """Lowering `max_attempts` below a task's failures ends nothing by itself; its next failure does."""
+    """Lowering `max_attempts` below a task's failure count takes effect at its next failure."""
     harness.queue("few", max_attempts=20)
     task_id = harness.enqueue("few")
     for _ in range(3):
@@ -138,7 +138,7 @@ def test_fewer_attempts_count_from_the_next_failure(harness: StoreHarness) -> No
     assert (harness.state(task_id), harness.store.task(task_id).failures) == ("dead", 4)
 
 
-def test_looking_at_queues_changes_nothing(harness: StoreHarness) -> None:
+def test_listing_queues_changes_nothing(harness: StoreHarness) -> None:
     """The list shows every queue to any key, in the order of their names."""
     for name in ("b", "a.1", "a-1", "0"):
         harness.queue(name)

@@ -1,4 +1,4 @@
-"""enqueue: put a task on a queue. (Specification §5.2; contract §3.)"""
+"""The `enqueue` operation."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
 
 def expected(harness: StoreHarness, task_id: str, **changes: object) -> TaskView:
-    """How a new plain task looks."""
+    """Return the expected view of a new task with default fields."""
     fields: dict[str, Any] = {
         **dict(task_id=task_id, queue="q", kind="k", effect_class="read", priority=0, state="ready"),
         **dict(
@@ -40,7 +40,7 @@ def test_a_plain_task(harness: StoreHarness) -> None:
 
 
 def test_a_task_with_everything(harness: StoreHarness) -> None:
-    """Every field that may be given is kept and shown."""
+    """Every optional field is stored and returned."""
     harness.enqueue(task_id="first")
     harness.enqueue(
         task_id="all",
@@ -67,7 +67,7 @@ def test_a_task_with_everything(harness: StoreHarness) -> None:
     )
 
 
-def test_the_log_of_an_enqueue(harness: StoreHarness) -> None:
+def test_enqueue_event(harness: StoreHarness) -> None:
     """One event names the queue, the task and the key; its data holds the trace and no brief."""
     key = harness.key(queues=["q"])
     seq = harness.seq()
@@ -80,16 +80,14 @@ def test_the_log_of_an_enqueue(harness: StoreHarness) -> None:
 
 
 def test_ids_sort_by_creation(harness: StoreHarness) -> None:
-    """Generated ids rise, so that tasks of one instant are claimed in the order they came."""
+    """Generated ids increase, so tasks created at the same instant are claimed in order."""
     made = [harness.enqueue() for _ in range(5)]
     assert made == sorted(made)
     assert [harness.claim().task_id for _ in made] == made
 
 
 def test_an_id_that_is_there_changes_nothing(harness: StoreHarness) -> None:
-    """The same id again is a no-op that returns it, whatever else is asked: not even a dependency that does
-    not exist is looked at.
-    """
+    """Enqueuing an existing id returns it and ignores the other fields, even a missing dependency."""
     other = {"kind": "x", "brief": {"n": 2}, "priority": 9, "depends_on": ["none"], "delay_seconds": 5}
     harness.enqueue(task_id="same")
     for state in ("ready", "leased", "waiting"):
@@ -103,7 +101,7 @@ def test_an_id_that_is_there_changes_nothing(harness: StoreHarness) -> None:
 
 @pytest.mark.parametrize("end", ["done", "dead", "cancelled"])
 def test_an_id_that_has_ended_stays_ended(harness: StoreHarness, end: str) -> None:
-    """A task that is done, dead or cancelled is not started again by its id: pipelines may run twice."""
+    """Enqueuing the id of a finished task does not restart it, so pipelines are safe to run twice."""
     harness.store.define_queue("q", max_attempts=1)
     lease = harness.leased(task_id="slot:1")
     if end == "done":
@@ -117,7 +115,7 @@ def test_an_id_that_has_ended_stays_ended(harness: StoreHarness, end: str) -> No
 
 
 def test_dependencies_count_while_they_are_open(harness: StoreHarness) -> None:
-    """`pending_deps` counts the dependencies that have not ended; one named twice counts once."""
+    """`pending_deps` counts unfinished dependencies, ignoring duplicates."""
     for task_id in ("done", "open", "parked"):
         harness.enqueue(task_id=task_id, kind=task_id)
     harness.ok(harness.claim(kinds=["done"]))
@@ -131,13 +129,13 @@ def test_dependencies_count_while_they_are_open(harness: StoreHarness) -> None:
 
 
 def test_a_dependency_that_is_not_there_is_named_by_its_place(harness: StoreHarness) -> None:
-    """The refusal has the place in the list as it was sent, counted from 0, alone and in a batch."""
+    """The error gives the dependency's zero-based index in the request, also in a batch."""
     harness.enqueue(task_id="there")
     spec = {"queue": "q", "kind": "k", "brief": {}, "depends_on": ["there", "there", "absent"]}
-    said = "depends_on[2]: no such task: enqueue it first"
-    assert refused(harness, "not_found", harness.store.enqueue, spec).detail == said
+    message = "depends_on[2]: no such task: enqueue it first"
+    assert refused(harness, "not_found", harness.store.enqueue, spec).detail == message
     refusal = refused(harness, "not_found", harness.store.enqueue_batch, [{**spec, "depends_on": []}, spec])
-    assert refusal.detail == f"tasks[1]: {said}"
+    assert refusal.detail == f"tasks[1]: {message}"
 
 
 def test_dependencies_may_be_in_another_queue(harness: StoreHarness) -> None:
@@ -152,7 +150,7 @@ def test_dependencies_may_be_in_another_queue(harness: StoreHarness) -> None:
 
 
 def test_a_delayed_task_is_ready_and_not_claimable(harness: StoreHarness) -> None:
-    """A delay keeps a task from claims until its microsecond, and counts as ready meanwhile."""
+    """A delayed task counts as ready, but cannot be claimed until the exact end of its delay."""
     task_id = harness.enqueue(delay_seconds=2.5)
     task = harness.store.task(task_id)
     assert (task.state, task.not_before) == ("ready", harness.after(2.5))
@@ -165,7 +163,7 @@ def test_a_delayed_task_is_ready_and_not_claimable(harness: StoreHarness) -> Non
 
 
 def test_a_delay_outlasts_the_dependencies(harness: StoreHarness) -> None:
-    """A dependent with a delay waits for both: its dependencies, and its own time."""
+    """A delayed task with dependencies waits for both."""
     harness.enqueue(task_id="first", kind="first")
     harness.enqueue(task_id="late", depends_on=["first"], delay_seconds=5)
     harness.ok(harness.claim())
@@ -194,7 +192,7 @@ def test_a_delay_below_a_microsecond_is_none(harness: StoreHarness, delay: float
 
 @pytest.mark.parametrize("effect", ["read", "write-internal"])
 def test_plain_keys_enqueue_what_they_hold(harness: StoreHarness, effect: str) -> None:
-    """A key without the admin scope starts work of the narrow effect classes that it holds."""
+    """A key without the admin scope can enqueue tasks of the narrow effect classes it holds."""
     key = harness.key(queues=["q"], kinds=["k"], effect_classes=[effect])
     task_id = key.enqueue(queue="q", kind="k", brief={}, effect_class=effect)
     assert harness.store.task(task_id).effect_class == effect
@@ -212,14 +210,15 @@ def test_an_admin_key_enqueues_broad_work(harness: StoreHarness) -> None:
     [({"b": 1, "a": 2.0}, {"a": 2, "b": 1}), ({"n": -0.0}, {"n": 0}), ({"t": (1,)}, {"t": [1]}), ({}, {})],
 )
 def test_a_brief_is_kept_in_canonical_form(harness: StoreHarness, given: object, kept: object) -> None:
-    """What the task and the lease show is the canonical document of what was given."""
+    """The task and its lease return the brief in canonical form."""
     task_id = harness.enqueue(brief=given)
     assert harness.store.task(task_id).brief == harness.claim().brief == kept
 
 
-def test_two_briefs_under_one_id_are_refused(harness: StoreHarness) -> None:
-    """A batch that gives an id twice with different briefs is refused, and both places are named: one brief
-    would be lost in silence. The same brief, however it is written, is the same task.
+def test_two_briefs_under_one_id_are_rejected(harness: StoreHarness) -> None:
+    """A batch that repeats an id with a different brief is rejected with both indexes.
+
+    Otherwise one brief would be lost silently. Briefs are compared in canonical form.
     """
     first, other = ({"queue": "q", "kind": "k", "task_id": "a", "brief": {"n": n}} for n in (1, 2))
 
@@ -229,18 +228,18 @@ def test_two_briefs_under_one_id_are_refused(harness: StoreHarness) -> None:
     assert harness.store.enqueue_batch([first, {**first, "brief": {"n": 1.0}}]) == ["a", "a"]
 
 
-def test_the_answer_tells_of_an_id_that_keeps_another_brief(harness: StoreHarness) -> None:
-    """Whoever enqueues an id that is there learns whether its brief is another one, alone and in a batch."""
+def test_the_response_reports_a_different_brief(harness: StoreHarness) -> None:
+    """Enqueuing an existing id reports whether the brief differs, also in a batch."""
     harness.enqueue(task_id="a", brief={"n": 1})
     harness.enqueue(task_id="b", brief={"n": 1})
-    told = {"queue": "q", "kind": "k", "brief": {"n": 2}}
+    spec = {"queue": "q", "kind": "k", "brief": {"n": 2}}
 
     def call(verb: str, **ask: object) -> object:
         return harness.store.door.call(verb, json.dumps(ask).encode())
 
-    assert type(call("enqueue", **told, task_id="a")) is models.EnqueuedElsewise
-    assert type(call("enqueue", **{**told, "brief": {"n": 1}}, task_id="a")) is models.EnqueuedBefore
-    assert type(call("enqueue", **told)) is models.Enqueued
-    batch = call("enqueue_batch", tasks=[told, {**told, "task_id": "b"}, {**told, "task_id": "a"}])
+    assert type(call("enqueue", **spec, task_id="a")) is models.EnqueuedElsewise
+    assert type(call("enqueue", **{**spec, "brief": {"n": 1}}, task_id="a")) is models.EnqueuedBefore
+    assert type(call("enqueue", **spec)) is models.Enqueued
+    batch = call("enqueue_batch", tasks=[spec, {**spec, "task_id": "b"}, {**spec, "task_id": "a"}])
     assert batch.other_briefs == [1, 2]
     assert harness.store.task("a").brief == {"n": 1}

@@ -1,4 +1,4 @@
-"""enqueue: everything it refuses, a step over each limit and a step under. (Specification §9.)"""
+"""Errors from `enqueue`, tested on both sides of each limit."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ NO_TRACES = [
 
 
 def spec(**changes: Any) -> dict[str, Any]:
-    """A task to enqueue, with some fields changed."""
+    """Build a task spec with some fields overridden."""
     return {"queue": "q", "kind": "k", "brief": {}, **changes}
 
 
@@ -34,15 +34,15 @@ def test_task_ids(harness: StoreHarness, task_id: str) -> None:
     assert harness.store.enqueue(spec(task_id=task_id)) == task_id == harness.claim().task_id
 
 
-def test_what_is_no_task_id(harness: StoreHarness) -> None:
-    """The whole string must match, and no verb of a path may be the name of a task."""
+def test_invalid_task_id(harness: StoreHarness) -> None:
+    """The whole id must match the pattern, and words reserved by HTTP routes are rejected."""
     for task_id in [*NO_TASK_IDS, *PATH_WORDS.split("|"), 1, {}]:
         refused(harness, "invalid_request", harness.store.enqueue, spec(task_id=task_id))
         refused(harness, "invalid_request", harness.store.enqueue, spec(depends_on=[task_id]))
 
 
 def brief_of(size: int, character: str) -> dict[str, str]:
-    """A brief whose canonical text has exactly this many bytes."""
+    """Build a brief whose canonical JSON has exactly this many bytes."""
     room = size - len('{"b":""}')
     width = len(character.encode())
     return {"b": character * (room // width) + "x" * (room % width)}
@@ -50,7 +50,7 @@ def brief_of(size: int, character: str) -> dict[str, str]:
 
 @pytest.mark.parametrize("character", ["x", "é", "€", "\U0001f600"])
 def test_the_size_of_a_brief(harness: StoreHarness, character: str) -> None:
-    """A brief has at most 1 MiB of canonical bytes, not of characters: one more byte is refused."""
+    """A brief is limited to 1 MiB of canonical bytes, not characters."""
     brief = brief_of(MIB, character)
     assert harness.store.task(harness.store.enqueue(spec(brief=brief))).brief == brief
     refusal = refused(
@@ -67,7 +67,7 @@ def test_the_size_of_a_brief_is_that_of_its_canonical_form(harness: StoreHarness
 
 
 def test_a_brief_is_an_object(harness: StoreHarness) -> None:
-    """No other JSON is a brief."""
+    """A brief must be a JSON object."""
     for brief in [None, [], "{}", 0, 1.5, True, [{}]]:
         refused(harness, "invalid_request", harness.store.enqueue, spec(brief=brief))
 
@@ -79,8 +79,8 @@ UNSAYABLE: list[Any] = [
     ]  # fmt: skip
 
 
-def test_a_brief_that_json_cannot_say(harness: StoreHarness) -> None:
-    """NaN, infinities, rounded integers and broken text are refused, and the refusal says where."""
+def test_a_brief_that_json_cannot_represent(harness: StoreHarness) -> None:
+    """NaN, infinities, unsafe integers and invalid Unicode are rejected with their path."""
     for value, path in UNSAYABLE:
         refusal = refused(harness, "invalid_request", harness.store.enqueue, spec(brief={"a": [0, value]}))
         assert path in refusal.detail
@@ -115,7 +115,7 @@ def test_the_bounds_of_a_delay(harness: StoreHarness) -> None:
 
 
 def test_how_many_dependencies_a_task_may_have(harness: StoreHarness) -> None:
-    """A task depends on at most 100 tasks; a longer list is refused even where it repeats one."""
+    """A list of more than 100 dependencies is rejected, even if it has duplicates."""
     ids = [harness.enqueue() for _ in range(101)]
     task = harness.store.task(harness.store.enqueue(spec(depends_on=ids[:100])))
     assert (task.pending_deps, task.depends_on) == (100, ids[:100])
@@ -123,8 +123,8 @@ def test_how_many_dependencies_a_task_may_have(harness: StoreHarness) -> None:
     refused(harness, "invalid_request", harness.store.enqueue, spec(depends_on=ids[:1] * 101))
 
 
-def test_what_is_no_traceparent(harness: StoreHarness) -> None:
-    """A trace context has the form of the W3C recommendation or is refused."""
+def test_invalid_traceparent(harness: StoreHarness) -> None:
+    """A trace context must have the W3C format."""
     for trace in NO_TRACES:
         refused(harness, "invalid_request", harness.store.enqueue, spec(traceparent=trace))
 
@@ -132,8 +132,8 @@ def test_what_is_no_traceparent(harness: StoreHarness) -> None:
 NO_EFFECTS: list[Any] = ["", "READ", "write", "all", "*", "read\n", None, 0, ["read"]]
 
 
-def test_what_is_no_effect_class(harness: StoreHarness) -> None:
-    """There are four effect classes, and what else was sent does not come back in the detail."""
+def test_invalid_effect_class(harness: StoreHarness) -> None:
+    """An unknown effect class is rejected without being echoed in the error."""
     for effect in NO_EFFECTS:
         refusal = refused(harness, "invalid_request", harness.store.enqueue, spec(effect_class=effect))
         assert "'all'" not in refusal.detail
@@ -147,7 +147,7 @@ def test_an_unknown_queue(harness: StoreHarness) -> None:
 
 @pytest.mark.parametrize("depends_on", [["none"], ["known", "none"], ["none", "known"], ["new"]])
 def test_an_unknown_dependency(harness: StoreHarness, depends_on: list[str]) -> None:
-    """A dependency that does not exist refuses the whole task, also when it names the task itself."""
+    """A missing dependency rejects the task, including a dependency on the task itself."""
     harness.enqueue(task_id="known")
     refusal = refused(harness, "not_found", harness.store.enqueue, spec(task_id="new", depends_on=depends_on))
     assert "depends_on" in refusal.detail
@@ -155,7 +155,7 @@ def test_an_unknown_dependency(harness: StoreHarness, depends_on: list[str]) -> 
 
 
 def test_outside_the_grant(harness: StoreHarness) -> None:
-    """Queue and kind must be the key's; so must the queue of every dependency."""
+    """The key must cover the queue, the kind, and the queue of every dependency."""
     harness.queue("other")
     far = harness.enqueue("other")
     key = harness.key(queues=["q"], kinds=["k"])
@@ -182,7 +182,7 @@ def test_effect_classes_and_admin(harness: StoreHarness) -> None:
 
 
 def test_an_id_of_another_queue(harness: StoreHarness) -> None:
-    """An id that another queue has is a conflict that tells nothing of the other task."""
+    """An id used in another queue is a conflict that reveals nothing about the other task."""
     harness.queue("other")
     harness.enqueue("other", task_id="taken", brief={"secret": 1})
     for store in (harness.store, harness.key(queues=["q"])):

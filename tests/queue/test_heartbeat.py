@@ -1,4 +1,4 @@
-"""heartbeat: keep a lease alive. (Specification §5.2; contract §4.4.)"""
+"""The `heartbeat` operation."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ VERBS = ("heartbeat",)
 
 @pytest.fixture
 def long(harness: StoreHarness) -> StoreHarness:
-    """A harness whose leases live three seconds from each heartbeat, ten in all."""
+    """A harness whose leases last three seconds after each heartbeat, and ten seconds in total."""
     harness.queue("q", heartbeat_seconds=3, miss_limit=1, lease_seconds=10)
     return harness
 
 
 def test_a_heartbeat_moves_the_deadline(long: StoreHarness) -> None:
-    """The lease lives on from the heartbeat as if it had begun then; nothing else on it changes."""
+    """A heartbeat restarts the lease's timeout and changes nothing else."""
     lease = long.leased()
     long.world.pass_seconds(2)
     beat = long.store.heartbeat(lease.task_id, 1)
@@ -32,7 +32,7 @@ def test_a_heartbeat_moves_the_deadline(long: StoreHarness) -> None:
 
 
 def test_never_past_the_hard_deadline(long: StoreHarness) -> None:
-    """Heartbeats without end keep a lease to its hard deadline, not a microsecond longer."""
+    """Heartbeats keep a lease alive exactly until its hard deadline."""
     lease = long.leased()
     for _ in range(4):
         long.world.pass_seconds(2)
@@ -45,7 +45,7 @@ def test_never_past_the_hard_deadline(long: StoreHarness) -> None:
     refused_after_lapse(long, "stale_lease", long.store.heartbeat, lease.task_id, 1)
 
 
-def test_the_log_of_a_heartbeat(long: StoreHarness) -> None:
+def test_heartbeat_event(long: StoreHarness) -> None:
     """Each heartbeat is one event with the queue, the task, the worker, the token and the key."""
     key = long.key()
     task_id = long.enqueue()
@@ -58,7 +58,7 @@ def test_the_log_of_a_heartbeat(long: StoreHarness) -> None:
 
 
 def test_the_answer_carries_the_brief_alone(harness: StoreHarness) -> None:
-    """Children, dependencies and inputs were on the lease; a heartbeat does not repeat them."""
+    """A heartbeat response omits the lease's children, dependencies and inputs."""
     harness.enqueue(task_id="first", kind="first")
     harness.enqueue(task_id="t", depends_on=["first"])
     harness.ok(harness.claim(), {"out": 1})
@@ -72,7 +72,7 @@ def test_the_answer_carries_the_brief_alone(harness: StoreHarness) -> None:
     assert beat.brief == {"for": "q"}
 
 
-def test_a_childs_parent_is_on_every_answer(harness: StoreHarness) -> None:
+def test_a_childs_parent_is_in_every_response(harness: StoreHarness) -> None:
     """A heartbeat names the parent and the depth as the lease did."""
     lease = harness.leased()
     (child,) = harness.store.split(lease.task_id, 1, [{"brief": {}}])
@@ -82,7 +82,7 @@ def test_a_childs_parent_is_on_every_answer(harness: StoreHarness) -> None:
 
 
 def test_live_to_the_last_microsecond(long: StoreHarness) -> None:
-    """A lease is live before its deadline and over at it; the lapse is settled, then refused."""
+    """A lease expires exactly at its deadline. The expiry is recorded and the heartbeat is rejected."""
     lease = long.leased()
     long.world.pass_seconds(2.999999)
     assert long.store.heartbeat(lease.task_id, 1).expires_at == long.after(3)
@@ -94,9 +94,7 @@ def test_live_to_the_last_microsecond(long: StoreHarness) -> None:
 
 
 def test_a_clock_that_is_set_back(long: StoreHarness) -> None:
-    """A wall clock that steps back neither revives a lapsed lease nor lengthens a live one, also not after a
-    restart.
-    """
+    """Setting the clock back neither revives nor lengthens a lease, even after a restart."""
     lapsed, live = long.leased(), long.leased()
     long.world.pass_seconds(2)
     beat = long.store.heartbeat(live.task_id, 1)
@@ -118,7 +116,7 @@ def test_a_clock_that_is_set_back(long: StoreHarness) -> None:
 
 
 def test_a_guessed_token(harness: StoreHarness) -> None:
-    """A token that was not handed out yet is no lease, and moves nothing."""
+    """A token that has not been issued yet is rejected and changes nothing."""
     for token in [2, 3, 2**53 - 1]:
         lease = harness.leased()
         refused(harness, "stale_lease", harness.store.heartbeat, lease.task_id, token)
@@ -126,7 +124,7 @@ def test_a_guessed_token(harness: StoreHarness) -> None:
 
 
 def test_an_old_token(harness: StoreHarness) -> None:
-    """After the next claim the first token is over, for its own key and for any other."""
+    """After the next claim, the old token is rejected for every key."""
     key = harness.key()
     harness.enqueue()
     lease = key.claim("q", "w")
@@ -137,14 +135,14 @@ def test_an_old_token(harness: StoreHarness) -> None:
         refused(harness, "stale_lease", store.heartbeat, lease.task_id, 1)
 
 
-def test_what_is_no_token(harness: StoreHarness) -> None:
+def test_invalid_token(harness: StoreHarness) -> None:
     """A token is an integer from 1 to 2^53 - 1."""
     for token in [0, -1, 1.5, 2**53, "1", True, None, [1]]:
         lease = harness.leased()
         refused(harness, "invalid_request", harness.store.heartbeat, lease.task_id, token)
 
 
-def test_what_names_no_task(harness: StoreHarness) -> None:
+def test_malformed_task_id(harness: StoreHarness) -> None:
     """A task id is 1 to 128 characters of text."""
     for task_id in ["", "x" * 129, None, 1]:
         refused(harness, "invalid_request", harness.store.heartbeat, task_id, 1)
@@ -158,7 +156,7 @@ def test_an_unknown_task(harness: StoreHarness) -> None:
 
 
 def test_outside_the_grant(harness: StoreHarness) -> None:
-    """Keys of other queues and kinds are refused before the lease is looked at, live or not."""
+    """Keys for other queues or kinds are rejected before the lease is checked."""
     harness.queue("other")
     lease = harness.leased()
     for token in (1, 2):
@@ -167,9 +165,7 @@ def test_outside_the_grant(harness: StoreHarness) -> None:
 
 
 def test_another_keys_lease(harness: StoreHarness) -> None:
-    """Only the key that claimed keeps a lease alive; not even an admin key may for it, and a stranger's
-    heartbeat settles no lapse.
-    """
+    """Only the claiming key can send a heartbeat, not even an admin key. A rejection records no expiry."""
     claiming, admin = harness.key(), harness.key(scopes=["admin"])
     harness.enqueue()
     lease = claiming.claim("q", "w")
@@ -178,14 +174,14 @@ def test_another_keys_lease(harness: StoreHarness) -> None:
     for store in (harness.key(), admin):
         refused(harness, "scope_denied", store.heartbeat, lease.task_id, 1)
         refused(harness, "scope_denied", store.heartbeat, mine.task_id, 1)
-    harness.store.heartbeat(lease.task_id, 1)  # the owner stands above
+    harness.store.heartbeat(lease.task_id, 1)  # the owner is exempt
     claiming.heartbeat(lease.task_id, 1)
     harness.world.pass_seconds(LAPSE)
     refused(harness, "scope_denied", admin.heartbeat, lease.task_id, 1)
 
 
 def test_a_revoked_key_loses_its_lease(harness: StoreHarness) -> None:
-    """From the instant a key is revoked its heartbeats are refused; the lease lapses in its own time."""
+    """A revoked key's heartbeats are rejected immediately, and its lease expires normally."""
     key = harness.key()
     harness.enqueue()
     lease = key.claim("q", "w")
@@ -197,7 +193,7 @@ def test_a_revoked_key_loses_its_lease(harness: StoreHarness) -> None:
 
 @pytest.mark.parametrize("end", ["submit", "split", "park", "release", "cancel"])
 def test_after_the_end_of_the_lease(harness: StoreHarness, end: str) -> None:
-    """However a lease ended, its token keeps nothing alive and revives nothing."""
+    """However a lease ended, its token cannot revive it."""
     lease = harness.leased()
     at = lease.task_id, 1
     if end == "submit":

@@ -1,4 +1,4 @@
-"""What a park may say about its input: JSON Schemas, hostile ones too, whose cost stays bounded."""
+"""JSON Schemas for park inputs, including hostile schemas whose cost must stay bounded."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ from tessera.core.limits import INPUT_SCHEMA_BYTES_MAX
 from tessera.queue.input_schema import validate_input, validate_schema
 
 MIB = 1 << 20
-SOON = 5.0  # seconds; what is bounded takes a hundredth of it, what is not takes hours
+SOON = 5.0  # seconds; bounded cases take about 1% of this, unbounded ones take hours
 
 
 def text_of(schema: Any) -> str:
-    """A schema as a park keeps it."""
+    """Serialize a schema as a park stores it."""
     return canonical(json.dumps(schema).encode(), "input_schema", INPUT_SCHEMA_BYTES_MAX)
 
 
 def nested(levels: int, keyword: str, *, listed: bool = False) -> Any:
-    """A schema with one keyword inside itself many times."""
+    """Build a schema that nests one keyword many times."""
     schema: Any = {}
     for _ in range(levels):
         schema = {keyword: [schema] if listed else schema}
@@ -32,7 +32,7 @@ def nested(levels: int, keyword: str, *, listed: bool = False) -> Any:
 
 
 def refusal_of(rule: Callable[..., None], *args: str) -> str | None:
-    """What the rule refuses with; anything but a refusal is an error."""
+    """Return the rejection that a check raises. Any other exception fails the test."""
     try:
         rule(*args)
     except InvalidRequest as refusal:
@@ -51,7 +51,7 @@ GOOD: list[Any] = [
 
 @pytest.mark.parametrize("schema", GOOD, ids=ascii)
 def test_schemas(schema: Any) -> None:
-    """What the standard allows is a schema, unknown words included."""
+    """Any schema that the standard allows is accepted, including unknown keywords."""
     validate_schema(text_of(schema))
 
 
@@ -65,16 +65,16 @@ BAD: list[Any] = [
 
 
 @pytest.mark.parametrize("schema", BAD, ids=ascii)
-def test_what_is_no_schema(schema: Any) -> None:
-    """What breaks the standard, asks for backtracking or cannot be compiled is refused in plain words."""
+def test_invalid_schema(schema: Any) -> None:
+    """Schemas that are invalid, need backtracking or fail to compile are rejected with a clear message."""
     with pytest.raises(InvalidRequest, match=r"^input_schema(\.[^ ]+|): ") as refusal:
         validate_schema(text_of(schema))
     assert len(refusal.value.detail) <= 300
     assert "\n" not in refusal.value.detail
 
 
-def test_what_is_wrong_with_a_schema_is_told_where_it_stands() -> None:
-    """A fault far inside a schema is named by its path, in words that say what would do."""
+def test_schema_errors_have_a_path() -> None:
+    """An error deep in a schema is reported with its path and the accepted values."""
     for wrong, why in (
         ({"type": "text"}, "type: must be one of string, number"),
         ({"pattern": "(?=a)b"}, "pattern: must be a valid regular expression without lookaround"),
@@ -94,16 +94,16 @@ REFERENCES = [
 
 
 @pytest.mark.parametrize("schema", REFERENCES, ids=ascii)
-def test_references_are_refused(schema: Any) -> None:
-    """No schema reaches another one, on a disk, on the network or in itself."""
+def test_references_are_rejected(schema: Any) -> None:
+    """File, network and internal references are all rejected."""
     with pytest.raises(InvalidRequest, match="references are not allowed"):
         validate_schema(text_of(schema))
 
 
 @pytest.mark.parametrize("keyword", ["unevaluatedProperties", "unevaluatedItems"])
 @pytest.mark.parametrize("levels", [1, 40])
-def test_what_multiplies_is_refused(keyword: str, levels: int) -> None:
-    """Keywords whose cost doubles with every level are refused, before anything is compiled."""
+def test_exponential_keywords_are_rejected(keyword: str, levels: int) -> None:
+    """Keywords with exponential cost are rejected before compilation."""
     schema: Any = {}
     for _ in range(levels):
         schema = {keyword: {"minimum": -1}, "anyOf": [schema]}
@@ -118,7 +118,7 @@ def test_what_multiplies_is_refused(keyword: str, levels: int) -> None:
 )
 @pytest.mark.parametrize("levels", [100, 240, 248])
 def test_deep_schemas(keyword: str, listed: bool, levels: int) -> None:
-    """A schema of any depth is taken or refused, never an unforeseen error."""
+    """A schema of any depth is accepted or rejected, and never causes an internal error."""
     refusal = refusal_of(validate_schema, text_of(nested(levels, keyword, listed=listed)))
     assert refusal is None or levels > 100
     assert refusal is None or refusal.startswith("input_schema")
@@ -129,7 +129,7 @@ def test_deep_schemas(keyword: str, listed: bool, levels: int) -> None:
 )
 @pytest.mark.parametrize("levels", [10, 200, 260, 499])
 def test_deep_inputs(schema: Any, levels: int) -> None:
-    """An input of any depth that a resume may have is valid or refused, never an unforeseen error."""
+    """An input of any allowed depth is accepted or rejected, and never causes an internal error."""
     document = "[" * levels + "]" * levels
     refusal = refusal_of(validate_input, document, text_of(schema))
     if schema in ({"enum": [1]}, {"const": 1}):
@@ -143,7 +143,7 @@ def test_deep_inputs(schema: Any, levels: int) -> None:
     "pattern", ["^(a+)+$", "^(a|a)*$", "(.*)*x", "^(([a-z])+.)+[A-Z]([a-z])+$", "a*a*a*b"]
 )
 def test_catastrophic_patterns(pattern: str) -> None:
-    """A pattern that would hang an engine with backtracking takes a time linear in the text."""
+    """A pattern that would hang a backtracking engine runs in linear time."""
     schema = text_of({"pattern": pattern})
     document = json.dumps("a" * (MIB - 3) + "!")
     validate_schema(schema)
@@ -154,7 +154,7 @@ def test_catastrophic_patterns(pattern: str) -> None:
 
 
 def test_many_large_patterns() -> None:
-    """As many costly patterns as a schema can hold are compiled or refused soon."""
+    """A schema full of expensive patterns is compiled or rejected quickly."""
     schema = text_of({"allOf": [{"pattern": f"\\w{{{200 + n}}}"} for n in range(300)]})
     began = time.perf_counter()
     validate_schema(schema)
@@ -163,7 +163,7 @@ def test_many_large_patterns() -> None:
 
 @pytest.mark.parametrize("item", ["%d", '{"a":%d}', "[%d]", '"%d"'])
 def test_unique_items(item: str) -> None:
-    """Sixty thousand items are compared in a time that is not their square."""
+    """Checking 60,000 items for uniqueness does not take quadratic time."""
     document = "[" + ",".join(item % number for number in range(60_000)) + "]"
     began = time.perf_counter()
     validate_input(document, text_of({"uniqueItems": True}))
@@ -186,8 +186,8 @@ INVALID = [
 
 
 @pytest.mark.parametrize(("document", "schema", "path"), INVALID)
-def test_what_a_schema_refuses(document: str, schema: Any, path: str) -> None:
-    """The refusal names the place of the first fault and repeats no value that was sent."""
+def test_inputs_that_fail_a_schema(document: str, schema: Any, path: str) -> None:
+    """The error gives the path of the first violation and echoes no input value."""
     with pytest.raises(InvalidRequest) as refusal:
         validate_input(document, text_of(schema))
     assert refusal.value.detail.startswith(path + ": ")
@@ -203,5 +203,5 @@ def test_what_a_schema_refuses(document: str, schema: Any, path: str) -> None:
     ],
 )  # fmt: skip
 def test_what_a_schema_allows(document: str, schema: Any) -> None:
-    """Inputs that the schema allows pass without a word."""
+    """Valid inputs are accepted."""
     validate_input(document, text_of(schema))

@@ -1,4 +1,4 @@
-"""register_job, update_job, jobs: what a lease's holder has given to a model."""
+"""The `register_job`, `update_job` and `jobs` operations."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def store(harness: StoreHarness) -> Tessera:
 
 
 def leased(store: Tessera, queue: str = "q", **fields: Any) -> str:
-    """A new task, leased by `w` under token 1."""
+    """Enqueue a task and lease it to `w` with token 1."""
     task_id = store.enqueue(**{"queue": queue, "kind": "k", "brief": {}, **fields})
     lease = store.claim(queue, "w")
     assert lease is not None
@@ -35,7 +35,7 @@ def leased(store: Tessera, queue: str = "q", **fields: Any) -> str:
 
 
 def job_of(store: Tessera, job_id: str) -> Job:
-    """A job as it is now."""
+    """Return a job's current state."""
     (found,) = [job for job in store.jobs(limit=1_000).jobs if job.job_id == job_id]
     return found
 
@@ -48,7 +48,7 @@ def log(store: Tessera) -> list[Event]:
 
 
 def test_a_new_job(store: Tessera) -> None:
-    """A job is queued, has used nothing and costs nothing yet; its line names task, worker, token and key."""
+    """A new job is queued with no usage or cost. Its event names the task, worker, token and key."""
     issued = store.issue_key()
     keyed = store.as_key(issued.key)
     task_id = store.enqueue(queue="q", kind="k", brief={})
@@ -65,7 +65,7 @@ def test_a_new_job(store: Tessera) -> None:
 
 
 def test_a_lease_may_have_many_jobs(store: Tessera) -> None:
-    """One lease has as many jobs as its holder registers, and keeps them when it is kept."""
+    """A lease can have many jobs, and keeps them while it stays alive."""
     task_id = leased(store)
     for n in range(20):
         store.register_job(task_id, 1, f"job-{n}", "muse")
@@ -76,7 +76,7 @@ def test_a_lease_may_have_many_jobs(store: Tessera) -> None:
 
 
 def test_a_job_needs_the_live_lease(harness: StoreHarness, store: Tessera) -> None:
-    """Unknown tasks, tasks that nobody holds, guessed and spent tokens register nothing."""
+    """Unknown tasks, unleased tasks, and guessed or old tokens cannot register a job."""
     ready = store.enqueue(queue="r", kind="k", brief={})
     task_id = leased(store)
     refused(harness, "not_found", store.register_job, "absent", 1, "job", "muse")
@@ -87,7 +87,7 @@ def test_a_job_needs_the_live_lease(harness: StoreHarness, store: Tessera) -> No
 
 
 def test_a_job_under_a_lapsed_lease(harness: StoreHarness, store: Tessera) -> None:
-    """A lease that has just lapsed is settled for good, and the job is refused."""
+    """Registering under an expired lease records the expiry and is rejected."""
     task_id = leased(store)
     harness.world.pass_seconds(LAPSE)
     refused_after_lapse(harness, "stale_lease", store.register_job, task_id, 1, "job", "muse")
@@ -97,7 +97,7 @@ def test_a_job_under_a_lapsed_lease(harness: StoreHarness, store: Tessera) -> No
 
 
 def test_only_the_key_that_claimed_has_jobs(harness: StoreHarness, store: Tessera) -> None:
-    """Another key may neither register under a lease nor speak of its jobs, whatever else it may do."""
+    """Another key can neither register nor update a lease's jobs, whatever its permissions."""
     mine = store.as_key(store.issue_key(queues=["q"]).key)
     admin = store.as_key(store.issue_key(scopes=["admin"]).key)
     outside = store.as_key(store.issue_key(queues=["r"]).key)
@@ -118,7 +118,7 @@ def test_only_the_key_that_claimed_has_jobs(harness: StoreHarness, store: Tesser
 
 
 def test_the_owner_may_register_for_the_holder(store: Tessera) -> None:
-    """A job that the owner registers under somebody's lease belongs to the key that claimed."""
+    """A job that the owner registers under a worker's lease belongs to the claiming key."""
     keyed = store.as_key(store.issue_key().key)
     task_id = store.enqueue(queue="q", kind="k", brief={})
     assert keyed.claim("q", "w") is not None
@@ -130,7 +130,7 @@ def test_the_owner_may_register_for_the_holder(store: Tessera) -> None:
 
 
 def test_the_same_job_again(harness: StoreHarness, store: Tessera) -> None:
-    """Registered again it is answered as it has become, also when its lease is gone; nothing is written."""
+    """Registering a job again returns its current state and writes nothing, even after the lease ends."""
     task_id = leased(store)
     first = store.register_job(task_id, 1, "job", "muse")
     assert unchanged(harness, store.register_job, task_id, 1, "job", "muse") == first
@@ -141,7 +141,7 @@ def test_the_same_job_again(harness: StoreHarness, store: Tessera) -> None:
 
 
 def test_a_job_id_serves_one_job(harness: StoreHarness, store: Tessera) -> None:
-    """Another task, token or model under a known id is a conflict, which tells nothing of the first job."""
+    """Reusing a job id with another task, token or model is a conflict that reveals nothing."""
     issued = [store.issue_key(queues=[queue]).key for queue in "qr"]
     first, second = (store.as_key(secret) for secret in issued)
     one = store.enqueue(queue="q", kind="k", brief={})
@@ -152,8 +152,8 @@ def test_a_job_id_serves_one_job(harness: StoreHarness, store: Tessera) -> None:
 
     for asked in ((one, 1, "job", "other"), (one, 2, "job", "muse")):
         refused(harness, "idempotency_conflict", first.register_job, *asked)
-    said = refused(harness, "idempotency_conflict", second.register_job, two, 1, "job", "muse")
-    assert one not in said.detail
+    error = refused(harness, "idempotency_conflict", second.register_job, two, 1, "job", "muse")
+    assert one not in error.detail
     refused(harness, "forbidden", second.register_job, one, 1, "job", "muse")
     refused(harness, "not_found", second.register_job, "absent", 1, "job", "muse")
     assert second.register_job(two, 1, "job-2", "muse").status == "queued"
@@ -168,12 +168,12 @@ def test_a_job_id_serves_one_job(harness: StoreHarness, store: Tessera) -> None:
     ids=lambda bad: repr(bad)[:30],
 )  # fmt: skip
 def test_the_form_of_a_job(harness: StoreHarness, store: Tessera, bad: dict[str, Any]) -> None:
-    """Job ids have the form of task ids, models are 1 to 200 characters; the refusal names the field."""
+    """Job ids have the format of task ids, and models have 1 to 200 characters. Errors name the field."""
     task_id = leased(store)
     asked = {"task_id": task_id, "fencing_token": 1, "job_id": "x" * 128, "model": "m" * 200}
 
-    said = refused(harness, "invalid_request", store.register_job, **{**asked, **bad})
-    assert next(iter(bad)) in said.detail
+    error = refused(harness, "invalid_request", store.register_job, **{**asked, **bad})
+    assert next(iter(bad)) in error.detail
     assert store.register_job(**asked).model == "m" * 200
 
 
@@ -181,7 +181,7 @@ def test_the_form_of_a_job(harness: StoreHarness, store: Tessera, bad: dict[str,
 
 
 def test_progress_of_a_job(harness: StoreHarness, store: Tessera) -> None:
-    """What is given is noted, what is left out stays, and each update is one line without its contents."""
+    """An update keeps omitted fields, and logs one event without the reported details."""
     task_id = leased(store)
     job = store.register_job(task_id, 1, "job", "secret-model")
     harness.world.pass_seconds(1)
@@ -207,8 +207,8 @@ def test_what_a_job_may_have_used(harness: StoreHarness, store: Tessera) -> None
     store.register_job(leased(store), 1, "job", "muse")
     fits = {"t": "x" * (64 * KIB - len('{"t":""}'))}
     for bad in ([], "text", 1, True, {"t": fits["t"] + "x"}, {"n": 2**53}, {"n": float("nan")}):
-        said = refused(harness, "invalid_request", store.update_job, "job", usage=bad)
-        assert said.detail.startswith("usage")
+        error = refused(harness, "invalid_request", store.update_job, "job", usage=bad)
+        assert error.detail.startswith("usage")
 
     assert store.update_job("job", usage=fits).usage == fits
     assert store.update_job("job", usage=None).usage == fits
@@ -227,7 +227,7 @@ def test_what_a_job_may_have_cost(harness: StoreHarness, store: Tessera, cost: s
 
 @pytest.mark.parametrize("status", ["cancel_requested", "done", "", "QUEUED", 1])
 def test_words_that_are_no_status(harness: StoreHarness, store: Tessera, status: Any) -> None:
-    """Only the model lane's words are taken; that a job was asked to stop is for Tessera to say."""
+    """A worker cannot report an unknown status or `cancel_requested`."""
     store.register_job(leased(store), 1, "job", "muse")
 
     assert "status" in refused(harness, "invalid_request", store.update_job, "job", status).detail
@@ -236,7 +236,7 @@ def test_words_that_are_no_status(harness: StoreHarness, store: Tessera, status:
 
 @pytest.mark.parametrize("status", ENDED)
 def test_an_ended_job_stays_ended(harness: StoreHarness, store: Tessera, status: str) -> None:
-    """It takes no other status; late usage and cost, and the same status again, are noted."""
+    """A finished job rejects a new status, but accepts late usage, late cost and the same status."""
     store.register_job(leased(store), 1, "job", "muse")
     store.update_job("job", status)
     failures = store.task(store.jobs().jobs[0].task_id).failures
@@ -255,7 +255,7 @@ def test_an_ended_job_stays_ended(harness: StoreHarness, store: Tessera, status:
 
 
 def test_pages_of_jobs(harness: StoreHarness, store: Tessera) -> None:
-    """Jobs are listed as they were registered, page by page, of one task or of all."""
+    """Jobs are listed in registration order, in pages, for one task or for all."""
     tasks = [leased(store) for _ in range(2)]
     made = [store.register_job(tasks[n % 2], 1, f"j{9 - n}", "muse").job_id for n in range(5)]
 

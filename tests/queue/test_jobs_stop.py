@@ -1,4 +1,4 @@
-"""Model jobs and the end of their lease: a cancelled job ends it, and its end asks jobs to stop."""
+"""A cancelled model job ends its lease, and an ended lease asks its jobs to stop."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ERROR = "model job cancelled"
 
 
 def leased(store: Tessera, worker: str = "w", jobs: int = 0, **fields: Any) -> str:
-    """A new task, of `q` if not told, leased under token 1, with so many jobs, named after it."""
+    """Lease a new task (in `q` by default) with token 1, and register jobs named after it."""
     spec = {"queue": "q", "kind": "k", "brief": {}, **fields}
     task_id = store.enqueue(spec)
     lease = store.claim(spec["queue"], worker)
@@ -36,13 +36,13 @@ def statuses(store: Tessera, task_id: str | None = None) -> list[str]:
 
 
 def lines(store: Tessera, task_id: str, since: str = "claimed") -> list[Event]:
-    """A task's lines of the log after its first of some type."""
+    """Return a task's events after its first event of a type."""
     of_task = [line for line in store.events(limit=10_000) if line.task_id == task_id]
     return of_task[[line.type for line in of_task].index(since) + 1 :]
 
 
 def asked(store: Tessera) -> list[tuple[Any, ...]]:
-    """Every line that says that jobs were asked to stop."""
+    """Return all `jobs_cancel_requested` events."""
     found = [line for line in store.events(limit=10_000) if line.type == "jobs_cancel_requested"]
     return [(line.task_id, line.worker, line.fencing_token, line.data) for line in found]
 
@@ -52,9 +52,7 @@ def asked(store: Tessera) -> list[tuple[Any, ...]]:
 
 @pytest.mark.parametrize("u", [0.0, 0.5, 1.0])
 def test_a_cancelled_job_returns_its_task(store: Tessera, world: World, u: float) -> None:
-    """Under its live lease it counts one failure: the task is tried again after the backoff of a failed
-    submit, under a higher token.
-    """
+    """Cancelling a job under a live lease counts one failure, and the task is retried after a backoff."""
     store.define_queue("q", backoff_base_seconds=40)
     task_id, world.u = leased(store, jobs=1), u
     job = store.update_job(f"{task_id}.0", "cancelled", {"n": 1}, 0.5)
@@ -71,8 +69,9 @@ def test_a_cancelled_job_returns_its_task(store: Tessera, world: World, u: float
 
 
 def test_what_the_log_says_of_a_cancelled_job(store: Tessera) -> None:
-    """The update, the failure and the other jobs' order to stop are three lines that name the same lease and
-    the key that spoke; the order counts the others only.
+    """The update, the failure and the stop request are three events with the same lease and key.
+
+    The stop request counts only the other jobs.
     """
     issued = store.issue_key()
     keyed = store.as_key(issued.key)
@@ -83,20 +82,20 @@ def test_what_the_log_says_of_a_cancelled_job(store: Tessera) -> None:
     keyed.update_job("t.3", "completed")
     keyed.update_job("t.1", "cancelled")
 
-    told = lines(store, "t")[-3:]
-    assert [(line.type, line.data) for line in told] == [
+    events = lines(store, "t")[-3:]
+    assert [(line.type, line.data) for line in events] == [
         ("job_updated", {"job_id": "t.1", "status": "cancelled"}),
         ("retry_scheduled", {"failures": 1}),
         ("jobs_cancel_requested", {"jobs": 2}),
     ]
-    assert {(line.queue, line.worker, line.fencing_token, line.key_id) for line in told} == {
+    assert {(line.queue, line.worker, line.fencing_token, line.key_id) for line in events} == {
         ("q", "w", 1, issued.grant.key_id)
     }
     assert statuses(store) == ["cancel_requested", "cancelled", "cancel_requested", "completed"]
 
 
 def test_the_only_job_asks_no_other(store: Tessera) -> None:
-    """With no other job running, nobody is asked to stop."""
+    """No stop request is logged if no other job is running."""
     task_id = leased(store, jobs=2)
     store.update_job(f"{task_id}.0", "failed")
     store.update_job(f"{task_id}.1", "in_progress")
@@ -107,7 +106,7 @@ def test_the_only_job_asks_no_other(store: Tessera) -> None:
 
 @pytest.mark.parametrize("status", ["completed", "failed", "incomplete"])
 def test_other_ends_of_a_job_leave_the_lease(store: Tessera, status: str) -> None:
-    """A job that ends in another way is its holder's affair: the lease lives on."""
+    """A job that ends with any other status leaves the lease live."""
     task_id = leased(store, jobs=1)
     store.update_job(f"{task_id}.0", status)
 
@@ -116,7 +115,7 @@ def test_other_ends_of_a_job_leave_the_lease(store: Tessera, status: str) -> Non
 
 
 def test_a_cancelled_job_may_be_the_last_failure(store: Tessera) -> None:
-    """At the last attempt the task is dead, leaves a tombstone, and its parent and dependents go on."""
+    """On the last attempt, the task is dead-lettered and its parent and dependents are unblocked."""
     store.define_queue("q", max_attempts=1)
     parent = leased(store)
     (child,) = store.split(parent, 1, [{"brief": {}}])
@@ -134,7 +133,7 @@ def test_a_cancelled_job_may_be_the_last_failure(store: Tessera) -> None:
 
 
 def test_a_job_cancelled_twice_fails_once(store: Tessera) -> None:
-    """Cancelled again, while the next lease lives or not, the job fails nothing more."""
+    """Cancelling a job again causes no second failure, whether or not there is a new lease."""
     task_id = leased(store, jobs=1)
     for _ in range(3):
         store.update_job(f"{task_id}.0", "cancelled")
@@ -157,7 +156,7 @@ ASKING = {"park", "release", "cancel", "lapse", "cancelled job"}
 
 @pytest.mark.parametrize("ending", ENDINGS)
 def test_after_the_lease_only_the_job_changes(store: Tessera, world: World, ending: str) -> None:
-    """Once its lease is over, however, a job that is cancelled is a cancelled job and nothing else."""
+    """After its lease has ended in any way, cancelling a job changes only the job."""
     task_id = leased(store, jobs=2)
     ENDINGS[ending](store, world, task_id)
     again = store.claim("q", "next") if ending in ("failure", "release", "lapse", "cancelled job") else None
@@ -175,7 +174,7 @@ def test_after_the_lease_only_the_job_changes(store: Tessera, world: World, endi
 
 
 def test_a_job_cancelled_after_an_unnoticed_lapse(store: Tessera, world: World) -> None:
-    """When the deadline has come and nobody has noticed, the lapse is the failure, and the only one."""
+    """If the lease has expired unnoticed, the expiry is the only failure counted."""
     task_id = leased(store, jobs=2)
     world.pass_seconds(LAPSE)
     assert store.update_job(f"{task_id}.0", "cancelled").status == "cancelled"
@@ -183,8 +182,8 @@ def test_a_job_cancelled_after_an_unnoticed_lapse(store: Tessera, world: World) 
     task = store.task(task_id)
     assert (task.state, task.failures, task.last_error) == ("ready", 1, "lease lapsed")
     assert statuses(store) == ["cancelled", "cancel_requested"]
-    told = [line.type for line in lines(store, task_id)][2:]
-    assert told == ["lease_lapsed", "retry_scheduled", "jobs_cancel_requested", "job_updated"]
+    events = [line.type for line in lines(store, task_id)][2:]
+    assert events == ["lease_lapsed", "retry_scheduled", "jobs_cancel_requested", "job_updated"]
 
 
 # A lease ends
@@ -192,8 +191,9 @@ def test_a_job_cancelled_after_an_unnoticed_lapse(store: Tessera, world: World) 
 
 @pytest.mark.parametrize("ending", ENDINGS)
 def test_whose_end_asks_jobs_to_stop(store: Tessera, world: World, ending: str) -> None:
-    """A lease that is taken, given back or fails by its job asks running jobs to stop, in one line that names
-    that lease; one that hands its work in does not. Jobs of other tasks and ended ones are left alone.
+    """A lease that ends without a submit asks its running jobs to stop, in one event.
+
+    Finished jobs and jobs of other tasks are unaffected.
     """
     store.define_queue("long")
     task_id, other = leased(store, jobs=4), leased(store, jobs=1, queue="long")
@@ -205,13 +205,13 @@ def test_whose_end_asks_jobs_to_stop(store: Tessera, world: World, ending: str) 
     stop = ["cancel_requested", ended or "cancel_requested", "completed", "cancel_requested"]
     left = ["in_progress", "queued", "completed", "queued"]
     assert statuses(store, task_id) == (stop if ending in ASKING else left)
-    told = [(task_id, "w", 1, {"jobs": 2 if ended else 3})]
-    assert asked(store) == (told if ending in ASKING else [])
+    events = [(task_id, "w", 1, {"jobs": 2 if ended else 3})]
+    assert asked(store) == (events if ending in ASKING else [])
     assert statuses(store, other) == ["queued"]
 
 
 def test_who_asked_jobs_to_stop(store: Tessera, world: World) -> None:
-    """The line names the key that acted; after a lapse, as the lapse itself does, the key that held."""
+    """The event names the acting key, or the lease holder's key after an expiry."""
     issued = store.issue_key()
     keyed = store.as_key(issued.key)
     for n, act in enumerate(
@@ -231,7 +231,7 @@ def test_who_asked_jobs_to_stop(store: Tessera, world: World) -> None:
 
 
 def test_a_cancelled_family_is_asked_to_stop(store: Tessera) -> None:
-    """Cancelling a task asks its own jobs and those of its unfinished descendants, a line for each task."""
+    """Cancelling a task stops its jobs and those of its unfinished descendants, with one event per task."""
     root = leased(store, "root", jobs=1)
     done, busy, idle = store.split(root, 1, [{"brief": {}}] * 3)
     for task_id, worker in ((done, "w1"), (busy, "w2")):
@@ -250,7 +250,7 @@ def test_a_cancelled_family_is_asked_to_stop(store: Tessera) -> None:
 
 
 def test_asked_to_stop_until_it_ends(store: Tessera) -> None:
-    """Whatever its lane says, a job shows that it should stop until it ends; usage and cost are noted."""
+    """A job stays `cancel_requested` until it ends, but usage and cost are still recorded."""
     task_id = leased(store, jobs=1)
     store.release(task_id, 1)
     for status in ("in_progress", "queued", None):
@@ -260,7 +260,7 @@ def test_asked_to_stop_until_it_ends(store: Tessera) -> None:
 
 
 def test_jobs_are_asked_once(store: Tessera, world: World) -> None:
-    """A later end of a later lease asks only what still runs: new jobs, and old ones that nobody asked."""
+    """When a later lease ends, only jobs that are still running and not yet asked get a stop request."""
     task_id = leased(store, jobs=1)
     store.release(task_id, 1)
     store.claim("q", "w2")

@@ -1,4 +1,4 @@
-"""What a lease carries besides its brief: children, dependencies, inputs. (Contract §3.)"""
+"""The children, dependencies and inputs that a lease contains."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ MIB = 1 << 20
 
 
 def text_of(size: int) -> str:
-    """A text whose canonical JSON has this many bytes."""
+    """Build a string whose canonical JSON has this many bytes."""
     return "x" * (size - 2)
 
 
 def family_of(harness: StoreHarness, sizes: list[int]) -> list[Outcome]:
-    """The children of a parent back from a split, whose outputs have these sizes."""
+    """Return the children on a parent's lease after they finish with outputs of these sizes."""
     harness.leased(task_id="p", kind="p")
     harness.store.split("p", 1, [{"brief": {}, "kind": "c"} for _ in sizes])
     for size in sizes:
@@ -36,7 +36,7 @@ def family_of(harness: StoreHarness, sizes: list[int]) -> list[Outcome]:
     ],
 )
 def test_outputs_share_four_mebibytes(harness: StoreHarness, sizes: list[int], carried: list[bool]) -> None:
-    """Outputs are on the lease in order while they fit into 4 MiB together; the rest say where to be read."""
+    """Outputs are included in order up to 4 MiB in total. The rest are replaced by their result ids."""
     children = family_of(harness, sizes)
     assert [child.output is not None for child in children] == carried
     for child, size in zip(children, sizes, strict=True):
@@ -47,7 +47,7 @@ def test_outputs_share_four_mebibytes(harness: StoreHarness, sizes: list[int], c
 
 
 def test_children_and_dependencies_share_them(harness: StoreHarness) -> None:
-    """A task with children and dependencies has one allowance for both, the children first."""
+    """Children and dependencies share one size allowance, children first."""
     firsts = []
     for _ in range(2):
         lease = harness.leased(kind="first")
@@ -75,7 +75,7 @@ def test_an_output_of_null_is_not_no_output(harness: StoreHarness) -> None:
 
 
 def test_only_successes_are_outputs(harness: StoreHarness) -> None:
-    """What a failed attempt handed in is no output: the later success is, and a dead task has none."""
+    """A failed attempt's output is not included. A later success is, and a dead task has none."""
     harness.queue("q", max_attempts=2)
     harness.enqueue(task_id="late", kind="x")
     harness.store.submit("late", harness.claim().fencing_token, "of the failure", "i1", ok=False)
@@ -86,7 +86,7 @@ def test_only_successes_are_outputs(harness: StoreHarness) -> None:
 
 
 def test_dependencies_are_shown_oldest_first(harness: StoreHarness) -> None:
-    """In whatever order they were named, dependencies are listed as they were made, on every lease."""
+    """Every lease lists dependencies in creation order, not in the order they were named."""
     made = [harness.enqueue(task_id=name, kind="x") for name in ("z", "a", "m")]
     harness.enqueue(task_id="d", depends_on=["a", "m", "z"])
     for _ in made:
@@ -97,7 +97,7 @@ def test_dependencies_are_shown_oldest_first(harness: StoreHarness) -> None:
 
 
 def test_inputs_are_all_there(harness: StoreHarness) -> None:
-    """Inputs have no allowance: each is up to a mebibyte, and all of them are on the lease."""
+    """All inputs are included, each up to 1 MiB, with no total limit."""
     task_id = harness.enqueue()
     for token in range(1, 7):
         harness.claim()

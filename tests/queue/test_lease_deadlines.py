@@ -1,4 +1,4 @@
-"""How long a lease lives. (Specification §5.2.)"""
+"""Lease deadlines."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def test_no_number_of_heartbeats_passes_the_hard_deadline(
 
 
 def test_the_settings_of_now_count() -> None:
-    """A queue whose heartbeats became shorter shortens what the next one grants."""
+    """A shorter heartbeat interval applies from the next heartbeat."""
     _, hard = lease_deadlines.deadlines(a_queue(), NOW)
     hasty = a_queue(heartbeat_seconds=1, miss_limit=1, lease_seconds=1)
     assert lease_deadlines.extended(hasty, NOW, hard) == NOW + SECOND

@@ -1,4 +1,4 @@
-"""Claims and submits of many callers at once: each is answered as if it had come alone, one after another."""
+"""Claims and submits that share a transaction behave as if they ran one after another."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ Asks = list[tuple[Tessera, dict[str, Any]]]
 
 
 def answers(store: Tessera, verb: str, asks: Asks, together: bool) -> list[Any]:
-    """What a verb answers to callers that come in this order: together, as an engine runs them, or apart."""
+    """Run requests in order, in one shared transaction or separately, and return the responses."""
     engine, run, model = store._door._engine, SURFACE[verb].run(), SURFACE[verb].ask
     asked = [(holder._door._caller(), decode(msgspec.json.encode(ask), model)) for holder, ask in asks]
     if together:
@@ -33,14 +33,14 @@ def answers(store: Tessera, verb: str, asks: Asks, together: bool) -> list[Any]:
 
 
 def _plain(answer: Any) -> Any:
-    """An answer or a refusal as it would travel."""
+    """Convert a response or an error to its wire format."""
     if isinstance(answer, TesseraError):
         return answer.problem()
     return msgspec.json.decode(msgspec.json.encode(answer))
 
 
 def _alone(engine: Any, run: Any, caller: Any, ask: Any) -> Any:
-    """A verb's answer to one caller; a refusal as a value."""
+    """Run one request, and return its response or error."""
     try:
         return engine.submit(run, caller, ask).result()
     except TesseraError as refusal:
@@ -48,14 +48,14 @@ def _alone(engine: Any, run: Any, caller: Any, ask: Any) -> Any:
 
 
 def unordered(found: Tables) -> Tables:
-    """Tables without what the order of work within one instant decides."""
+    """Return the tables without the values that depend on the order of work within one instant."""
     for table, column in (("events", "seq"), ("tasks", "revision")):
         found[table] = sorted(({**row, column: None} for row in found[table]), key=repr)
     return found
 
 
 class Play:
-    """Random turns of random callers, the same for the same seed."""
+    """A seeded random workload of several callers."""
 
     def __init__(self, seed: int, store: Tessera, world: World, together: bool) -> None:
         self._chance, self._store, self._world, self._together = random.Random(seed), store, world, together
@@ -67,7 +67,7 @@ class Play:
         self._leases: list[tuple[Tessera, str, int]] = []
 
     def turns(self, number: int) -> list[Any]:
-        """What all callers of so many turns were answered."""
+        """Run a number of rounds and return all responses."""
         return [self._turn() for _ in range(number)]
 
     def _turn(self) -> Any:
@@ -88,7 +88,7 @@ class Play:
         )
 
     def _settle(self) -> None:
-        """Time passes, now and then enough for what is out to lapse; a brief is damaged."""
+        """Advance the clock, sometimes past the lease deadlines, and corrupt a brief."""
         self._world.pass_seconds(self._chance.choice([0.1, LAPSE]))
         if self._chance.random() < 0.3:
             file = file_of(self._store)
@@ -135,7 +135,7 @@ class Play:
 
 
 def played(seed: int, together: bool) -> tuple[list[Any], Tables]:
-    """What was answered, and what is left."""
+    """Return a workload's responses and final tables."""
     world = World(u=0.4)
     with temporary_store(world) as store:
         return Play(seed, store, world, together).turns(40), unordered(tables(store))
@@ -143,7 +143,7 @@ def played(seed: int, together: bool) -> tuple[list[Any], Tables]:
 
 @pytest.mark.parametrize("seed", range(30))
 def test_together_is_as_one_after_another(seed: int) -> None:
-    """Random claims and submits of four callers give the same answers and leave the same tables."""
+    """Random claims and submits of four callers give the same responses and rows, grouped or not."""
     together, apart = played(seed, together=True), played(seed, together=False)
 
     assert together[0] == apart[0]

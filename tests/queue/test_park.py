@@ -1,4 +1,4 @@
-"""park: give a task back until somebody supplies what it needs. (Specification §5.2; contract §3.)"""
+"""The `park` operation."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ REASON_BYTES = 8 << 10
 SCHEMA_BYTES = 8 << 10
 
 
-def test_the_whole_answer(harness: StoreHarness, lease: Lease) -> None:
-    """The task waits for input, without a failure, its lease over; the answer is the task as it now is."""
+def test_the_full_response(harness: StoreHarness, lease: Lease) -> None:
+    """The lease ends without a failure, and the response shows the task waiting for input."""
     before = harness.store.task("t")
     harness.world.pass_seconds(1)
     view = harness.store.park("t", 1, "waiting for ü", 60)
@@ -40,8 +40,8 @@ def test_the_whole_answer(harness: StoreHarness, lease: Lease) -> None:
     assert harness.store.claim("q", "w") is None
 
 
-def test_the_log_of_a_park(harness: StoreHarness) -> None:
-    """One event names the lease that ended, the key and the park's number, and holds no reason."""
+def test_park_event(harness: StoreHarness) -> None:
+    """One event names the ended lease, the key and the park's number, but not the reason."""
     key = harness.key()
     task_id = harness.enqueue()
     key.claim("q", "w")
@@ -55,7 +55,7 @@ def test_the_log_of_a_park(harness: StoreHarness) -> None:
 
 @pytest.mark.parametrize("waker", ["reap", "claim"])
 def test_a_park_whose_time_is_up(harness: StoreHarness, lease: Lease, waker: str) -> None:
-    """After `resume_within` seconds, not before, the task comes back with the input that says so."""
+    """After exactly `resume_within` seconds, the task becomes ready with a timeout input."""
     harness.store.park("t", 1, "r", 7.5)
     harness.world.pass_seconds(7.499999)
     assert (harness.store.reap(), harness.store.claim("q", "w")) == (0, None)
@@ -76,7 +76,7 @@ def test_a_park_whose_time_is_up(harness: StoreHarness, lease: Lease, waker: str
 
 
 def test_a_park_without_an_end(harness: StoreHarness, lease: Lease) -> None:
-    """Without `resume_within` no time brings the task back."""
+    """Without `resume_within`, a park never times out."""
     assert harness.store.park("t", 1, "r").resume_at is None
     harness.world.pass_seconds(DAYS_30 * 2)
     assert (harness.store.reap(), harness.state("t")) == (0, "waiting")
@@ -93,7 +93,7 @@ def test_every_park_counts(harness: StoreHarness, lease: Lease) -> None:
 
 
 def test_a_parent_may_park(harness: StoreHarness, lease: Lease) -> None:
-    """A parent back from its split may park; its children stay on every later lease."""
+    """A parent can park after its split, and its children stay on every later lease."""
     harness.store.split("t", 1, [{"brief": {}}])
     harness.ok(harness.claim(), 1)
     merge = harness.claim()
@@ -104,7 +104,7 @@ def test_a_parent_may_park(harness: StoreHarness, lease: Lease) -> None:
 
 @pytest.mark.parametrize("within", [0.000001, 1, DAYS_30])
 def test_how_long_a_park_may_be(harness: StoreHarness, lease: Lease, within: float) -> None:
-    """A park ends after anything above nothing and up to thirty days."""
+    """`resume_within` can be any positive duration up to 30 days."""
     assert harness.store.park("t", 1, "r", within).resume_at == harness.after(within)
 
 
@@ -112,7 +112,7 @@ NOT_WITHIN: list[Any] = [0, -1, -0.0, DAYS_30 + 0.001, float("inf"), float("nan"
 
 
 def test_how_long_a_park_may_not_be(harness: StoreHarness, lease: Lease) -> None:
-    """Nothing, less than nothing and more than thirty days are refused."""
+    """Zero, negative durations and more than 30 days are rejected."""
     for within in NOT_WITHIN:
         refused(harness, "invalid_request", harness.store.park, "t", 1, "r", within)
 
@@ -126,19 +126,19 @@ def test_the_size_of_a_reason(harness: StoreHarness, lease: Lease, character: st
     assert harness.store.park("t", 1, reason).park_reason == reason
 
 
-def test_what_is_no_reason(harness: StoreHarness, lease: Lease) -> None:
-    """A reason is a text that Unicode knows."""
+def test_invalid_reason(harness: StoreHarness, lease: Lease) -> None:
+    """A reason must be valid Unicode text."""
     for reason in [None, 1, ["r"], "\ud800"]:
         refused(harness, "invalid_request", harness.store.park, "t", 1, reason)
 
 
 def test_an_empty_reason(harness: StoreHarness, lease: Lease) -> None:
-    """A park need not say why."""
+    """The reason can be empty."""
     assert harness.store.park("t", 1, "").park_reason == ""
 
 
 def schema_of(size: int) -> dict[str, Any]:
-    """A JSON Schema whose canonical text has this many bytes."""
+    """Build a JSON Schema whose canonical text has this many bytes."""
     return {"title": "x" * (size - len('{"title":""}'))}
 
 
@@ -157,15 +157,15 @@ NO_SCHEMAS: list[Any] = [
     ]  # fmt: skip
 
 
-def test_what_is_no_schema(harness: StoreHarness, lease: Lease) -> None:
-    """What is no JSON Schema, or could cost more than its size, is refused when it is given."""
+def test_invalid_schema(harness: StoreHarness, lease: Lease) -> None:
+    """An invalid or overly expensive schema is rejected when the task is parked."""
     for schema in NO_SCHEMAS:
         refused(harness, "invalid_request", harness.store.park, "t", 1, "r", input_schema=schema)
 
 
 @pytest.mark.parametrize("schema", [True, False, {}])
 def test_the_smallest_schemas(harness: StoreHarness, lease: Lease, schema: Any) -> None:
-    """The schemas that allow everything and nothing are schemas; null is none."""
+    """Schemas that accept everything or nothing are valid, and null means no schema."""
     harness.store.park("t", 1, "r", input_schema=schema)
     assert len(dump(harness.path)["park_schemas"]) == 1
 
@@ -176,18 +176,18 @@ def test_an_unknown_task(harness: StoreHarness, lease: Lease) -> None:
 
 
 def test_outside_the_grant(harness: StoreHarness, lease: Lease) -> None:
-    """Keys of other queues and kinds park nothing."""
+    """Keys for other queues or kinds cannot park the task."""
     refused(harness, "forbidden", harness.key(queues=["other"]).park, "t", 1, "r")
     refused(harness, "forbidden", harness.key(kinds=["x"]).park, "t", 2, "r")
 
 
 def test_another_keys_lease(harness: StoreHarness, lease: Lease) -> None:
-    """Only the key that claimed parks."""
+    """Only the claiming key can park the task."""
     refused(harness, "scope_denied", harness.key(scopes=["admin"]).park, "t", 1, "r")
 
 
 def test_a_lease_that_is_not_live(harness: StoreHarness, lease: Lease) -> None:
-    """A guessed, a lapsed and an ended lease park nothing, and leave no schema behind."""
+    """Guessed, expired and ended leases are rejected, and no schema is stored."""
     schema = {"type": "string"}
     refused(harness, "stale_lease", harness.store.park, "t", 2, "r", input_schema=schema)
     harness.world.pass_seconds(LAPSE)

@@ -1,4 +1,4 @@
-"""pause_queue, resume_queue, queues: stop giving leases, and start again. (Contract §3.)"""
+"""The `pause_queue`, `resume_queue` and `queues` operations."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ VERBS = ("pause_queue", "resume_queue", "queues")
 
 
 def test_a_paused_queue_gives_no_leases(harness: StoreHarness) -> None:
-    """Nothing is claimed from a paused queue, by no filter; resumed, it goes on where it stopped."""
+    """No filter can claim from a paused queue. After a resume, claims continue in order."""
     task_id = harness.enqueue()
     assert harness.store.pause_queue("q").paused is True
     for filters in ({}, {"kinds": ["k"]}, {"effect_classes": ["read"]}, {"idempotency_key": "i"}):
@@ -22,7 +22,7 @@ def test_a_paused_queue_gives_no_leases(harness: StoreHarness) -> None:
 
 
 def test_all_else_works_in_a_paused_queue(harness: StoreHarness) -> None:
-    """Leases that are out are kept, handed in, split, parked and released; tasks come in; time goes on."""
+    """Heartbeats, submits, splits, parks, releases, enqueues and timers all work in a paused queue."""
     leases = [harness.leased() for _ in range(6)]
     harness.store.pause_queue("q")
     at = [(lease.task_id, lease.fencing_token) for lease in leases]
@@ -48,9 +48,7 @@ def test_all_else_works_in_a_paused_queue(harness: StoreHarness) -> None:
 
 
 def test_the_same_claim_still_gets_its_lease(harness: StoreHarness) -> None:
-    """A claim repeated under its key finds its live lease in a paused queue too: the answer was lost, not the
-    lease.
-    """
+    """A repeated claim returns its live lease even if the queue is paused."""
     harness.enqueue()
     lease = harness.claim(idempotency_key="i")
     harness.store.pause_queue("q")
@@ -60,8 +58,8 @@ def test_the_same_claim_still_gets_its_lease(harness: StoreHarness) -> None:
 @pytest.mark.parametrize(
     ("verb", "event"), [("pause_queue", "queue_paused"), ("resume_queue", "queue_resumed")]
 )
-def test_pausing_is_told_once(harness: StoreHarness, verb: str, event: str) -> None:
-    """A change is one event with the queue and the key; doing it again changes nothing and says nothing."""
+def test_pausing_logs_one_event(harness: StoreHarness, verb: str, event: str) -> None:
+    """A change logs one event with the queue and key. Repeating it changes and logs nothing."""
     if verb == "resume_queue":
         harness.store.pause_queue("q")
     key = harness.key(scopes=["admin"], queues=["q"])
@@ -89,7 +87,7 @@ def test_an_unknown_queue_is_not_made(harness: StoreHarness) -> None:
     refused(harness, "not_found", harness.key(scopes=["admin"], queues=["q"]).pause_queue, "none")
 
 
-def test_what_names_no_queue(harness: StoreHarness) -> None:
+def test_malformed_queue_name(harness: StoreHarness) -> None:
     """A malformed name is refused before anything is looked up."""
     for name in ["", "Q", "q\n", "q ", 1, None]:
         refused(harness, "invalid_request", harness.store.pause_queue, name)
@@ -97,7 +95,7 @@ def test_what_names_no_queue(harness: StoreHarness) -> None:
 
 
 def test_the_list_shows_every_setting(harness: StoreHarness) -> None:
-    """What defining and pausing answered is what the list shows."""
+    """The list shows the same settings that defining and pausing returned."""
     defined = harness.store.define_queue("a", weight=5, max_attempts=2)
     paused = harness.store.pause_queue("q")
     assert harness.store.queues() == [defined, paused]

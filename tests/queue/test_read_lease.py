@@ -1,4 +1,4 @@
-"""read_lease: what came with a lease, piece by piece. (Specification §5.)"""
+"""The `read_lease` operation."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ VERBS = ("read_lease",)
 
 @pytest.fixture
 def laden(harness: StoreHarness) -> Lease:
-    """A lease with an output of a dependency, an answer, and the outputs of two children."""
+    """A lease with a dependency's output, a resume input and two children's outputs."""
     harness.enqueue(task_id="first", kind="first")
     harness.enqueue(task_id="t", depends_on=["first"], brief={"do": "🦊" * 50})
     harness.ok(harness.claim(), {"out": "ü" * 500})
@@ -33,7 +33,7 @@ def laden(harness: StoreHarness) -> Lease:
 @pytest.mark.parametrize("part", ["brief", "children", "dependencies", "inputs"])
 @pytest.mark.parametrize("length", [1, 100, 65_536])
 def test_parts_in_pieces(harness: StoreHarness, laden: Lease, part: str, length: int) -> None:
-    """Pieces follow each other by `next`, split no character, and make what the claim gave."""
+    """Slices follow `next`, never split a character, and add up to what the claim returned."""
     text, first = "", 0
     while True:
         piece = harness.store.read_lease("t", laden.fencing_token, part, first, length)
@@ -44,17 +44,17 @@ def test_parts_in_pieces(harness: StoreHarness, laden: Lease, part: str, length:
         assert piece.next == first + piece.length > first
         first = piece.next
     assert piece.size == len(text.encode())
-    said: Any = json.loads(text)
+    parsed: Any = json.loads(text)
     given = getattr(laden, part)
     if part == "brief":
-        assert said == given
+        assert parsed == given
     else:
         key = "input" if part == "inputs" else "output"
-        assert [one[key] for one in said] == [getattr(one, key) for one in given] != []
+        assert [one[key] for one in parsed] == [getattr(one, key) for one in given] != []
 
 
 def test_beyond_the_end(harness: StoreHarness, laden: Lease) -> None:
-    """Behind the last byte there is nothing, and that is no error."""
+    """Reading past the end returns an empty slice, not an error."""
     size = len('"yes"')
     brief = harness.store.read_lease("t", laden.fencing_token, "brief")
     assert harness.store.read_lease("t", laden.fencing_token, "brief", brief.size + size) == LeaseText(
@@ -63,7 +63,7 @@ def test_beyond_the_end(harness: StoreHarness, laden: Lease) -> None:
 
 
 def test_who_may_not_read(harness: StoreHarness) -> None:
-    """It is the holder's alone, while the lease lives; a read settles nothing."""
+    """Only the holder of a live lease can read it, and a read does not process overdue work."""
     lease = harness.leased()
     held = lease.task_id, lease.fencing_token, "brief"
     refused(harness, "invalid_request", harness.store.read_lease, *held[:2], "output")

@@ -1,4 +1,4 @@
-"""reap: settle everything that time has come for. (Specification §5.3; contract §4.4, §4.5.)"""
+"""The `reap` operation, which processes all overdue work."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ VERBS = ("reap",)
 
 
 def test_a_lapse_changes_exactly_this(harness: StoreHarness) -> None:
-    """A lapse counts a failure, ends the lease, says why, and is two events that name its holder."""
+    """An expiry ends the lease, counts a failure with a reason, and logs two events naming the holder."""
     key = harness.key()
     harness.queue("q", backoff_base_seconds=8)
     task_id = harness.enqueue()
@@ -42,7 +42,7 @@ def test_a_lapse_changes_exactly_this(harness: StoreHarness) -> None:
 
 
 def test_the_last_lapse_is_the_end(harness: StoreHarness) -> None:
-    """At the last attempt a lapse buries the task, resolves what waited, and leaves one tombstone."""
+    """On the last attempt, an expiry dead-letters the task, unblocks waiters and writes one tombstone."""
     harness.queue("q", max_attempts=2)
     harness.enqueue(task_id="t", kind="first")
     harness.enqueue(task_id="d", depends_on=["t"])
@@ -58,7 +58,7 @@ def test_the_last_lapse_is_the_end(harness: StoreHarness) -> None:
 
 
 def test_every_queue_and_everything_due(harness: StoreHarness) -> None:
-    """One reap settles lapses, retries, delays and parks of all queues, paused ones too, and counts them."""
+    """One reap processes and counts expiries, retries, delays and parks in all queues, even paused ones."""
     for queue in ("a", "b", "c"):
         harness.queue(queue)
         harness.leased(queue)
@@ -85,7 +85,7 @@ def test_the_run_is_recorded(harness: StoreHarness) -> None:
 
 
 def test_nothing_due_changes_nothing_else(harness: StoreHarness) -> None:
-    """A reap with nothing to do writes its own time and not one event."""
+    """A reap with nothing to do records only its run time and logs no event."""
     harness.leased()
     before, seq = dump(harness.path), harness.seq()
     harness.store.reap()
@@ -95,8 +95,8 @@ def test_nothing_due_changes_nothing_else(harness: StoreHarness) -> None:
 
 
 @pytest.mark.parametrize("number", [99, 100, 101, 250])
-def test_more_than_one_settle_holds(harness: StoreHarness, number: int) -> None:
-    """A reap goes on over as many bounded transactions as it takes, and counts each thing once."""
+def test_a_reap_spans_several_transactions(harness: StoreHarness, number: int) -> None:
+    """A reap uses as many bounded transactions as it needs, and counts each item once."""
     for _ in range(number):
         harness.enqueue()
         harness.claim()
@@ -108,7 +108,7 @@ def test_more_than_one_settle_holds(harness: StoreHarness, number: int) -> None:
 
 
 def test_more_than_one_turn_holds(harness: StoreHarness) -> None:
-    """A backlog beyond what one turn may settle is settled in turns: a claim and a reap both get through."""
+    """A backlog too large for one engine turn is processed over several, for both a claim and a reap."""
     for _ in range(1_150):
         harness.enqueue(delay_seconds=5)
     harness.world.pass_seconds(5)
@@ -117,8 +117,8 @@ def test_more_than_one_turn_holds(harness: StoreHarness) -> None:
     assert (harness.counts().ready, harness.counts().leased) == (1_149, 1)
 
 
-def test_dead_letters_of_one_settle_release_their_waiter_once(harness: StoreHarness) -> None:
-    """A task that waits for several that die in the same moment is released once, with nothing pending."""
+def test_simultaneous_dead_letters_release_their_waiter_once(harness: StoreHarness) -> None:
+    """A task waiting for several tasks that die together is unblocked exactly once."""
     harness.queue("q", max_attempts=1)
     first = [harness.enqueue(kind="first") for _ in range(5)]
     harness.enqueue(task_id="d", depends_on=first)
@@ -142,9 +142,7 @@ def test_dead_letters_of_one_settle_release_their_waiter_once(harness: StoreHarn
     ],
 )
 def test_damage_does_not_stop_time(harness: StoreHarness, damage: str) -> None:
-    """A lease or an instant that belongs to no task it could is passed over: what else is due is settled, in
-    its queue and in others, a claim gets its task, and neither goes round for ever.
-    """
+    """A corrupt lease or timer is skipped. Other overdue work and claims proceed, and nothing loops."""
     for queue in ("q", "r"):
         harness.queue(queue)
     harness.enqueue(task_id="held", priority=2)
@@ -170,7 +168,7 @@ def test_damage_does_not_stop_time(harness: StoreHarness, damage: str) -> None:
 
 
 def test_only_an_admin_key_reaps(harness: StoreHarness) -> None:
-    """A key without the admin scope settles nothing by reaping."""
+    """A key without the admin scope cannot reap."""
     harness.leased()
     harness.world.pass_seconds(LAPSE)
     refused(harness, "scope_denied", harness.key().reap)

@@ -1,4 +1,4 @@
-"""release: give a lease back unharmed. (Contract §3.)"""
+"""The `release` operation."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ VERBS = ("release",)
 DAYS_30 = 30 * 24 * 3_600
 
 
-def test_the_whole_answer(harness: StoreHarness, lease: Lease) -> None:
-    """The task is ready at once, no failure counted, its attempt kept; the answer is the task as it is."""
+def test_the_full_response(harness: StoreHarness, lease: Lease) -> None:
+    """The task is ready immediately and keeps its attempt count, with no failure counted."""
     before = harness.store.task("t")
     harness.world.pass_seconds(1)
     view = harness.store.release("t", 1)
@@ -29,7 +29,7 @@ def test_the_whole_answer(harness: StoreHarness, lease: Lease) -> None:
     assert harness.claim().fencing_token == 2
 
 
-def test_the_log_of_a_release(harness: StoreHarness) -> None:
+def test_release_event(harness: StoreHarness) -> None:
     """One event names the lease that ended and the key."""
     key = harness.key()
     task_id = harness.enqueue()
@@ -51,7 +51,7 @@ def test_a_delay(harness: StoreHarness, lease: Lease) -> None:
 
 
 def test_releasing_costs_no_failure_however_often(harness: StoreHarness) -> None:
-    """A task that is given back a hundred times is as far from its death as before."""
+    """Releasing a task 100 times counts no failure."""
     harness.queue("q", max_attempts=1)
     harness.enqueue(task_id="t")
     for token in range(1, 101):
@@ -63,15 +63,15 @@ def test_releasing_costs_no_failure_however_often(harness: StoreHarness) -> None
 
 @pytest.mark.parametrize("delay", [0, 1.5, DAYS_30])
 def test_the_bounds_of_a_delay(harness: StoreHarness, lease: Lease, delay: float) -> None:
-    """A delay is anything from nothing to thirty days."""
+    """A delay can be from 0 to 30 days."""
     assert harness.store.release("t", 1, delay).not_before == (harness.after(delay) if delay else None)
 
 
 NO_DELAYS: list[Any] = [-1, -0.001, DAYS_30 + 0.001, float("inf"), float("nan"), "1", None, True]
 
 
-def test_what_is_no_delay(harness: StoreHarness, lease: Lease) -> None:
-    """Less than nothing, more than thirty days and what is no number are refused."""
+def test_invalid_delay(harness: StoreHarness, lease: Lease) -> None:
+    """Negative delays, more than 30 days and non-numbers are rejected."""
     for delay in NO_DELAYS:
         refused(harness, "invalid_request", harness.store.release, "t", 1, delay)
 
@@ -82,18 +82,18 @@ def test_an_unknown_task(harness: StoreHarness, lease: Lease) -> None:
 
 
 def test_outside_the_grant(harness: StoreHarness, lease: Lease) -> None:
-    """Keys of other queues and kinds release nothing."""
+    """Keys for other queues or kinds cannot release the task."""
     refused(harness, "forbidden", harness.key(queues=["other"]).release, "t", 1)
     refused(harness, "forbidden", harness.key(kinds=["x"]).release, "t", 1)
 
 
 def test_another_keys_lease(harness: StoreHarness, lease: Lease) -> None:
-    """Only the key that claimed gives a lease back."""
+    """Only the claiming key can release the task."""
     refused(harness, "scope_denied", harness.key(scopes=["admin"]).release, "t", 1)
 
 
 def test_a_lease_that_is_not_live(harness: StoreHarness, lease: Lease) -> None:
-    """A guessed, a lapsed and an ended lease cannot be given back, and a lapse stays a failure."""
+    """Guessed, expired and ended leases cannot be released, and an expiry still counts as a failure."""
     refused(harness, "stale_lease", harness.store.release, "t", 2)
     harness.world.pass_seconds(LAPSE)
     refused_after_lapse(harness, "stale_lease", harness.store.release, "t", 1)

@@ -1,4 +1,4 @@
-"""resume: supply what a parked task waits for. (Specification §5.2; contract §4.1, §4.4.)"""
+"""The `resume` operation."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ VERBS = ("resume",)
 MIB = 1 << 20
 
 
-def test_the_whole_answer(harness: StoreHarness) -> None:
-    """The task is ready again, its park over; the answer is the task as it now is."""
+def test_the_full_response(harness: StoreHarness) -> None:
+    """The park ends, and the response shows the task as ready."""
     parked = harness.parked(resume_within=60)
     harness.world.pass_seconds(1)
     view = harness.store.resume(parked.task_id, {"yes": True})
@@ -31,7 +31,7 @@ def test_the_whole_answer(harness: StoreHarness) -> None:
     assert (lease.fencing_token, lease.attempts, lease.failures, lease.parks) == (2, 2, 0, 1)
 
 
-def test_the_log_of_a_resume(harness: StoreHarness) -> None:
+def test_resume_event(harness: StoreHarness) -> None:
     """One event names the task, the park and the key that resumed, and holds no input."""
     parked = harness.parked()
     key = harness.key()
@@ -51,7 +51,7 @@ def test_any_json_is_an_input(harness: StoreHarness, given: Any) -> None:
 
 
 def test_a_resume_may_name_the_park(harness: StoreHarness) -> None:
-    """A resume that names another park than the current one is refused and stores nothing."""
+    """A resume for any park but the current one is rejected and stores nothing."""
     task_id = harness.parked().task_id
     for park in (2, 9):
         refused(harness, "invalid_state", harness.store.resume, task_id, "early", park)
@@ -64,15 +64,13 @@ def test_a_resume_may_name_the_park(harness: StoreHarness) -> None:
 
 
 @pytest.mark.parametrize("park", [0, -1, 1.5, "1", True, 2**53])
-def test_what_is_no_park(harness: StoreHarness, park: Any) -> None:
+def test_invalid_park(harness: StoreHarness, park: Any) -> None:
     """A park's number is an integer from 1 to 2^53 - 1."""
     refused(harness, "invalid_request", harness.store.resume, harness.parked().task_id, 1, park)
 
 
 def test_only_parked_tasks(harness: StoreHarness) -> None:
-    """Ready, leased, ended and otherwise waiting tasks have no park to answer; of one whose park has been
-    answered that is told.
-    """
+    """A task that is not parked is rejected, and the error says if it was already resumed."""
     harness.queue("q", max_attempts=1)
     harness.enqueue(task_id="ready", delay_seconds=100)
     harness.enqueue(task_id="dependent", depends_on=["ready"])
@@ -83,16 +81,16 @@ def test_only_parked_tasks(harness: StoreHarness) -> None:
     harness.store.split("parent", split.fencing_token, [{"brief": {}, "task_id": "leased"}])
     harness.claim()
     for task_id in ("ready", "dependent", "done", "dead", "cancelled", "parent", "leased"):
-        told = refused(harness, "invalid_state", harness.store.resume, task_id, 1)
-        assert told.detail == "the task is not parked"
+        error = refused(harness, "invalid_state", harness.store.resume, task_id, 1)
+        assert error.detail == "the task is not parked"
     resumed = harness.parked().task_id
     harness.store.resume(resumed, 1)
-    told = refused(harness, "invalid_state", harness.store.resume, resumed, 2)
-    assert told.detail == "the task is not parked: it was already resumed from park 1"
+    error = refused(harness, "invalid_state", harness.store.resume, resumed, 2)
+    assert error.detail == "the task is not parked: it was already resumed from park 1"
 
 
 def test_a_park_whose_time_is_up(harness: StoreHarness) -> None:
-    """At the instant a park's time is up it is settled with the input that says so; a resume is too late."""
+    """At its deadline, a park times out and a resume is too late."""
     task_id = harness.parked(resume_within=5).task_id
     early = harness.parked(resume_within=5).task_id
     harness.world.pass_seconds(4.999999)
@@ -104,7 +102,7 @@ def test_a_park_whose_time_is_up(harness: StoreHarness) -> None:
 
 
 def test_the_key_that_parked_may_not_resume(harness: StoreHarness) -> None:
-    """Outside input comes from someone else; an admin key and the owner may answer their own park."""
+    """The key that parked a task cannot resume it, unless it is an admin key or the owner."""
     worker, other = harness.key(), harness.key()
     admin = harness.key(scopes=["admin"])
     for who, answers in ((worker, other), (admin, admin), (harness.store, harness.store)):
@@ -118,8 +116,8 @@ def test_the_key_that_parked_may_not_resume(harness: StoreHarness) -> None:
         harness.claim()
 
 
-def test_a_later_park_is_somebody_elses(harness: StoreHarness) -> None:
-    """What counts is who parked last: an earlier parker may answer another key's park."""
+def test_only_the_latest_parker_is_barred(harness: StoreHarness) -> None:
+    """Only the key of the latest park is barred, so an earlier one can resume the task."""
     first, second = harness.key(), harness.key()
     task_id = harness.enqueue()
     for key in (first, second):
@@ -165,15 +163,15 @@ def test_the_size_of_an_input(harness: StoreHarness, character: str) -> None:
 
 
 @pytest.mark.parametrize("given", [float("nan"), 2**53, "\ud800", b"x"], ids=ascii)
-def test_an_input_that_json_cannot_say(harness: StoreHarness, given: Any) -> None:
-    """What JavaScript could not give back exactly is refused, with the path."""
+def test_an_input_that_json_cannot_represent(harness: StoreHarness, given: Any) -> None:
+    """Values that JavaScript cannot represent exactly are rejected with their path."""
     task_id = harness.parked().task_id
     refusal = refused(harness, "invalid_request", harness.store.resume, task_id, {"a": [given]})
     assert refusal.detail.startswith("input.a[0]")
 
 
-def test_an_input_that_the_schema_refuses(harness: StoreHarness) -> None:
-    """An input must be what the park asked for; the refusal names the place and repeats no value."""
+def test_an_input_that_the_schema_rejects(harness: StoreHarness) -> None:
+    """An input that fails the park's schema is rejected with its path, without echoing any value."""
     schema = {
         "type": "object",
         "required": ["go"],
@@ -195,7 +193,7 @@ def test_an_input_that_the_schema_refuses(harness: StoreHarness) -> None:
 
 
 def test_a_schema_is_for_one_park(harness: StoreHarness) -> None:
-    """The next park asks anew, or asks for nothing."""
+    """A schema does not carry over to the next park."""
     task_id = harness.parked(input_schema={"type": "string"}).task_id
     harness.store.resume(task_id, "text")
     harness.store.park(task_id, harness.claim().fencing_token, "anything")
@@ -203,7 +201,7 @@ def test_a_schema_is_for_one_park(harness: StoreHarness) -> None:
 
 
 def test_a_schema_that_allows_nothing(harness: StoreHarness) -> None:
-    """A park that no input can answer still ends when its time is up: timing out needs no permission."""
+    """A park whose schema accepts nothing still times out."""
     task_id = harness.parked(input_schema=False, resume_within=5).task_id
     refused(harness, "invalid_request", harness.store.resume, task_id, {})
     harness.world.pass_seconds(5)
@@ -216,7 +214,7 @@ def test_an_unknown_task(harness: StoreHarness) -> None:
 
 
 def test_a_resumed_task_may_lapse_like_any(harness: StoreHarness) -> None:
-    """The lease after a resume lapses, fails and counts as usual, and its input stays for the next."""
+    """A lease after a resume expires and fails as usual, and the input is kept for the next lease."""
     task_id = harness.parked().task_id
     harness.store.resume(task_id, "kept")
     harness.claim()

@@ -1,4 +1,4 @@
-"""What may be waited out, for how long, and when it is there."""
+"""Long polling: which requests wait, for how long, and which responses end the wait."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tessera.records.models import FeedItem, FeedPage, PollFeed
 
 
 def test_how_long_a_request_waits() -> None:
-    """A claim by `wait_seconds`, a task and a feed by `wait`; nothing else waits."""
+    """A claim waits for `wait_seconds`, a task or feed request for `wait`, and other requests not at all."""
     assert waitable.seconds(Claim(worker="w", queue="q", wait_seconds=1.5)) == 1.5
     assert waitable.seconds(ClaimBatch(worker="w", queue="q", limit=2, wait_seconds=2)) == 2
     assert waitable.seconds(AskTask("t", 3)) == 3
@@ -28,5 +28,5 @@ def test_how_long_a_request_waits() -> None:
     ],
 )
 def test_what_was_waited_for(answer: object, enough: bool) -> None:
-    """No work and no items are waited out; whatever else is answered is what was waited for."""
+    """An empty claim or feed page continues the wait, and any other response ends it."""
     assert waitable.is_enough(answer) is enough

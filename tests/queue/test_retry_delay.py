@@ -1,4 +1,4 @@
-"""The backoff: doubling up to a cap, drawn from its upper half, with no value that breaks it."""
+"""Exponential backoff with a cap and jitter."""
 
 from __future__ import annotations
 
@@ -29,7 +29,9 @@ def test_the_specified_ceilings(failures: int, ceiling: float) -> None:
 @pytest.mark.parametrize(("base", "cap", "failures"), EXTREMES)
 @pytest.mark.parametrize("u", [0.5, 0.75, 1.0])
 def test_no_extreme_overflows(base: float, cap: float, failures: int, u: float) -> None:
-    """However large a base, a cap or a count is, the delay is finite and within half its ceiling and it."""
+    """For any base, cap or failure count, the delay is finite and between half the ceiling and the
+    ceiling.
+    """
     delay = delay_seconds(base, cap, failures, u)
     try:
         ceiling = min(cap, math.ldexp(base, failures - 1))
@@ -46,7 +48,7 @@ def test_no_extreme_overflows(base: float, cap: float, failures: int, u: float) 
     u=st.floats(0.5, 1.0),
 )
 def test_in_microseconds(base: int, cap: int, failures: int, u: float) -> None:
-    """By any settings a queue may have, the delay is a whole number of microseconds in its bounds."""
+    """For any valid queue settings, the delay is a whole number of microseconds within its bounds."""
     queue = a_queue(backoff_base_seconds=base, backoff_cap_seconds=cap)
     delay = delay_us(queue, failures, u)
     ceiling = min(cap, base * 2 ** min(failures - 1, 64)) * SECOND
@@ -55,13 +57,13 @@ def test_in_microseconds(base: int, cap: int, failures: int, u: float) -> None:
 
 
 def test_more_failures_never_wait_less() -> None:
-    """At one draw, each failure waits at least as long as the one before."""
+    """With the same random factor, the delay never decreases as failures increase."""
     delays = [delay_us(a_queue(), failures, 0.7) for failures in range(1, 30)]
     assert delays == sorted(delays)
 
 
 @pytest.mark.parametrize(("base", "cap"), [(0, 0), (0, 900), (30, 0)])
 def test_no_delay_at_all(base: int, cap: int) -> None:
-    """A base or a cap of zero means at once."""
+    """A base or cap of zero means an immediate retry."""
     for failures in (1, 20, 1_000):
         assert delay_us(a_queue(backoff_base_seconds=base, backoff_cap_seconds=cap), failures, 1.0) == 0

@@ -1,4 +1,4 @@
-"""split: turn one task into children, and wait for them. (Specification §5.2; contract §3, §4.6.)"""
+"""The `split` operation."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ VERBS = ("split",)
 
 
 def test_children_take_after_their_parent(harness: StoreHarness) -> None:
-    """What a child leaves out comes from its parent: queue, kind, effect class and priority."""
+    """A child inherits its queue, kind, effect class and priority from its parent."""
     lease = harness.leased(kind="parent", effect_class="write-internal", priority=5)
     harness.world.pass_seconds(1)
     (made,) = harness.store.split(lease.task_id, 1, [{"brief": {"part": 1}}])
@@ -33,7 +33,7 @@ def test_children_take_after_their_parent(harness: StoreHarness) -> None:
 
 
 def test_children_may_differ(harness: StoreHarness) -> None:
-    """A child may say its own id, queue, kind, narrower effect class and priority."""
+    """A child can set its own id, queue, kind, priority and a narrower effect class."""
     harness.queue("other")
     lease = harness.leased(effect_class="write-repo")
     given = {"queue": "other", "kind": "x", "effect_class": "read", "priority": -3, "task_id": "mine"}
@@ -57,7 +57,7 @@ def test_the_parent_waits(harness: StoreHarness) -> None:
     assert (harness.counts().waiting, harness.counts().ready, harness.counts().leased) == (1, 2, 0)
 
 
-def test_the_log_of_a_split(harness: StoreHarness) -> None:
+def test_split_event(harness: StoreHarness) -> None:
     """Each child is one event that names its parent; the split itself names the lease that ended."""
     key = harness.key()
     task_id = harness.enqueue()
@@ -74,7 +74,7 @@ def test_the_log_of_a_split(harness: StoreHarness) -> None:
 
 
 def test_the_merge(harness: StoreHarness) -> None:
-    """Back from its split, a parent's lease lists every child with its state and its successful output."""
+    """After a split, the parent's lease lists every child with its state and successful output."""
     harness.queue("q", max_attempts=2)
     lease = harness.leased(task_id="p", kind="p")
     made = harness.store.split(
@@ -102,7 +102,7 @@ def test_the_merge(harness: StoreHarness) -> None:
 
 
 def outcome(task_id: str, state: str, output: object, result: object) -> Outcome:
-    """A child whose kind is its id, as its parent sees it."""
+    """Build the expected outcome of a child whose kind equals its id."""
     return Outcome(
         task_id=task_id,
         kind=task_id,
@@ -114,7 +114,7 @@ def outcome(task_id: str, state: str, output: object, result: object) -> Outcome
 
 
 def test_waves(harness: StoreHarness) -> None:
-    """`after` names earlier children by index; one named twice counts once."""
+    """`after` refers to earlier children by index, ignoring duplicates."""
     lease = harness.leased(kind="p")
     afters = [[], [0], [0, 0, 1], []]
     made = harness.store.split(
@@ -146,7 +146,7 @@ def test_a_wave_carries_what_it_waited_for(harness: StoreHarness) -> None:
 
 
 def test_a_cancelled_wave_releases_the_next(harness: StoreHarness) -> None:
-    """A child that ends without success still lets those after it begin."""
+    """A child that ends without success still unblocks the children after it."""
     lease = harness.leased(kind="p")
     first, second = harness.store.split(
         lease.task_id, 1, [{"brief": {}, "kind": "c"}, {"brief": {}, "kind": "c", "after": [0]}]
@@ -156,7 +156,7 @@ def test_a_cancelled_wave_releases_the_next(harness: StoreHarness) -> None:
 
 
 def test_splitting_again(harness: StoreHarness) -> None:
-    """A parent back from a split may split again; its next lease lists all its children, oldest first."""
+    """A parent can split again, and its next lease lists all its children, oldest first."""
     lease = harness.leased(task_id="p")
     made = harness.store.split("p", 1, [{"brief": {}}])
     harness.ok(harness.claim(), "first")
@@ -173,7 +173,7 @@ def test_splitting_again(harness: StoreHarness) -> None:
 
 
 def test_a_failed_merge_comes_back_with_its_children(harness: StoreHarness) -> None:
-    """A parent whose merge fails or lapses is ready again at once, with the same children on its lease."""
+    """A parent whose merge fails or expires is ready again immediately, with the same children."""
     harness.leased(task_id="p")
     harness.store.split("p", 1, [{"brief": {}}])
     harness.ok(harness.claim(), 1)
@@ -185,7 +185,7 @@ def test_a_failed_merge_comes_back_with_its_children(harness: StoreHarness) -> N
 
 
 def test_four_levels(harness: StoreHarness) -> None:
-    """A root's line may go four generations down, and a task of the last one cannot split."""
+    """Tasks can be nested four levels below the root, and the last level cannot split."""
     harness.leased()
     for depth in (1, 2, 3, 4):
         lease = harness.store.claim("q", "w") or harness.store.tasks(state="leased").tasks[0]
@@ -204,7 +204,7 @@ def test_the_number_of_children(harness: StoreHarness, number: int) -> None:
 
 
 def test_a_paused_queue_takes_children(harness: StoreHarness) -> None:
-    """A child may be put on a paused queue; it waits there for the queue."""
+    """A child can be created in a paused queue, and waits until the queue is resumed."""
     harness.queue("other")
     harness.store.pause_queue("other")
     lease = harness.leased()

@@ -1,4 +1,4 @@
-"""split: everything it refuses, whole: no child is made when one is refused. (Specification §5.2, §9.)"""
+"""Errors from `split`. If one child is rejected, none is created."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def lease(harness: StoreHarness) -> Lease:
 
 
 def test_how_many_children(harness: StoreHarness, lease: Lease) -> None:
-    """None and a hundred and one are refused."""
+    """Zero and 101 children are rejected."""
     for children in ([], [FINE] * 101, None, {}, "children"):
         refused(harness, "invalid_request", harness.store.split, "p", 1, children)
 
@@ -41,8 +41,8 @@ BAD_CHILDREN: list[Any] = [
 ]  # fmt: skip
 
 
-def test_a_bad_child_refuses_the_whole_split(harness: StoreHarness, lease: Lease) -> None:
-    """One child that breaks a rule, between two that do not, and nothing is made."""
+def test_a_bad_child_rejects_the_whole_split(harness: StoreHarness, lease: Lease) -> None:
+    """One invalid child between two valid ones rejects the whole split."""
     for child in BAD_CHILDREN:
         refused(harness, "invalid_request", harness.store.split, "p", 1, [FINE, child, FINE])
 
@@ -51,7 +51,7 @@ NOT_EARLIER: list[Any] = [(0, 0), (0, 1), (1, 1), (1, 2), (1, -1), (2, 100), (1,
 
 
 def test_after_names_earlier_children_only(harness: StoreHarness, lease: Lease) -> None:
-    """Itself, a later child, a negative index and one beyond the list are refused, with the path."""
+    """The child's own index, a later one, a negative one and an out-of-range one are rejected by path."""
     for index, after in NOT_EARLIER:
         children: list[dict[str, Any]] = [dict(FINE), dict(FINE), dict(FINE)]
         children[index]["after"] = [after]
@@ -79,7 +79,7 @@ def test_the_size_of_a_childs_brief(harness: StoreHarness, lease: Lease, charact
 
 
 def test_ids_in_use(harness: StoreHarness, lease: Lease) -> None:
-    """An id that exists, in any queue, or that two children share refuses the whole split."""
+    """An id that exists in any queue, or that two children share, rejects the whole split."""
     harness.queue("other")
     harness.enqueue("other", task_id="far")
     harness.store.cancel(harness.enqueue(task_id="over"), "r")
@@ -127,7 +127,7 @@ def test_an_unknown_task_or_queue(harness: StoreHarness, lease: Lease) -> None:
 
 
 def test_outside_the_grant(harness: StoreHarness) -> None:
-    """A key reaches no queue and no kind by splitting that it does not cover itself."""
+    """A split cannot create tasks in a queue or of a kind that the key does not cover."""
     harness.queue("other")
     harness.enqueue(task_id="t")
     key = harness.key(queues=["q"], kinds=["k"])
@@ -139,7 +139,7 @@ def test_outside_the_grant(harness: StoreHarness) -> None:
 
 
 def test_splitting_never_widens(harness: StoreHarness, lease: Lease) -> None:
-    """A child broader than its parent is refused, for the owner as for any key."""
+    """A child with a broader effect class than its parent is rejected, even for the owner."""
     for broader in ("write-repo", "public"):
         refused(
             harness, "scope_denied", harness.store.split, "p", 1, [FINE, {**FINE, "effect_class": broader}]
@@ -147,8 +147,8 @@ def test_splitting_never_widens(harness: StoreHarness, lease: Lease) -> None:
     assert len(harness.store.split("p", 1, [{**FINE, "effect_class": "read"}, FINE])) == 2
 
 
-def test_a_key_hands_on_only_what_it_holds(harness: StoreHarness) -> None:
-    """A narrower child still needs its effect class on the key; admin does not stand in for it."""
+def test_a_child_needs_its_effect_class_on_the_key(harness: StoreHarness) -> None:
+    """The key must hold a child's narrower effect class too. The admin scope does not replace it."""
     harness.enqueue(task_id="t", effect_class="write-internal")
     key = harness.key(scopes=["admin"], effect_classes=["write-internal"])
     key.claim("q", "w")
@@ -157,7 +157,7 @@ def test_a_key_hands_on_only_what_it_holds(harness: StoreHarness) -> None:
 
 
 def test_a_key_that_claimed_broad_work_splits_it(harness: StoreHarness) -> None:
-    """Children of a broad task need the class on the key, not the admin scope: the work was started."""
+    """Splitting a task with a broad effect class needs that class but not the admin scope."""
     harness.enqueue(task_id="t", effect_class="write-repo")
     key = harness.key(effect_classes=["write-repo"])
     key.claim("q", "w")
@@ -165,13 +165,13 @@ def test_a_key_that_claimed_broad_work_splits_it(harness: StoreHarness) -> None:
 
 
 def test_another_keys_lease(harness: StoreHarness, lease: Lease) -> None:
-    """Only the key that claimed splits."""
+    """Only the claiming key can split the task."""
     key = harness.key(scopes=["admin"], effect_classes=["read", "write-internal"])
     refused(harness, "scope_denied", key.split, "p", 1, [FINE])
 
 
 def test_a_lease_that_is_not_live(harness: StoreHarness, lease: Lease) -> None:
-    """A guessed, a lapsed and an ended lease split nothing."""
+    """Guessed, expired and ended leases cannot split the task."""
     refused(harness, "stale_lease", harness.store.split, "p", 2, [FINE])
     harness.world.pass_seconds(LAPSE)
     refused_after_lapse(harness, "stale_lease", harness.store.split, "p", 1, [FINE])
@@ -183,7 +183,7 @@ def test_a_lease_that_is_not_live(harness: StoreHarness, lease: Lease) -> None:
 
 @pytest.mark.parametrize("task_id", ["none", "p"])
 def test_a_bad_body_comes_first(harness: StoreHarness, lease: Lease, task_id: str) -> None:
-    """What is wrong with the request itself is told before what is wrong with the lease."""
+    """An invalid request is reported before a stale lease."""
     for bad in ({"brief": []}, {**FINE, "after": [0]}):
         refused(harness, "invalid_request", harness.store.split, task_id, 9, [bad])
     refused(harness, "invalid_request", harness.store.split, task_id, 9, [{**FINE, "task_id": "x"}] * 2)

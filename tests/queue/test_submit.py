@@ -1,4 +1,4 @@
-"""submit: hand in what came of a lease. (Specification §5.3, §5.4.)"""
+"""The `submit` operation."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ VERBS = ("submit",)
 
 
 def receipt_hash(task_id: str, token: int, ok: bool, output: object, error: str | None) -> str:
-    """The specification's formula, by the standard library."""
+    """Compute the specification's receipt hash with the standard library."""
     document = {"task_id": task_id, "fencing_token": token, "ok": ok, "output": output, "error": error}
     text = json.dumps(document, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
     return hashlib.sha256(text.encode()).hexdigest()
@@ -34,7 +34,7 @@ def receipt_hash(task_id: str, token: int, ok: bool, output: object, error: str 
 def test_the_whole_receipt(
     harness: StoreHarness, ok: bool, output: object, error: str | None, state: str
 ) -> None:
-    """A receipt holds the outcome's hash, the key, the time and the state right after; a result the rest."""
+    """A receipt has the hash, key, time and new state. The stored result has the remaining fields."""
     lease = harness.leased()
     harness.world.pass_seconds(1)
     receipt = harness.store.submit(lease.task_id, 1, output, "key-1", ok, error)
@@ -66,7 +66,7 @@ def test_the_whole_receipt(
 
 
 def test_a_success_ends_the_task(harness: StoreHarness) -> None:
-    """The task is done, its lease is gone, and nothing of it can be claimed again."""
+    """After a success, the task is done, has no lease and cannot be claimed again."""
     lease = harness.leased()
     harness.world.pass_seconds(1)
     harness.ok(lease)
@@ -83,7 +83,7 @@ def test_a_success_ends_the_task(harness: StoreHarness) -> None:
     assert (harness.store.reap(), harness.store.claim("q", "w")) == (0, None)
 
 
-def test_the_log_of_a_success(harness: StoreHarness) -> None:
+def test_success_event(harness: StoreHarness) -> None:
     """One event names the lease that ended and the key, and holds no output."""
     key = harness.key()
     task_id = harness.enqueue()
@@ -95,8 +95,8 @@ def test_the_log_of_a_success(harness: StoreHarness) -> None:
     assert (line.fencing_token, line.key_id, line.data) == (1, harness.key_id(), {"ok": True})
 
 
-def test_the_log_of_a_failure(harness: StoreHarness) -> None:
-    """A failure is two events: the submit, and what became of the task."""
+def test_failure_event(harness: StoreHarness) -> None:
+    """A failure logs two events: the submit, and the retry or dead-lettering."""
     harness.queue("q", max_attempts=2)
     key = harness.key()
     task_id = harness.enqueue()
@@ -104,8 +104,8 @@ def test_the_log_of_a_failure(harness: StoreHarness) -> None:
     for token in (1, 2):
         key.claim("q", "w")
         key.submit(task_id, token, None, f"i{token}", ok=False, error="hush")
-    told = [(line.type, line.data) for line in harness.log(seq) if line.type != "claimed"]
-    assert told == [
+    events = [(line.type, line.data) for line in harness.log(seq) if line.type != "claimed"]
+    assert events == [
         ("submitted", {"ok": False}),
         ("retry_scheduled", {"failures": 1}),
         ("submitted", {"ok": False}),
@@ -117,7 +117,7 @@ def test_the_log_of_a_failure(harness: StoreHarness) -> None:
 
 @pytest.mark.parametrize("u", [0.0, 0.5, 1.0])
 def test_the_backoff_of_a_failure(harness: StoreHarness, u: float) -> None:
-    """A failed task waits base x 2^(failures - 1) up to the cap, times something from half to one."""
+    """A failed task waits base x 2^(failures - 1), up to the cap, times a factor from 0.5 to 1."""
     harness.world.u = u
     harness.queue("q", max_attempts=6, backoff_base_seconds=10, backoff_cap_seconds=60)
     task_id = harness.enqueue()
@@ -168,7 +168,7 @@ REPLAYS: dict[str, dict[str, Any]] = {
 @pytest.mark.parametrize("how", REPLAYS)
 @pytest.mark.parametrize("later", ["at once", "lapsed", "claimed again", "ended"])
 def test_a_replay_gets_the_first_receipt(harness: StoreHarness, how: str, later: str) -> None:
-    """Whatever a replay says and whatever became of the task, it gets the first receipt, nothing written."""
+    """A replay returns the first receipt and writes nothing, whatever its content or the task's state."""
     harness.queue("q", max_attempts=2)
     lease = harness.leased()
     asked = {"task_id": lease.task_id, "fencing_token": 1, "output": {"n": 1}, "idempotency_key": "i"}
@@ -183,14 +183,14 @@ def test_a_replay_gets_the_first_receipt(harness: StoreHarness, how: str, later:
 
 
 def test_a_replay_by_another_key(harness: StoreHarness) -> None:
-    """Any key with the right on the task may read the receipt; one without it learns nothing."""
+    """Any key with access to the task can replay the receipt. Other keys learn nothing."""
     lease = harness.leased()
     harness.store.submit(lease.task_id, 1, 5, "i")
     assert unchanged(harness, harness.key().submit, lease.task_id, 1, 5, "i").replayed
 
 
-def test_what_depends_on_the_task_is_told(harness: StoreHarness) -> None:
-    """The end of a task resolves its dependents and its parent in the same transaction."""
+def test_a_submit_unblocks_waiting_tasks(harness: StoreHarness) -> None:
+    """A finished task unblocks its dependents and parent in the same transaction."""
     lease = harness.leased(task_id="p")
     (child,) = harness.store.split("p", 1, [{"brief": {}, "kind": "c"}])
     harness.enqueue(task_id="d", depends_on=[child, "p"])
@@ -209,8 +209,8 @@ def test_what_depends_on_the_task_is_told(harness: StoreHarness) -> None:
     assert lease.task_id == "p"
 
 
-def test_a_failure_that_is_tried_again_tells_nobody(harness: StoreHarness) -> None:
-    """Only the end of a task resolves anything; a retry does not."""
+def test_a_retry_unblocks_nothing(harness: StoreHarness) -> None:
+    """A failure that is retried unblocks nothing."""
     harness.enqueue(task_id="first", kind="first")
     harness.enqueue(task_id="d", depends_on=["first"])
     harness.fail(harness.claim())

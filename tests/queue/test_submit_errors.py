@@ -1,4 +1,4 @@
-"""submit: everything it refuses. (Specification §5.4, §9; contract §2, §4.)"""
+"""Errors from `submit`."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ def test_idempotency_keys(harness: StoreHarness, lease: Lease, key: str) -> None
     assert harness.store.submit(lease.task_id, 1, None, key).replayed
 
 
-def test_what_is_no_idempotency_key(harness: StoreHarness, lease: Lease) -> None:
-    """No key, an empty or long one, spaces, control characters and other alphabets: nothing is stored."""
+def test_invalid_idempotency_key(harness: StoreHarness, lease: Lease) -> None:
+    """Missing, empty, overlong and non-printable or non-ASCII keys are rejected, and nothing is stored."""
     for key in NO_KEYS:
         refusal = refused(harness, "invalid_request", harness.store.submit, lease.task_id, 1, None, key)
         assert "idempotency_key" in refusal.detail
@@ -40,14 +40,14 @@ def test_what_is_no_idempotency_key(harness: StoreHarness, lease: Lease) -> None
 
 
 def output_of(size: int, character: str) -> str:
-    """A text whose canonical JSON, quotes included, has exactly this many bytes."""
+    """Build a string whose canonical JSON, including quotes, has exactly this many bytes."""
     width = len(character.encode())
     return character * ((size - 2) // width) + "x" * ((size - 2) % width)
 
 
 @pytest.mark.parametrize("character", ["x", "é", "€", "\U0001f600"])
 def test_the_size_of_an_output(harness: StoreHarness, lease: Lease, character: str) -> None:
-    """An output has at most 1 MiB of canonical bytes, quotes included: one more byte is refused."""
+    """An output is limited to 1 MiB of canonical bytes, including quotes."""
     beyond = output_of(MIB + 1, character)
     refused(harness, "invalid_request", harness.store.submit, lease.task_id, 1, beyond, "i")
     harness.store.submit(lease.task_id, 1, output_of(MIB, character), "i")
@@ -71,8 +71,8 @@ def test_the_size_of_an_error(harness: StoreHarness, lease: Lease, character: st
 UNSAYABLE: list[Any] = [float("nan"), float("-inf"), 2**53, -(2**53), 1e16, "\udc00", b"b", {1: 2}, ...]
 
 
-def test_an_output_that_json_cannot_say(harness: StoreHarness, lease: Lease) -> None:
-    """What JSON or JavaScript could not give back exactly is refused, with the path."""
+def test_an_output_that_json_cannot_represent(harness: StoreHarness, lease: Lease) -> None:
+    """Values that JSON or JavaScript cannot represent exactly are rejected with their path."""
     for value in UNSAYABLE:
         for output, path in (({"a": [value]}, "output.a[0]"), (value, "output")):
             refusal = refused(harness, "invalid_request", harness.store.submit, lease.task_id, 1, output, "i")
@@ -83,7 +83,7 @@ LITERALS: list[Any] = [b"NaN", b"1e400", b"-1e400", b"9007199254740992", b'"\\ud
 
 
 def test_an_output_of_another_parser(harness: StoreHarness, lease: Lease) -> None:
-    """Raw JSON is held to the same: what turns into an infinity or a rounded number is refused."""
+    """Raw JSON numbers that would overflow or be rounded are rejected too."""
     for literal in LITERALS:
         ask = b'{"task_id":"%s","fencing_token":1,"idempotency_key":"i","output":[%s]}'
         refused(harness, "invalid_request", harness.raw, "submit", ask % (lease.task_id.encode(), literal))
@@ -105,13 +105,13 @@ def test_the_depth_of_an_output(harness: StoreHarness, lease: Lease, levels: int
 NO_OUTCOMES: list[Any] = [{"ok": None}, {"ok": 1}, {"ok": "true"}, {"error": 5}, {"error": ["e"]}]
 
 
-def test_what_is_no_outcome(harness: StoreHarness, lease: Lease) -> None:
+def test_invalid_outcome(harness: StoreHarness, lease: Lease) -> None:
     """`ok` is a boolean and `error` a text."""
     for field in NO_OUTCOMES:
         refused(harness, "invalid_request", harness.store.submit, lease.task_id, 1, None, "i", **field)
 
 
-def test_what_is_no_token(harness: StoreHarness, lease: Lease) -> None:
+def test_invalid_token(harness: StoreHarness, lease: Lease) -> None:
     """A token is an integer from 1 to 2^53 - 1."""
     for token in [0, -1, 1.0, 2**53, "1", True, None]:
         refused(harness, "invalid_request", harness.store.submit, lease.task_id, token, None, "i")
@@ -125,8 +125,9 @@ def test_an_unknown_task(harness: StoreHarness, lease: Lease) -> None:
 
 
 def test_a_key_of_another_task(harness: StoreHarness, lease: Lease) -> None:
-    """A key that served one task is a conflict on any other, though the answer would be equal; the lease goes
-    on and the detail tells nothing of the first.
+    """A key used for one task conflicts on any other, even with an equal result.
+
+    The lease stays live, and the error reveals nothing about the first task.
     """
     harness.store.submit(lease.task_id, 1, {"same": 1}, "shared")
     second = harness.leased()
@@ -146,7 +147,7 @@ def test_a_key_of_another_task(harness: StoreHarness, lease: Lease) -> None:
 
 
 def test_a_conflict_comes_before_the_lapse(harness: StoreHarness, lease: Lease) -> None:
-    """The key is looked up before the lease: a conflict is told on a lapsed lease too, and it stays so."""
+    """The key is checked before the lease, so an expired lease still gets the conflict."""
     harness.ok(lease)
     harness.store.submit(harness.leased().task_id, 1, None, "shared")
     third = harness.leased()
@@ -158,7 +159,7 @@ def test_a_conflict_comes_before_the_lapse(harness: StoreHarness, lease: Lease) 
 @pytest.mark.parametrize("ok", [True, False])
 @pytest.mark.parametrize("attempts", [1, 3])
 def test_a_lapsed_lease(harness: StoreHarness, ok: bool, attempts: int) -> None:
-    """A submit on a lease that has just lapsed settles the lapse, stores no result, and is refused."""
+    """A submit on an expired lease records the expiry, stores no result and is rejected."""
     harness.queue("l", max_attempts=attempts)
     lease = harness.leased("l")
     harness.enqueue("l", task_id="d", kind="d", depends_on=[lease.task_id])
@@ -182,7 +183,7 @@ def test_live_to_the_last_microsecond(harness: StoreHarness, lease: Lease) -> No
 
 @pytest.mark.parametrize("token", [1, 3, 2**53 - 1])
 def test_another_token(harness: StoreHarness, lease: Lease, token: int) -> None:
-    """Neither an old nor a guessed token hands anything in, whoever asks."""
+    """Old and guessed tokens are rejected for every caller."""
     harness.world.pass_seconds(LAPSE)
     harness.claim(worker="second")
     for store in (harness.store, harness.key()):
@@ -190,7 +191,7 @@ def test_another_token(harness: StoreHarness, lease: Lease, token: int) -> None:
 
 
 def test_outside_the_grant(harness: StoreHarness, lease: Lease) -> None:
-    """Keys of other queues or kinds can neither hand in nor read a receipt by its key."""
+    """Keys for other queues or kinds can neither submit nor replay a receipt."""
     harness.queue("other")
     strangers = harness.key(queues=["other"]), harness.key(kinds=["x"])
     at = lease.task_id, 1, None, "i"
@@ -200,7 +201,7 @@ def test_outside_the_grant(harness: StoreHarness, lease: Lease) -> None:
 
 
 def test_another_keys_lease(harness: StoreHarness, lease: Lease) -> None:
-    """Only the key that claimed hands in; an admin key does not, the owner may."""
+    """Only the claiming key or the owner can submit. An admin key cannot."""
     claiming = harness.key()
     harness.enqueue(task_id="theirs")
     assert claiming.claim("q", "w")

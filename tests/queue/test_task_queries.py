@@ -1,4 +1,4 @@
-"""task, tasks, results: look at tasks and at what was handed in. (Contract §3.)"""
+"""The `task`, `tasks` and `results` operations."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ MIB = 1 << 20
 
 
 def ids(harness: StoreHarness, **filters: Any) -> list[str]:
-    """The ids of one page."""
+    """Return the task ids of one page."""
     return [task.task_id for task in harness.store.tasks(**filters).tasks]
 
 
-def test_a_task_is_the_same_from_both_looks(harness: StoreHarness) -> None:
-    """The list shows each task exactly as a look at the one does, and looking writes nothing."""
+def test_get_and_list_agree(harness: StoreHarness) -> None:
+    """`tasks` and `task` return the same view, and neither writes anything."""
     harness.queue("q", max_attempts=1)
     made = [harness.parked().task_id, harness.dead(), harness.enqueue(), harness.enqueue(delay_seconds=5)]
     harness.enqueue(depends_on=made)
@@ -30,7 +30,7 @@ def test_a_task_is_the_same_from_both_looks(harness: StoreHarness) -> None:
 
 
 def test_filters(harness: StoreHarness) -> None:
-    """A filter takes the tasks of one queue, state and kind; together they narrow."""
+    """Tasks can be filtered by queue, state and kind, and the filters combine."""
     harness.queue("other")
     a, b = harness.enqueue(kind="x"), harness.enqueue(kind="y")
     c = harness.enqueue("other", kind="x")
@@ -64,7 +64,7 @@ def test_pages(harness: StoreHarness, limit: int) -> None:
 
 
 def test_a_page_ends_early_when_briefs_are_large(harness: StoreHarness) -> None:
-    """A page holds about 4 MiB of briefs; `next` goes on from there, and one brief always fits."""
+    """A page holds about 4 MiB of briefs but always at least one task, and `next` continues from there."""
     made = [harness.enqueue(brief={"b": "x" * (MIB - 100)}) for _ in range(7)]
     first = harness.store.tasks()
     assert [task.task_id for task in first.tasks] == made[:5]
@@ -72,19 +72,19 @@ def test_a_page_ends_early_when_briefs_are_large(harness: StoreHarness) -> None:
     assert ([task.task_id for task in rest.tasks], rest.next) == (made[5:], None)
 
 
-def test_what_is_no_limit(harness: StoreHarness) -> None:
+def test_invalid_limit(harness: StoreHarness) -> None:
     """A page has 1 to 1,000 tasks."""
     for limit in [0, -1, 1_001, 1.5, "10", None, True]:
         refused(harness, "invalid_request", harness.store.tasks, limit=limit)
 
 
-def test_what_is_no_state(harness: StoreHarness) -> None:
+def test_invalid_state(harness: StoreHarness) -> None:
     """There are six states."""
     for state in ["", "READY", "parked", "ready\n", 0, ["ready"]]:
         refused(harness, "invalid_request", harness.store.tasks, state=state)
 
 
-def test_what_names_no_task(harness: StoreHarness) -> None:
+def test_malformed_task_id(harness: StoreHarness) -> None:
     """A task id is 1 to 128 characters of text."""
     for task_id in ["", "x" * 129, None, 1, ["t"]]:
         refused(harness, "invalid_request", harness.store.task, task_id)
@@ -95,7 +95,7 @@ UNKNOWN: list[Any] = ["none", "x" * 128, "claim", "é", "\x00", "%", "t' or 1=1-
 
 
 def test_what_does_not_exist(harness: StoreHarness) -> None:
-    """An unknown task, as a task, as a cursor or by its results, and an unknown queue are not found."""
+    """An unknown task, cursor or queue is not found."""
     for task_id in UNKNOWN:
         harness.enqueue(task_id="t")
         refused(harness, "not_found", harness.store.task, task_id)
@@ -120,7 +120,7 @@ def test_outside_the_grant(harness: StoreHarness) -> None:
 
 
 def test_results_oldest_first(harness: StoreHarness) -> None:
-    """Every submit is there in its order, with its own token, worker, output and key."""
+    """Every result is listed in order, with its token, worker, output and key."""
     harness.queue("q", max_attempts=3)
     task_id = harness.enqueue()
     for number in (1, 2, 3):
@@ -136,15 +136,15 @@ def test_results_oldest_first(harness: StoreHarness) -> None:
 
 
 def test_a_lapse_leaves_no_result(harness: StoreHarness) -> None:
-    """Only submits have results; a lapse has none."""
+    """An expired lease leaves no result."""
     lease = harness.leased()
     harness.world.pass_seconds(100)
     harness.store.reap()
     assert harness.store.results(lease.task_id) == []
 
 
-def test_a_look_settles_nothing(harness: StoreHarness) -> None:
-    """Looking at an overdue lease shows what is stored; it is settled by verbs."""
+def test_a_read_expires_nothing(harness: StoreHarness) -> None:
+    """Reading a task with an overdue lease returns the stored state and does not record the expiry."""
     lease = harness.leased()
     harness.world.pass_seconds(100)
     assert unchanged(harness, harness.store.task, lease.task_id).state == "leased"

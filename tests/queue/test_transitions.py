@@ -1,4 +1,4 @@
-"""What each move makes of a task's row, field by field: whatever is not named here stays."""
+"""The fields that each transition changes. All other fields must stay the same."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ NO_LEASE = dict.fromkeys(["worker", "key_id", "claim_key", "claimed_at", "expire
 
 
 def test_leased() -> None:
-    """A ready task is held: a token and an attempt more, the deadlines set, its delay forgotten."""
+    """Leasing increments the token and attempts, sets the deadlines and clears the delay."""
     before = a_task(fencing_token=3, attempts=3, failures=1, not_before=NOW - 1)
     assert changed(before, transitions.leased(before, a_queue(), NOW, "w", "k_1", "i")) == {
         **TOUCHED,
@@ -40,7 +40,7 @@ def test_leased_by_the_owner() -> None:
 
 
 def test_extended() -> None:
-    """A heartbeat moves the deadline and not even the task's revision."""
+    """A heartbeat moves the deadline without changing the task's revision."""
     before = a_leased_task()
     assert changed(before, transitions.extended(before, a_queue(), NOW)) == {"expires_at": NOW + 180 * SECOND}
     late = NOW + 580 * SECOND
@@ -48,7 +48,7 @@ def test_extended() -> None:
 
 
 def test_renewed() -> None:
-    """A holder goes on under the next token, with a new lease's time, but not beyond the task's end."""
+    """A renewal has the next token and a full duration, but does not outlast `cancel_at`."""
     before = a_leased_task()
     later = NOW + 100 * SECOND
     assert changed(before, transitions.renewed(before, a_queue(), later)) == {
@@ -63,7 +63,7 @@ def test_renewed() -> None:
 
 
 def test_edited() -> None:
-    """Other terms change nothing but themselves; another start moves a ready task's timer, too."""
+    """An edit changes only the given fields, and a new start time also moves a ready task's timer."""
     same = {"queue": 1, "not_before": None, "cancel_at": None}
     assert changed(a_task(), transitions.edited(a_task(), NOW, priority=5, **same)) == {
         "revision": 5,
@@ -74,7 +74,7 @@ def test_edited() -> None:
 
 
 def test_won() -> None:
-    """A won task is held by its agent for the time that was asked for, which no heartbeat shortens."""
+    """A won task is leased for the requested duration, which heartbeats never shorten."""
     before = a_task(fencing_token=3, attempts=3, not_before=NOW - 1, requirement=7)
     after = transitions.won(before, NOW, "agt_a", "k_1", 400)
     assert changed(before, after) == {
@@ -93,13 +93,13 @@ def test_won() -> None:
 
 
 def test_voided() -> None:
-    """A contest that came to nothing leaves the task as it was, under another token."""
+    """A voided contest changes only the task's token."""
     before = a_task(fencing_token=3)
     assert changed(before, transitions.voided(before, NOW)) == {**TOUCHED, "fencing_token": 4}
 
 
 def test_done() -> None:
-    """A lease that ended well leaves a task that is done, and no lease."""
+    """A successful task is done and has no lease."""
     before = a_leased_task(failures=2, last_error="before")
     assert changed(before, transitions.done(before, NOW)) == {**TOUCHED, **NO_LEASE, "state": DONE}
 
@@ -107,7 +107,7 @@ def test_done() -> None:
 @pytest.mark.parametrize(("failures", "ceiling"), [(0, 30), (1, 60)])
 @pytest.mark.parametrize("u", [0.5, 1.0])
 def test_failed_and_tried_again(failures: int, ceiling: int, u: float) -> None:
-    """A failure below the last waits its backoff, in state ready, due at its instant."""
+    """After a failure before the last attempt, the task is ready and due at the end of its backoff."""
     before = a_leased_task(failures=failures)
     start = NOW + int(ceiling * u * SECOND)
     assert changed(before, transitions.failed(before, a_queue(), NOW, u, "why")) == {
@@ -130,7 +130,7 @@ def test_failed_without_a_backoff() -> None:
 
 @pytest.mark.parametrize(("failures", "attempts"), [(0, 1), (2, 3), (19, 20), (7, 3)])
 def test_failed_for_the_last_time(failures: int, attempts: int) -> None:
-    """At the last attempt, or beyond a limit that was lowered, a failure is the end."""
+    """A failure at or beyond `max_attempts` dead-letters the task."""
     before = a_leased_task(failures=failures)
     assert changed(before, transitions.failed(before, a_queue(max_attempts=attempts), NOW, 1.0, "why")) == {
         **TOUCHED,
@@ -143,7 +143,7 @@ def test_failed_for_the_last_time(failures: int, attempts: int) -> None:
 
 @pytest.mark.parametrize(("delay", "start"), [(0, None), (1e-9, None), (1.5, NOW + 1_500_000)])
 def test_released(delay: float, start: int | None) -> None:
-    """A lease given back counts no failure, and starts after its delay."""
+    """A release counts no failure, and the task starts after its delay."""
     before = a_leased_task(failures=1, last_error="before", due=None, not_before=None)
     delayed = {} if start is None else {"due": start, "not_before": start}
     assert changed(before, transitions.released(before, NOW, delay)) == {
@@ -156,7 +156,7 @@ def test_released(delay: float, start: int | None) -> None:
 
 @pytest.mark.parametrize(("within", "due"), [(None, {}), (60, {"due": NOW + 60 * SECOND})])
 def test_parked(within: float | None, due: dict[str, int]) -> None:
-    """A park counts itself, says why and whose it is, and wakes when told; no failure is counted."""
+    """A park increments `parks` and records its reason, key and timeout, with no failure counted."""
     before = a_leased_task(parks=2)
     assert changed(before, transitions.parked(before, NOW, "why", "k_1", within)) == {
         **TOUCHED,
@@ -171,7 +171,7 @@ def test_parked(within: float | None, due: dict[str, int]) -> None:
 
 
 def test_split() -> None:
-    """A split waits for its new children, and counts all that it ever had."""
+    """A split waits for the new children and adds them to the total."""
     before = a_leased_task(children=2)
     assert changed(before, transitions.split(before, NOW, 3)) == {
         **TOUCHED,
@@ -193,7 +193,7 @@ WAITS = [
 
 @pytest.mark.parametrize(("waiting", "ended", "left"), WAITS)
 def test_resolved(waiting: dict[str, int], ended: tuple[int, int], left: dict[str, int] | None) -> None:
-    """Each end counts one less; the last one starts the task."""
+    """Each finished prerequisite decrements a count, and the last one makes the task ready."""
     before = a_waiting_task(**waiting)
     after = transitions.resolved(before, NOW, *ended)
     if left is not None:
@@ -216,7 +216,7 @@ def test_held_back(reason: int, then: int) -> None:
     ("not_before", "due"), [(None, None), (NOW - 1, None), (NOW, None), (NOW + 1, NOW + 1)]
 )
 def test_started(not_before: int | None, due: int | None) -> None:
-    """What was parked starts; a delay of its own that is still to come holds it."""
+    """A resumed task becomes ready, but still waits for a remaining delay."""
     before = a_waiting_task(
         wait_reason=INPUT, park_reason="why", parked_by="k_1", due=NOW - 5, not_before=not_before
     )
@@ -243,7 +243,7 @@ ENDING: list[tuple[TaskRow, dict[str, Any]]] = [
 
 @pytest.mark.parametrize(("before", "cleared"), ENDING)
 def test_cancelled(before: TaskRow, cleared: dict[str, Any]) -> None:
-    """A cancelled task has no lease, no wait and nothing due; what it counted stays as it was."""
+    """A cancelled task has no lease, wait reason or timer, and keeps its counters."""
     assert changed(before, transitions.cancelled(before, NOW, "no more")) == {
         **TOUCHED,
         **cleared,
@@ -253,7 +253,7 @@ def test_cancelled(before: TaskRow, cleared: dict[str, Any]) -> None:
 
 
 def test_dismissed() -> None:
-    """A dead task that needs nobody keeps its state and says why; it may need somebody again."""
+    """A dismissed task stays dead and records the reason. The dismissal can be undone."""
     before = a_task(state=DEAD)
     after = transitions.dismissed(before, "known")
     assert changed(before, after) == {"revision": before.revision + 1, "cancel_reason": "known"}
@@ -261,7 +261,7 @@ def test_dismissed() -> None:
 
 
 def test_unreadable() -> None:
-    """A task that cannot be handed out is dead without a failure of anybody's."""
+    """A task with a corrupt brief is dead-lettered with no failure counted."""
     before = a_task(failures=1)
     assert changed(before, transitions.unreadable(before, NOW, "damaged")) == {
         **TOUCHED,
@@ -295,7 +295,7 @@ def test_a_new_task(given: dict[str, Any], state: int, reason: int | None, due: 
 
 
 def test_every_move_is_tested() -> None:
-    """A move that is added to the rules gets its row here."""
+    """Every transition function has a test here."""
     public = {
         name
         for name, one in vars(transitions).items()

@@ -21,7 +21,7 @@ QUEUES = list(WEIGHTS)
 
 @pytest.fixture
 def store(tmp_path: Path, world: World) -> Iterator[Tessera]:
-    """A store with three queues, whose chance is random and the same in every run."""
+    """A store with three queues and a seeded random generator."""
     runtime = replace(world.runtime(), uniform=random.Random(11).uniform)
     with tessera.open(str(tmp_path / "store.db"), runtime=runtime) as store:
         for name, weight in WEIGHTS.items():
@@ -31,13 +31,13 @@ def store(tmp_path: Path, world: World) -> Iterator[Tessera]:
 
 
 def fill(store: Tessera, number: int, *queues: str, **fields: object) -> None:
-    """So many new tasks in each of the queues."""
+    """Enqueue a number of tasks in each queue."""
     for queue in queues or QUEUES:
         store.enqueue_batch([{"queue": queue, "kind": "k", "brief": {}, **fields}] * number)
 
 
 def served(store: Tessera, claims: int, limit: int, queues: list[str] = QUEUES) -> Counter[str]:
-    """How many leases came from each queue in so many claims of a worker."""
+    """Claim a number of times, and count the leases from each queue."""
     found: Counter[str] = Counter()
     for _ in range(claims):
         if limit == 1:
@@ -49,14 +49,14 @@ def served(store: Tessera, claims: int, limit: int, queues: list[str] = QUEUES) 
 
 
 def near(number: int, total: int, share: float) -> bool:
-    """Within five standard deviations of the share."""
+    """Return True if a count is within five standard deviations of its expected share."""
     return abs(number - total * share) <= 5 * (total * share * (1 - share)) ** 0.5
 
 
 @pytest.mark.parametrize("limit", [1, 7, 100])
 @pytest.mark.parametrize("queues", [QUEUES, QUEUES[::-1], [*QUEUES, *QUEUES]], ids=["up", "down", "twice"])
 def test_queues_are_served_by_weight(store: Tessera, limit: int, queues: list[str]) -> None:
-    """One by one or in batches, in whatever order or how often they are named, each gets its share."""
+    """Each queue gets its share, in single or batch claims, however the queues are ordered or repeated."""
     fill(store, 700)
     claims = min(240, 700 // limit)
     found = served(store, claims, limit, queues)
@@ -67,7 +67,7 @@ def test_queues_are_served_by_weight(store: Tessera, limit: int, queues: list[st
 
 
 def test_a_queue_that_is_empty_leaves_its_share(store: Tessera) -> None:
-    """With nothing in the heavy queue the others are served one to two; with nothing else, one gets all."""
+    """With the heavy queue empty, the others are served 1:2. The last non-empty queue gets every claim."""
     fill(store, 400, "light", "middle")
     found = served(store, 30, 10)
 
@@ -86,7 +86,7 @@ def test_everything_is_served_in_the_end(store: Tessera) -> None:
 
 
 def test_a_paused_queue_takes_no_part(store: Tessera) -> None:
-    """While a queue is paused the others share all; afterwards it has its share again."""
+    """A paused queue's share goes to the others until it is resumed."""
     fill(store, 600)
     store.pause_queue("heavy")
     paused = served(store, 30, 10)
@@ -102,7 +102,7 @@ def test_a_paused_queue_takes_no_part(store: Tessera) -> None:
 
 
 def test_what_cannot_be_claimed_takes_no_share(store: Tessera, world: World) -> None:
-    """Delayed tasks and kinds that are not asked for do not count until they could be claimed."""
+    """Delayed tasks and filtered-out kinds do not count towards a queue's share."""
     fill(store, 300, "light", "middle")
     fill(store, 300, "heavy", delay_seconds=5)
     fill(store, 300, "heavy", kind="other")
@@ -115,7 +115,7 @@ def test_what_cannot_be_claimed_takes_no_share(store: Tessera, world: World) -> 
 
 
 def test_a_new_weight_counts_at_once(store: Tessera) -> None:
-    """The claim after a change of a weight is dealt by it."""
+    """A changed weight applies to the next claim."""
     fill(store, 900)
     before = served(store, 40, 10)
     store.define_queue("light", weight=1_000)
@@ -145,7 +145,7 @@ def test_priority_counts_within_a_queue_only(store: Tessera) -> None:
     ],
 )  # fmt: skip
 def test_a_scripted_draw(tmp_path: Path, u: float, queue: str) -> None:
-    """A draw falls where the weights, in the order of the names, put it."""
+    """A draw maps to a queue by the weights, in the order that the queues are named."""
     with tessera.open(str(tmp_path / "s.db"), runtime=World(u=u).runtime()) as store:
         for name, weight in WEIGHTS.items():
             store.define_queue(name, weight=weight)
@@ -156,7 +156,7 @@ def test_a_scripted_draw(tmp_path: Path, u: float, queue: str) -> None:
 
 @pytest.mark.parametrize("queues", ["light", ["light"], ["light", "light"]])
 def test_one_queue_is_no_matter_of_chance(tmp_path: Path, world: World, queues: str | list[str]) -> None:
-    """A claim of one queue draws nothing, however it is named."""
+    """A claim on one queue draws no random number, however the queue is named."""
 
     def never(_low: float, _high: float) -> float:
         raise AssertionError("drawn")

@@ -25,7 +25,9 @@ def next_minute(harness: StoreHarness) -> list[tuple[str, str]]:
 
 
 def test_a_faulty_schedule_does_not_affect_its_neighbours(harness: StoreHarness) -> None:
-    """One has an unknown time zone and is paused; the task of another is refused and its slot is skipped."""
+    """One schedule has an unknown time zone and is paused. Another's task is rejected and its slot
+    skipped.
+    """
     for name in "abcde":
         define(harness, name)
     with closing(apsw.Connection(str(harness.path))) as connection:

@@ -1,4 +1,4 @@
-"""Schedules on a scripted clock: changes to summer time and back, steps of the clock, missed slots."""
+"""Schedules on a scripted clock: daylight saving changes, clock jumps and missed slots."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ HOUR = 3_600
 
 
 def set_clock(harness: StoreHarness, stamp: str) -> None:
-    """Put the wall clock to an instant."""
+    """Set the wall clock."""
     wanted = int(datetime.fromisoformat(stamp).replace(tzinfo=UTC).timestamp()) * 1_000_000
     harness.world.pass_seconds((wanted - harness.world.now_us) / 1_000_000)
 
 
 def slots(harness: StoreHarness, name: str = "s") -> list[str]:
-    """The slots that have had a task, by their ids."""
+    """Return the slots that have a task, taken from the task ids."""
     found = [task.task_id for task in harness.store.tasks("q", limit=1_000).tasks]
     return sorted(task_id.partition(":")[2] for task_id in found if task_id.startswith(f"{name}:"))
 
@@ -33,7 +33,7 @@ def slots(harness: StoreHarness, name: str = "s") -> list[str]:
         # On 28 March clocks in Berlin go from 02:00 to 03:00, at 01:00 UTC.
         ("30 2 * * *", "2027-03-28", ["2027-03-28T01:00:00Z", "2027-03-29T00:30:00Z"]),
         ("0 3 * * *", "2027-03-28", ["2027-03-28T01:00:00Z", "2027-03-29T01:00:00Z"]),
-        # On 31 October they go from 03:00 back to 02:00, at 01:00 UTC: 02:30 comes twice.
+        # On 31 October they go from 03:00 back to 02:00, at 01:00 UTC, so 02:30 occurs twice.
         ("30 2 * * *", "2027-10-31", ["2027-10-31T00:30:00Z", "2027-11-01T01:30:00Z"]),
         (
             "0 */12 * * *",
@@ -43,7 +43,7 @@ def slots(harness: StoreHarness, name: str = "s") -> list[str]:
     ],
 )
 def test_days_on_which_clocks_change(harness: StoreHarness, cron: str, day: str, expected: list[str]) -> None:
-    """A time that is left out comes right after the change, and one that comes twice counts once."""
+    """A slot in a skipped hour runs right after the change, and a slot in a repeated hour runs once."""
     set_clock(harness, f"{day}T00:00:00")
     harness.world.pass_seconds(-3 * HOUR)
     harness.store.define_schedule("s", task=TASK, cron=cron, timezone="Europe/Berlin")
@@ -54,9 +54,7 @@ def test_days_on_which_clocks_change(harness: StoreHarness, cron: str, day: str,
 
 
 def test_a_clock_that_steps_by_an_hour_both_ways(harness: StoreHarness) -> None:
-    """Two processes settle slots of every ten minutes. The clock is put forward by mistake, and right again:
-    each slot has one task.
-    """
+    """Each ten-minute slot gets one task when two processes see the clock jump forward and back."""
     beside = harness.beside()
     set_clock(harness, "2027-06-01T09:00:00")
     harness.store.define_schedule("s", task=TASK, cron="*/10 * * * *", overlap="allow")
@@ -78,9 +76,10 @@ def test_a_clock_that_steps_by_an_hour_both_ways(harness: StoreHarness) -> None:
 
 
 @pytest.mark.parametrize(("missed", "late"), [("none", []), ("last", ["12"]), ("all", ["10", "11", "12"])])
-def test_slots_that_nobody_settled_in_time(harness: StoreHarness, missed: str, late: list[str]) -> None:
-    """They get no task, the last one gets one, or all do; a claim is enough to make them. A slot that is not
-    yet a minute late always gets its task. Those of a pause get none.
+def test_missed_slots(harness: StoreHarness, missed: str, late: list[str]) -> None:
+    """`missed` decides whether none, the last or all missed slots get a task, and a claim creates them.
+
+    A slot less than a minute late always gets its task. Slots during a pause get none.
     """
     set_clock(harness, "2027-06-01T09:30:00")
     harness.store.define_schedule("s", task=TASK, cron="0 * * * *", missed=missed, overlap="allow")
@@ -100,7 +99,7 @@ def test_slots_that_nobody_settled_in_time(harness: StoreHarness, missed: str, l
 
 
 def test_years_of_missed_slots(harness: StoreHarness) -> None:
-    """A store that was left alone for two years begins with the last hundred slots, at once."""
+    """After two idle years, only the last 100 slots are run, immediately."""
     set_clock(harness, "2027-06-01T09:30:00")
     harness.store.define_schedule("s", task=TASK, cron="* * * * *", missed="all")
     set_clock(harness, "2029-06-01T09:30:00")
@@ -109,7 +108,7 @@ def test_years_of_missed_slots(harness: StoreHarness) -> None:
 
 
 def test_a_task_that_can_no_longer_be_made(harness: StoreHarness) -> None:
-    """The log says why a slot has no task, and the schedule goes on."""
+    """An event records why a slot has no task, and the schedule continues."""
     harness.queue("other")
     harness.store.define_schedule("s", task={**TASK, "queue": "other"}, every_seconds=HOUR)
     harness.store.define_workspace("ws_a", "A")
@@ -123,7 +122,7 @@ def test_a_task_that_can_no_longer_be_made(harness: StoreHarness) -> None:
 
 
 def test_a_schedule_that_this_machine_cannot_read(harness: StoreHarness) -> None:
-    """It is paused, and holds up nobody who claims."""
+    """The schedule is paused and does not block claims."""
     harness.store.define_schedule("s", task=TASK, cron="0 * * * *")
     file = apsw.Connection(str(harness.path))
     file.execute("update schedules set timezone = 'Gone/Zone'")
@@ -152,11 +151,11 @@ def test_what_a_key_needs(harness: StoreHarness) -> None:
     refused(harness, "scope_denied", plain.remove_schedule, "s")
 
 
-def test_what_cannot_be(harness: StoreHarness) -> None:
-    """A name that is none, a schedule that is not there, and a task that nobody could enqueue."""
+def test_invalid_schedules(harness: StoreHarness) -> None:
+    """Invalid names, missing schedules and invalid tasks are rejected."""
     given = {"task": TASK, "every_seconds": HOUR}
     missing = refused(harness, "not_found", harness.store.define_schedule, "s", every_seconds=HOUR)
-    assert "queue, kind, brief" in missing.detail  # a command has these, and no `task`
+    assert "queue, kind, brief" in missing.detail  # the CLI has these options instead of `task`
     refused(
         harness,
         "invalid_request",
@@ -173,14 +172,14 @@ def test_what_cannot_be(harness: StoreHarness) -> None:
 
     harness.store.define_schedule("s", **given)
     harness.queue("other")
-    taken = harness.store.run_schedule("s").replace("now_", "")  # ids count up here
+    taken = harness.store.run_schedule("s").replace("now_", "")  # ids are sequential in tests
     following = f"s:now_{int(taken.partition(':')[2]) + 1:08d}"
     harness.enqueue("other", task_id=following)
     refused(harness, "idempotency_conflict", harness.store.run_schedule, "s")
 
 
 def test_a_schedule_that_is_defined_again_keeps_its_missed_slots(harness: StoreHarness) -> None:
-    """A program may define its schedules at each start. Other times begin with the next slot."""
+    """A program can redefine its schedules at every start. Changed timing starts at the next slot."""
     for name in ("s", "other"):
         harness.store.define_schedule(name, task=TASK, every_seconds=HOUR, missed="all")
     harness.world.pass_seconds(3 * HOUR)
@@ -192,7 +191,7 @@ def test_a_schedule_that_is_defined_again_keeps_its_missed_slots(harness: StoreH
 
 
 def test_a_schedule_cancels_nothing_that_another_task_has_waited_for(harness: StoreHarness) -> None:
-    """That task stood for the key of the schedule's own."""
+    """The other task held the unique key of the schedule's task."""
     build = harness.enqueue()
     standing = harness.enqueue(unique_key="u", depends_on=[build])
     harness.store.define_schedule("s", task={**TASK, "unique_key": "u"}, every_seconds=HOUR, overlap="cancel")

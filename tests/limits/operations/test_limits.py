@@ -1,4 +1,4 @@
-"""define_limit, limits, pause_starts, and what a task uses: how many may start."""
+"""Concurrency limits, rate limits, pauses and resources."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ VERBS = ("define_limit", "limits", "pause_starts")
 
 
 def claimed(harness: StoreHarness, **filters: Any) -> list[str]:
-    """What can be claimed now, one after the other, by the ids of the tasks."""
+    """Claim until nothing is left, and return the task ids in order."""
     found = []
     while (lease := harness.store.claim("q", "w", **filters)) is not None:
         found.append(lease.task_id)
@@ -27,20 +27,20 @@ def claimed(harness: StoreHarness, **filters: Any) -> list[str]:
 
 
 def put(harness: StoreHarness, *task_ids: str, **fields: Any) -> None:
-    """Tasks, each a moment younger than the one before."""
+    """Enqueue tasks with increasing creation times."""
     for task_id in task_ids:
         harness.enqueue(task_id=task_id, **fields)
         harness.world.pass_seconds(0.001)
 
 
 def held_back(harness: StoreHarness) -> int:
-    """How many ready tasks a limit keeps from starting."""
+    """Return the number of ready tasks that a limit blocks."""
     assert harness.store.backlog("q").held_back == harness.store.limits("q").held_back
     return harness.store.limits("q").held_back
 
 
 def test_a_queue_and_a_kind(harness: StoreHarness) -> None:
-    """At most so many tasks of a queue, and of a kind, are leased at once. The others say why they wait."""
+    """Concurrency limits apply to a queue and to a kind, and blocked tasks are reported."""
     harness.store.define_limit("q", at_once=3)
     harness.store.define_limit("q", kind="a", at_once=1)
     put(harness, "a1", "a2", kind="a")
@@ -61,7 +61,7 @@ def test_a_queue_and_a_kind(harness: StoreHarness) -> None:
 
 @pytest.mark.parametrize("end", ["submit", "fail", "release", "park", "split", "cancel", "lapse", "root"])
 def test_every_end_of_a_lease_frees_its_place(harness: StoreHarness, end: str) -> None:
-    """Whatever ends a lease lets the next task of the account start, at once."""
+    """However a lease ends, the account's next task can start immediately."""
     store = harness.store
     store.define_limit("q", resource="account:*", at_once=1)
     put(harness, "parent")
@@ -87,7 +87,7 @@ def test_every_end_of_a_lease_frees_its_place(harness: StoreHarness, end: str) -
 
 
 def test_fair_between_what_tasks_use(harness: StoreHarness) -> None:
-    """One customer with many tasks does not keep the others waiting; priority goes before turns."""
+    """A customer with many tasks does not starve the others, but priority comes before fairness."""
     put(harness, *(f"a{n}" for n in range(5)), uses=["customer:a"])
     put(harness, "b0", "b1", uses=["customer:b"])
     put(harness, "c0", uses=["customer:c"])
@@ -96,9 +96,7 @@ def test_fair_between_what_tasks_use(harness: StoreHarness) -> None:
 
 
 def test_a_batch_takes_turns_within_limits(harness: StoreHarness) -> None:
-    """A batch gets one task of each account in turn, none beyond its limit, and what uses nothing by its
-    age.
-    """
+    """A batch takes tasks round-robin within each account's limit, and tasks without resources by age."""
     harness.store.define_limit("q", resource="account:a", at_once=2)
     put(harness, "a0", "a1", "a2", uses=["account:a"])
     put(harness, "b0", "b1", uses=["account:b"])
@@ -107,8 +105,8 @@ def test_a_batch_takes_turns_within_limits(harness: StoreHarness) -> None:
     assert [lease.task_id for lease in leases] == ["a0", "b0", "a1", "b1", "plain"]
 
 
-def test_so_many_a_minute(harness: StoreHarness) -> None:
-    """No minute sees more starts than allowed, whatever has become of them; time alone lets more start."""
+def test_rate_limit(harness: StoreHarness) -> None:
+    """A rate limit counts starts in any 60-second window, regardless of how the tasks ended."""
     store = harness.store
     harness.queue("q", lease_seconds=3_600, heartbeat_seconds=600)
     store.define_limit("q", resource="account:*", per_minute=2)
@@ -127,9 +125,7 @@ def test_so_many_a_minute(harness: StoreHarness) -> None:
 
 
 def test_a_pause(harness: StoreHarness) -> None:
-    """A worker whose provider refuses pauses what its task uses: nothing of it starts before the time is
-    over.
-    """
+    """A rate-limited worker pauses its task's resources, and nothing using them starts during the pause."""
     store, worker = harness.store, harness.key()
     harness.queue("q", lease_seconds=3_600, heartbeat_seconds=600)
     put(harness, "a0", "a1", uses=["account:a"])
@@ -157,8 +153,8 @@ def test_a_pause(harness: StoreHarness) -> None:
     assert claimed(harness) == ["k1"]
 
 
-def test_places_that_a_task_has_alone(harness: StoreHarness) -> None:
-    """Two tasks never work in one folder, nor one inside the folder of another; beside each other they do."""
+def test_exclusive_locks(harness: StoreHarness) -> None:
+    """Locks on the same or nested directories conflict, and locks on sibling directories do not."""
     store = harness.store
     put(harness, "api", alone=["path:src/api/"])
     put(harness, "docs", alone=["path:docs", "port:8080"])
@@ -176,9 +172,7 @@ def test_places_that_a_task_has_alone(harness: StoreHarness) -> None:
 
 
 def test_one_account_of_many_repositories(harness: StoreHarness) -> None:
-    """A resource that hundreds of others are used with holds them back together, and lets go of them one by
-    one.
-    """
+    """A resource shared by hundreds of groups blocks them all, and releases them one at a time."""
     store = harness.store
     store.define_limit("q", resource="account:a", at_once=2)
     store.define_limit("q", resource="repository:*", at_once=1)
@@ -200,8 +194,9 @@ def test_one_account_of_many_repositories(harness: StoreHarness) -> None:
 
 
 class Chance:
-    """A random life of a queue with limits. After each claim it is seen that nothing has started that may
-    not, and that nothing waits that could start.
+    """A random workload on a limited queue.
+
+    After each claim, it checks that no limit is exceeded and that no startable task is left waiting.
     """
 
     LIMITS = {"account:a": 1, "account:b": 2}
@@ -216,14 +211,14 @@ class Chance:
         store.define_limit("q", kind="k1", at_once=2)
 
     def live(self, steps: int) -> None:
-        """Do so many things, by chance."""
+        """Run a number of random steps."""
         acts = [self.enqueue, self.enqueue, self.claim, self.claim, self.end, self.wait]
         for _ in range(steps):
             self.random.choice(acts)()
         assert self.uses
 
     def enqueue(self) -> None:
-        """A task that uses something, or nothing."""
+        """Enqueue a task with random resources, or none."""
         chance = self.random
         kind = chance.choice(["k0", "k1"])
         uses = chance.sample(["account:a", "account:b", "account:c"], chance.choice([0, 1, 1, 2]))
@@ -240,7 +235,7 @@ class Chance:
         self.uses[task_id] = kind, uses, alone
 
     def claim(self) -> None:
-        """One task or several, of any kind or of one."""
+        """Claim one or several tasks, optionally filtered by kind."""
         kinds = self.random.choice([None, None, ["k0"], ["k1"]])
         limit = self.random.choice([1, 1, 3])
         if limit == 1:
@@ -268,11 +263,11 @@ class Chance:
             assert not in_vain, ([self.uses[one] for one in leased], in_vain)
 
     def is_due(self, task: Any) -> bool:
-        """Whether a ready task's delay is over."""
+        """Return True if a ready task's delay has elapsed."""
         return task.not_before is None or task.not_before <= self.store.counts().as_of
 
     def fits(self, task_id: str, leased: set[str]) -> bool:
-        """Whether a task may be leased beside others."""
+        """Return True if a task may be leased alongside the given ones."""
         kind, uses, _ = self.uses[task_id]
         others = [self.uses[one] for one in leased]
         if kind == "k1" and sum(other[0] == "k1" for other in others) >= 2:
@@ -283,7 +278,7 @@ class Chance:
         return not self.overlaps(task_id, leased)
 
     def overlaps(self, task_id: str, others: Iterable[str]) -> bool:
-        """Return whether the locks of a task conflict with those of some others."""
+        """Return True if a task's locks conflict with those of the given tasks."""
         taken = [place for other in others for place in self.uses[other][2]]
         return any(
             place == one or place.startswith(one + "/") or one.startswith(place + "/")
@@ -292,16 +287,16 @@ class Chance:
         )
 
     def end(self) -> None:
-        """Some lease ends in some way."""
+        """End a random lease."""
         if not self.leases:
             return
         task_id = self.random.choice(sorted(self.leases))
         token = self.leases.pop(task_id)
-        with suppress(StaleLease, InvalidState):  # it may have lapsed
+        with suppress(StaleLease, InvalidState):  # the lease may have expired
             self.end_one(task_id, token)
 
     def end_one(self, task_id: str, token: int) -> None:
-        """In one of the ways in which a lease ends."""
+        """End a lease with a randomly chosen operation."""
         match self.random.randrange(6):
             case 0:
                 self.store.release(task_id, token, self.random.choice([0, 2]))
@@ -315,20 +310,20 @@ class Chance:
                 self.store.submit(task_id, token, None, f"{task_id}:{token}")
 
     def wait(self) -> None:
-        """Time passes: delays end, leases lapse."""
+        """Advance the clock so that delays end and leases expire."""
         self.pass_seconds(self.random.choice([0.5, 1, 4]))
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_limits_hold_and_nothing_waits_in_vain(harness: StoreHarness, seed: int) -> None:
-    """By chance, many times."""
+    """Run many seeded random workloads."""
     chance = Chance(harness.store, harness.world.pass_seconds, seed)
     chance.live(400)
     assert harness.store.verify().findings == []
 
 
 def test_the_log_and_the_list(harness: StoreHarness) -> None:
-    """Limits and pauses are in the log, with the key that set them; lists of resources come in pages."""
+    """Limits and pauses log events with the acting key, and resource lists are paginated."""
     seq = harness.seq()
     limit = harness.store.define_limit("q", resource="account:*", at_once=3, per_minute=30)
     assert harness.store.limits("q").limits == [limit]
@@ -345,8 +340,8 @@ def test_the_log_and_the_list(harness: StoreHarness) -> None:
     assert ([one.resource for one in rest.used], rest.next) == (["account:c"], None)
 
 
-def test_refusals(harness: StoreHarness) -> None:
-    """Only admins limit; every worker may pause for an hour what its key covers."""
+def test_rejections(harness: StoreHarness) -> None:
+    """Only admins can define limits. A worker can pause what its key covers for up to an hour."""
     store, key = harness.store, harness.key()
     harness.queue("other")
     elsewhere = harness.key(queues=["other"], scopes=["admin"])
@@ -367,7 +362,7 @@ def test_refusals(harness: StoreHarness) -> None:
 
 
 def test_verify_recounts_what_is_used(harness: StoreHarness) -> None:
-    """A number of leases that is not true, and a ready task that no claim would find, are told."""
+    """`verify` reports a wrong lease count and a ready task that no claim can find."""
     put(harness, "t", "next", uses=["account:a"])
     assert claimed(harness, kinds=["k"]) == ["t", "next"]
     harness.store.release("next", 1)

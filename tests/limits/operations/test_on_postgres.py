@@ -1,4 +1,4 @@
-"""Limits hold on PostgreSQL as on SQLite: the same tests."""
+"""Run the limit tests on PostgreSQL."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ def harness(dsn: str) -> Iterator[StoreHarness]:
 
 
 def test_nothing_waits_in_vain(harness: StoreHarness) -> None:
-    """By chance, many times."""
+    """Run many seeded random workloads."""
     limits.Chance(harness.store, harness.world.pass_seconds, 0).live(200)
 
 
 def test_limits_hold_at_several_nodes(dsn: str) -> None:
-    """Three nodes claim and end tasks at once. The log has no instant with more leases than allowed."""
+    """While three nodes claim and finish tasks concurrently, the event log never exceeds a limit."""
     with tessera.open(dsn) as one, tessera.open(dsn) as two, tessera.open(dsn) as three:
         one.define_queue("q", max_attempts=20, backoff_base_seconds=0)
         one.define_limit("q", at_once=4)
