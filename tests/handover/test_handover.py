@@ -29,7 +29,7 @@ def test_a_failed_attempt_hands_over_to_the_next(harness: StoreHarness) -> None:
     task_id = harness.enqueue(brief={"subject": "Audit  the\npages"})
     harness.store.note("Look at b.py, not at a.py.", queue="q", worker="ann")
     first = harness.claim(worker="one", handover=True)
-    assert (handover_of(first).title, passed_on(first).checkpoint) == ("Audit the pages", None)
+    assert (handover_of(first).title, handover_of(first).checkpoint) == ("Audit the pages", None)
     harness.store.heartbeat(task_id, 1, progress="page 3", fraction=0.5, checkpoint={"page": 3})
     harness.store.heartbeat(task_id, 1, fraction=0.6)
     asked = harness.store.ask(task_id, 1, "Which licence?")
@@ -124,7 +124,7 @@ def test_instructions_are_shown_once(harness: StoreHarness) -> None:
     assert unchanged(harness, harness.store.set_instructions, "q", "Read twice.").version == 2
 
 
-def test_overview(harness: StoreHarness) -> None:
+def test_the_short_list(harness: StoreHarness) -> None:
     """A task summary has the title, worker, start time, progress and latest note."""
     harness.enqueue(brief={"name": "by its brief"}, title=" by itself ", task_id="a")
     harness.enqueue(brief={"goal": "first words"}, task_id="b")

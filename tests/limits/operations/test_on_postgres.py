@@ -16,7 +16,7 @@ from tests.support.harness import StoreHarness
 
 test_a_queue_and_a_kind = limits.test_a_queue_and_a_kind
 test_a_batch_takes_turns_within_limits = limits.test_a_batch_takes_turns_within_limits
-test_so_many_a_minute = limits.test_so_many_a_minute
+test_rate_limit = limits.test_rate_limit
 test_a_pause = limits.test_a_pause
 test_one_account_of_many_repositories = limits.test_one_account_of_many_repositories
 
