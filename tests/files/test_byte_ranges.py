@@ -9,7 +9,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from tessera.core.errors import RangeNotSatisfiable
-from tessera.files.byte_ranges import chosen, header_for
+from tessera.files.byte_ranges import header_for, parse_range
 
 REFUSED = "refused"
 
@@ -17,7 +17,7 @@ REFUSED = "refused"
 def outcome(header: str | None, size: int) -> object:
     """What the rule says, a refusal as a word."""
     try:
-        return chosen(header, size)
+        return parse_range(header, size)
     except RangeNotSatisfiable as error:
         refusal = error
     assert refusal.extra == {"size": size}

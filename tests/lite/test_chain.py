@@ -44,7 +44,7 @@ def test_a_flipped_bit_is_named(place: int, field: str, bit: int) -> None:
 
     assert found is not None
     assert found.sequence_number == place + 1
-    assert "running hash" in found.says
+    assert "running hash" in found.reason
 
 
 @pytest.mark.parametrize(
@@ -68,7 +68,7 @@ def test_whatever_is_changed_is_named(fields: dict[str, object], says: str) -> N
 
     assert found is not None
     assert found.sequence_number == 5
-    assert says in found.says
+    assert says in found.reason
 
 
 @pytest.mark.parametrize(
@@ -87,7 +87,7 @@ def test_missing_and_swapped_rows_are_named(change: Callable[[Rows], Rows], numb
     found = broken(change(TOPIC_OF_NINE))
 
     assert found is not None
-    assert (found.sequence_number, says in found.says) == (number, True)
+    assert (found.sequence_number, says in found.reason) == (number, True)
 
 
 def test_swapped_messages_are_named() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tessera.lite.eligibility import eligible_roles, meets
+from tessera.lite.eligibility import eligible_roles, unmet_requirement
 
 
 @pytest.mark.parametrize(
@@ -20,7 +20,7 @@ def test_eligible_roles(asked: list[str] | None, found: set[str]) -> None:
 
 def test_meets() -> None:
     """The role comes first, then every capability that is needed."""
-    assert meets("a", [], {"a"}, []) is None
-    assert meets("a", ["x"], {"a"}, ["x", "y"]) is None
-    assert meets("a", ["x", "z"], {"a"}, ["x", "y"]) == "missing_capability"
-    assert meets("b", ["x"], {"a"}, ["x"]) == "role_not_assigned"
+    assert unmet_requirement("a", [], {"a"}, []) is None
+    assert unmet_requirement("a", ["x"], {"a"}, ["x", "y"]) is None
+    assert unmet_requirement("a", ["x", "z"], {"a"}, ["x", "y"]) == "missing_capability"
+    assert unmet_requirement("b", ["x"], {"a"}, ["x"]) == "role_not_assigned"

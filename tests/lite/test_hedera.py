@@ -12,7 +12,7 @@ from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.lite.hedera_log import HederaLog
 from tessera.lite.hedera_mirror import Mirror
 from tessera.lite.hedera_network import Network as Nodes
-from tessera.lite.hedera_network import key_in, named_or_nodes
+from tessera.lite.hedera_network import parse_network, read_key
 from tessera.lite.models import TopicMessage
 from tessera.lite.ordered_log import rows_through
 from tessera.testing import World
@@ -103,14 +103,14 @@ def test_settings(tmp_path: Any) -> None:
     """A network is named or its nodes listed; a key is read from a file, and no refusal repeats it."""
     (tmp_path / "key").write_text("no key at all\n")
 
-    assert named_or_nodes("testnet") == "testnet"
-    assert named_or_nodes("0.0.3=a:1, 0.0.4=b:2") == {"a:1": "0.0.3", "b:2": "0.0.4"}
-    assert key_in(str(tmp_path / "key")) == "no key at all"
+    assert parse_network("testnet") == "testnet"
+    assert parse_network("0.0.3=a:1, 0.0.4=b:2") == {"a:1": "0.0.3", "b:2": "0.0.4"}
+    assert read_key(str(tmp_path / "key")) == "no key at all"
     for wrong in ("", "moon", "0.0.3", "0.0.3=a:1,", "=a:1"):
         with pytest.raises(InvalidRequest, match="TESSERA_HEDERA_NETWORK"):
-            named_or_nodes(wrong)
+            parse_network(wrong)
     with pytest.raises(InvalidRequest, match="none: the private key cannot be read"):
-        key_in(str(tmp_path / "none"))
+        read_key(str(tmp_path / "none"))
     with pytest.raises(InvalidRequest) as refused:
         Nodes("testnet", ACCOUNT, key="no key at all")
     assert "at all" not in refused.value.detail

@@ -259,7 +259,7 @@ def test_a_receipt_is_looked_for_all_the_time(network: Network, world: World) ->
     """
     nodes = log_of(network, world)._network
     signed = nodes.sign(network.add_topic(), message())
-    assert nodes.submit(signed, 0)[0] is Outcome.TAKEN
+    assert nodes.submit(signed, 0)[0] is Outcome.ACCEPTED
     network.unready = 5
 
     assert nodes.placed(signed).sequence_number == 1

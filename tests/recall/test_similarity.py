@@ -12,7 +12,7 @@ from tessera.core.limits import SCENT_TOKENS_MAX, TITLE_BYTES_MAX, WORDS_PER_QUE
 from tessera.recall import index_words, similarity, summaries
 from tessera.recall.index_words import folded
 from tessera.recall.plain_text import cut
-from tessera.recall.similarity import ALIKE_MIN, likeness
+from tessera.recall.similarity import SIMILARITY_MIN, best_score
 
 
 def asked(query: str) -> list[str]:
@@ -155,8 +155,8 @@ def test_scores() -> None:
 )
 def test_likeness(query: str, text: str, least: float, most: float) -> None:
     """1 only for the same text; order and spelling count little, what is missing much."""
-    assert least <= likeness(query, text) <= most
-    assert (likeness(query, text) >= ALIKE_MIN) is (least >= 0.5)
+    assert least <= best_score(query, text) <= most
+    assert (best_score(query, text) >= SIMILARITY_MIN) is (least >= 0.5)
 
 
 @pytest.mark.parametrize(

@@ -1,1 +1,1 @@
-"""Who may do what: keys, grants, approvals."""
+"""Authorization: API keys, their grants, and approvals."""

@@ -1,10 +1,10 @@
-"""What a key may do. Pure: a caller and a thing in, nothing or a refusal out.
+"""Permission checks for API keys. None of them touches the database.
 
-Which refusal (contract §4.1): `forbidden` for a queue or kind outside the grant, or a key that would resume
-its own park; `scope_denied` for an effect class, the admin scope or somebody else's lease. Admin alone grants
-neither effect classes nor queues.
+A check raises `Forbidden` for a queue or kind outside the key's grant, and when a key tries to resume a task
+that it parked. It raises `ScopeDenied` for a missing effect class, a missing admin scope, or another key's
+lease. The admin scope does not by itself grant any effect class or queue.
 
-Why: docs/decisions/keys.md#what-a-key-may-do
+See docs/decisions/keys.md#what-a-key-may-do.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ if TYPE_CHECKING:
 
 
 class Caller(Struct, frozen=True):
-    """Who asks, and what the key covers; None means all. Without a key it is the store's owner."""
+    """The identity and permissions behind a request.
+
+    A set that is None places no restriction. A caller without a `key_id` is the store's owner.
+    """
 
     key_id: str | None = None
     queues: frozenset[str] | None = None
@@ -34,7 +37,7 @@ class Caller(Struct, frozen=True):
 
     @property
     def admin(self) -> bool:
-        """Whether the caller may do what operators do."""
+        """True if the caller has the admin scope."""
         return "admin" in self.scopes
 
 
@@ -42,7 +45,7 @@ OWNER = Caller(scopes=frozenset(SCOPES))
 
 
 def caller_of(key_id: str, grant: ApprovalBody) -> Caller:
-    """Who holds a key with this grant."""
+    """Build the `Caller` for an API key from its grant."""
     return Caller(
         key_id=key_id,
         queues=None if ALL in grant.queues else frozenset(grant.queues),
@@ -54,46 +57,49 @@ def caller_of(key_id: str, grant: ApprovalBody) -> Caller:
 
 
 def sees_workspace(caller: Caller, workspace_id: str | None) -> bool:
-    """Whether what belongs to a workspace, or to none, exists for a caller. A workspace's key knows nothing
-    outside it; to every other key but an admin's there are no workspaces.
+    """Return True if the caller can see items in the given workspace, or in no workspace if it is None.
+
+    A workspace's key sees only that workspace. Admin keys see everything, and other keys see no workspace.
     """
     return caller.admin or caller.workspace_id == workspace_id
 
 
 def workspace_in_sight(caller: Caller) -> str | None:
-    """The same for a statement that picks rows: the workspace whose things exist for the caller, empty for
-    what belongs to none, None where everything does.
+    """Return the SQL parameter that limits a query to the caller's workspace.
+
+    The value is the workspace id, an empty string for items outside any workspace, or None for no limit.
     """
     return None if caller.admin else caller.workspace_id or ""
 
 
 def covers_queue(caller: Caller, queue: str) -> None:
-    """Refuse a queue outside the grant."""
+    """Raise `Forbidden` unless the caller's grant includes the queue."""
     if not sees_queue(caller, queue):
-        raise Forbidden("the key does not cover this queue")
+        raise Forbidden("the API key does not grant access to this queue")
 
 
 def sees_queue(caller: Caller, queue: str) -> bool:
-    """Whether the grant covers a queue."""
+    """Return True if the caller's grant includes the queue."""
     return caller.queues is None or queue in caller.queues
 
 
 def covers_task(caller: Caller, queue: str, kind: str) -> None:
-    """Refuse a queue or kind outside the grant."""
+    """Raise `Forbidden` unless the caller's grant includes both the queue and the task kind."""
     covers_queue(caller, queue)
     if caller.kinds is not None and kind not in caller.kinds:
-        raise Forbidden("the key does not cover this kind")
+        raise Forbidden("the API key does not grant access to this task kind")
 
 
 def holds_effect(caller: Caller, effect: int) -> None:
-    """Refuse an effect class outside the grant."""
+    """Raise `ScopeDenied` unless the caller's grant includes the effect class."""
     if caller.effects is not None and effect not in caller.effects:
-        raise ScopeDenied(f"the key lacks effect class {EFFECT_CLASSES[effect]}")
+        raise ScopeDenied(f"the API key lacks effect class {EFFECT_CLASSES[effect]}")
 
 
 def may_start(caller: Caller, effect: int) -> None:
-    """Starting work that may change something, by enqueuing or resuming it, needs its effect class, and
-    admin for the broad ones.
+    """Raise `ScopeDenied` unless the caller may enqueue or resume a task with this effect class.
+
+    `write-repo` and `public` also require the admin scope.
     """
     holds_effect(caller, effect)
     if effect in ADMIN_EFFECTS and not caller.admin:
@@ -101,65 +107,66 @@ def may_start(caller: Caller, effect: int) -> None:
 
 
 def is_admin(caller: Caller) -> None:
-    """Refuse whoever lacks the admin scope."""
+    """Raise `ScopeDenied` unless the caller has the admin scope."""
     if not caller.admin:
-        raise ScopeDenied("this needs an admin key")
+        raise ScopeDenied("this operation needs an admin key")
 
 
 def holds_store(caller: Caller) -> None:
-    """Refuse whoever lacks the store scope."""
+    """Raise `Forbidden` unless the caller has the store scope."""
     if "store" not in caller.scopes:
-        raise Forbidden("this needs a key with the store scope")
+        raise Forbidden("this operation needs an API key with the store scope")
 
 
 def claims_directly(workspace_id: str | None) -> None:
-    """Refuse a workspace's queue: who gets its tasks is for the ordered log to say."""
+    """Raise `Forbidden` for a workspace's queue, whose tasks can only be claimed through the ordered log."""
     if workspace_id is not None:
-        raise Forbidden("the tasks of a workspace's queue are won by claim-next, not claimed")
+        raise Forbidden("this queue belongs to a workspace: use claim-next instead of claim")
 
 
 def is_owner(caller: Caller) -> None:
-    """Refuse whoever came with a key: this is done on the store's machine only."""
+    """Raise `ScopeDenied` unless the caller is the store's owner, who opens the store without an API key."""
     if caller.key_id is not None:
-        raise ScopeDenied("only the store's owner may do this, on the store's machine")
+        raise ScopeDenied("only the store's owner may do this: open the store directly, without an API key")
 
 
 def stands(expires_at: int, revoked_at: int | None, now: int) -> None:
-    """Refuse a key that has expired or was revoked."""
+    """Raise `Unauthorized` if an API key has expired or was revoked."""
     if revoked_at is not None or expires_at <= now:
         raise Unauthorized
 
 
-def may_claim(caller: Caller, ask: Claim) -> tuple[Sequence[str] | None, Sequence[int] | None]:
-    """The kinds and effect classes this claim may draw from; None means any. Asking for more than granted
-    refuses.
+def may_claim(caller: Caller, request: Claim) -> tuple[Sequence[str] | None, Sequence[int] | None]:
+    """Return the task kinds and effect classes that a claim may match. None means any.
+
+    Raises `Forbidden` or `ScopeDenied` if the claim requests more than the caller's grant includes.
     """
     kinds = caller.kinds
-    if ask.kinds is not None:
-        kinds = frozenset(ask.kinds)
+    if request.kinds is not None:
+        kinds = frozenset(request.kinds)
         if caller.kinds is not None and not caller.kinds >= kinds:
-            raise Forbidden("the key does not cover every kind asked for")
+            raise Forbidden("the API key does not grant access to every requested task kind")
     effects = caller.effects
-    if ask.effect_classes is not None:
-        effects = frozenset(EFFECT_RANK[name] for name in ask.effect_classes)
+    if request.effect_classes is not None:
+        effects = frozenset(EFFECT_RANK[name] for name in request.effect_classes)
         if caller.effects is not None and not caller.effects >= effects:
-            raise ScopeDenied("the key lacks an effect class asked for")
+            raise ScopeDenied("the API key lacks one of the requested effect classes")
     return None if kinds is None else sorted(kinds), None if effects is None else sorted(effects)
 
 
 def may_resume(caller: Caller, parked_by: str | None) -> None:
-    """Refuse the key that parked the task: outside input comes from someone else."""
+    """Raise `Forbidden` if a non-admin key tries to resume a task that it parked."""
     if caller.key_id is not None and caller.key_id == parked_by and not caller.admin:
         raise Forbidden("the key that parked a task may not resume it")
 
 
 def may_answer(caller: Caller, asked_by: str | None) -> None:
-    """Refuse the key that asked: an answer comes from someone else."""
+    """Raise `Forbidden` if a non-admin key tries to answer its own question."""
     if caller.key_id is not None and caller.key_id == asked_by and not caller.admin:
         raise Forbidden("the key that asked a question may not answer it")
 
 
 def owns_lease(caller: Caller, key_id: str | None) -> None:
-    """Refuse a key other than the one that claimed. The owner stands above."""
+    """Raise `ScopeDenied` unless the caller's key claimed the lease. The store's owner is exempt."""
     if caller.key_id is not None and caller.key_id != key_id:
         raise ScopeDenied("another key claimed this lease")

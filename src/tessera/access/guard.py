@@ -1,4 +1,4 @@
-"""The guard before every verb that a key may ask for."""
+"""The wrapper that revalidates the caller's API key before every operation."""
 
 from __future__ import annotations
 
@@ -14,10 +14,14 @@ from tessera.storage.port import Transaction, Verb
 
 
 class Guarded:
-    """A verb behind a check, in its own transaction, that its caller's key still counts at this instant. If
-    the verb has a form for many callers, an engine may run several of its calls as one. If it is provisional,
-    nobody relies on what it wrote until a later verb has: an engine need not wait for the disk. If it is
-    patient, others go first; if it presses, it goes before them.
+    """An operation that first checks, in the same transaction, that the caller's API key is still valid.
+
+    Attributes:
+        verb: The wrapped operation.
+        provisional: Nothing relies on the operation's writes until a later operation commits, so the engine
+            need not wait for them to reach the disk.
+        patient: The operation has low priority, and others run before it.
+        presses: The operation is time-critical and runs before others.
     """
 
     def __init__(
@@ -36,23 +40,26 @@ class Guarded:
         self.presses = presses
         self.__name__ = verb.__name__
 
-    def __call__(self, tx: Transaction, runtime: Runtime, caller: Caller, ask: Model) -> Any:
+    def __call__(self, tx: Transaction, runtime: Runtime, caller: Caller, request: Model) -> Any:
         key_lookup.standing(tx, caller)
-        return self.verb(tx, runtime, caller, ask)
+        return self.verb(tx, runtime, caller, request)
 
     @property
     def for_many(self) -> Verb | None:
-        """The form for many callers: `for_many(tx, runtime, asks)` gives an outcome for each (caller, ask),
-        a refusal as a value.
+        """The batched form of the operation, or None if there is none.
+
+        It takes a list of (caller, request) pairs and returns a result or an error object for each.
         """
         return None if self._many is None else self._run_many
 
-    def _run_many(self, tx: Transaction, runtime: Runtime, asks: Sequence[tuple[Caller, Model]]) -> list[Any]:
+    def _run_many(
+        self, tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, Model]]
+    ) -> list[Any]:
         assert self._many is not None
-        callers = {caller.key_id: caller for caller, _ in asks}
-        refused = {key_id: refusal_or(key_lookup.standing, tx, caller) for key_id, caller in callers.items()}
-        if not any(refused.values()):
-            return list(self._many(tx, runtime, asks))
-        good = [(caller, ask) for caller, ask in asks if refused[caller.key_id] is None]
-        outcomes = iter(self._many(tx, runtime, good) if good else [])
-        return [refused[caller.key_id] or next(outcomes) for caller, _ in asks]
+        callers = {caller.key_id: caller for caller, _ in requests}
+        errors = {key_id: refusal_or(key_lookup.standing, tx, caller) for key_id, caller in callers.items()}
+        if not any(errors.values()):
+            return list(self._many(tx, runtime, requests))
+        authorized = [(caller, request) for caller, request in requests if errors[caller.key_id] is None]
+        outcomes = iter(self._many(tx, runtime, authorized) if authorized else [])
+        return [errors[caller.key_id] or next(outcomes) for caller, _ in requests]

@@ -1,4 +1,4 @@
-"""Keys: who a bearer secret stands for, whether the key still counts, how it is shown."""
+"""Helpers for hashing, validating and displaying API keys."""
 
 from __future__ import annotations
 
@@ -9,34 +9,34 @@ import msgspec
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.access.models import ApprovalBody, KeyGrant
-from tessera.access.rows import KeyRow, StandingRow
+from tessera.access.rows import KeyRow, KeyValidityRow
 from tessera.core.errors import Unauthorized
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.storage.port import Transaction
 
 
 def digest(secret: str) -> str:
-    """How a secret is kept: its SHA-256, in hex. What is no text is nobody's secret, but has a hash too."""
+    """Return the hex SHA-256 under which a secret is stored. Accepts any string, even invalid Unicode."""
     return hashlib.sha256(secret.encode(errors="surrogatepass")).hexdigest()
 
 
 def standing(tx: Transaction, caller: Caller) -> None:
-    """Refuse a key that has expired or was revoked, inside the transaction that would act for it."""
+    """Raise `Unauthorized` if the caller's API key is unknown, expired or revoked as of this transaction."""
     if caller.key_id is None:
         return
-    key: StandingRow | None = tx.one("key_standing", key_id=caller.key_id)
+    key: KeyValidityRow | None = tx.one("key_standing", key_id=caller.key_id)
     if key is None:
         raise Unauthorized
     grants.stands(key.expires_at, key.revoked_at, tx.now)
 
 
 def grant_of(key: KeyRow) -> ApprovalBody:
-    """What the key was issued for."""
+    """Decode the grant stored with an API key."""
     return msgspec.json.decode(key.grant_json, type=ApprovalBody)
 
 
-def shown(key: KeyRow) -> KeyGrant:
-    """A key without its secret."""
+def to_model(key: KeyRow) -> KeyGrant:
+    """Convert a key's row to its response model, which does not include the secret."""
     grant = grant_of(key)
     return KeyGrant(
         key_id=key.key_id,

@@ -1,4 +1,4 @@
-"""Keys: issue, list, revoke, look one up; and approvals for `public`."""
+"""Operations to issue, list, revoke and look up API keys, and to approve `public` keys."""
 
 from __future__ import annotations
 
@@ -19,18 +19,20 @@ from tessera.core.timestamps import rfc3339
 from tessera.storage.port import Transaction
 
 
-def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, ask: IssueKeyBody) -> IssuedKey:
-    """Make a key and show its secret, this once; only its hash is kept. `public` needs the owner's approval
-    of exactly this grant, which is used up.
+def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, request: IssueKeyBody) -> IssuedKey:
+    """Create an API key and return its secret. Only a hash is stored, so the secret is shown only once.
+
+    A key with the `public` effect class needs an approval from the store's owner for exactly this grant.
+    Issuing the key uses up the approval.
     """
     grants.is_admin(caller)
-    grant = _normal(ask)
-    _refuse_workspace(tx, grant)
-    approval = _approved(tx, ask.approval, grant) if "public" in grant.effect_classes else None
+    grant = _normalize(request)
+    _check_workspace(tx, grant)
+    approval = _check_approval(tx, request.approval, grant) if "public" in grant.effect_classes else None
     key = KeyRow(
         key_id=runtime.new_id("k_"),
-        name=ask.name,
-        grant_json=_text(grant),
+        name=request.name,
+        grant_json=_grant_json(grant),
         created_at=tx.now,
         expires_at=tx.now + grant.days * DAY_SECONDS * SECOND_US,
         revoked_at=None,
@@ -51,12 +53,13 @@ def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, ask: IssueKeyBo
     )
     tx.event("key_issued", key_id=caller.key_id, data=json_text({"key_id": key.key_id}))
     runtime.reach("issue_key.written")
-    return IssuedKey(key=secret, grant=key_lookup.shown(key))
+    return IssuedKey(key=secret, grant=key_lookup.to_model(key))
 
 
-def issue_approval(tx: Transaction, runtime: Runtime, caller: Caller, ask: ApprovalBody) -> Approval:
-    """The owner's permission for one key of exactly this grant, good for an hour. Only on the store's
-    machine.
+def issue_approval(tx: Transaction, runtime: Runtime, caller: Caller, request: ApprovalBody) -> Approval:
+    """Create a single-use approval for an API key with exactly this grant, valid for one hour.
+
+    Only the store's owner can do this, on the store's machine.
     """
     grants.is_owner(caller)
     token = f"approval_{runtime.token()}"
@@ -66,7 +69,7 @@ def issue_approval(tx: Transaction, runtime: Runtime, caller: Caller, ask: Appro
     tx.write(
         "add_approval",
         approval_sha256=key_lookup.digest(token),
-        grant_json=_text(_normal(ask)),
+        grant_json=_grant_json(_normalize(request)),
         now=tx.now,
         expires_at=expires_at,
     )
@@ -75,32 +78,32 @@ def issue_approval(tx: Transaction, runtime: Runtime, caller: Caller, ask: Appro
     return Approval(approval=token, expires_at=rfc3339(expires_at))
 
 
-def revoke_key(tx: Transaction, runtime: Runtime, caller: Caller, ask: KeyRef) -> KeyGrant:
-    """End a key at once. Revoking twice changes nothing."""
+def revoke_key(tx: Transaction, runtime: Runtime, caller: Caller, request: KeyRef) -> KeyGrant:
+    """Revoke an API key immediately. Revoking it again has no effect."""
     grants.is_admin(caller)
-    key: KeyRow | None = tx.one("key_named", key_id=ask.key_id)
+    key: KeyRow | None = tx.one("key_named", key_id=request.key_id)
     if key is None:
-        raise NotFound("no such key")
+        raise NotFound("the API key does not exist")
     runtime.reach("revoke_key.read")
     if key.revoked_at is not None:
-        return key_lookup.shown(key)
+        return key_lookup.to_model(key)
 
     tx.write("revoke_key", key_id=key.key_id, now=tx.now)
     tx.event("key_revoked", key_id=caller.key_id, data=json_text({"key_id": key.key_id}))
     runtime.reach("revoke_key.written")
-    return key_lookup.shown(msgspec.structs.replace(key, revoked_at=tx.now))
+    return key_lookup.to_model(msgspec.structs.replace(key, revoked_at=tx.now))
 
 
-def keys(tx: Transaction, runtime: Runtime, caller: Caller, ask: ListNames) -> Keys:
-    """A page of the keys without their secrets, oldest first."""
+def keys(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Keys:
+    """List API keys, oldest first, without their secrets."""
     grants.is_admin(caller)
-    rows: list[KeyRow] = tx.all("keys_page", after=ask.after or "", limit=ask.limit + 1)
-    page, after = page_of(rows, ask.limit, "key_id")
-    return Keys(keys=[key_lookup.shown(row) for row in page], next=after)
+    rows: list[KeyRow] = tx.all("keys_page", after=request.after or "", limit=request.limit + 1)
+    page, after = page_of(rows, request.limit, "key_id")
+    return Keys(keys=[key_lookup.to_model(row) for row in page], next=after)
 
 
 def caller_for(tx: Transaction, runtime: Runtime, key_sha256: str) -> Caller:
-    """Who a secret stands for, by its hash, or `unauthorized`."""
+    """Authenticate an API key by the hash of its secret. Raises `Unauthorized` if the key is not valid."""
     key: KeyRow | None = tx.one("key_hashed", key_sha256=key_sha256)
     if key is None:
         raise Unauthorized
@@ -108,46 +111,47 @@ def caller_for(tx: Transaction, runtime: Runtime, key_sha256: str) -> Caller:
     return grants.caller_of(key.key_id, key_lookup.grant_of(key))
 
 
-def _approved(tx: Transaction, token: str | None, grant: ApprovalBody) -> str:
-    """The hash of an approval that is good for this grant, or a refusal that does not say what is wrong with
-    a token.
+def _check_approval(tx: Transaction, token: str | None, grant: ApprovalBody) -> str:
+    """Check that an approval token is valid for this grant, and return its hash.
+
+    Raises `ScopeDenied` otherwise. The message deliberately does not reveal why the token is invalid.
     """
     if token is None:
         raise ScopeDenied(
-            "effect class public needs an approval: `tessera approvals issue` on the store's machine"
+            "effect class public needs an approval: run `tessera approvals issue` on the store's machine"
         )
     sha256 = key_lookup.digest(token)
     found: ApprovalRow | None = tx.one("approval_hashed", approval_sha256=sha256)
     fresh = found is not None and found.key_id is None and tx.now < found.expires_at
-    if found is None or not fresh or found.grant_json != _text(grant):
+    if found is None or not fresh or found.grant_json != _grant_json(grant):
         raise ScopeDenied("the approval is unknown, used, expired, or for another grant")
     return sha256
 
 
-def _normal(ask: ApprovalBody) -> ApprovalBody:
-    """A grant in one form, so that equal ones have equal text: each name once, in order; `*` stands alone."""
+def _normalize(request: ApprovalBody) -> ApprovalBody:
+    """Normalize a grant so that equal grants have equal JSON: names sorted and unique, and `*` on its own."""
     return ApprovalBody(
-        queues=[ALL] if ALL in ask.queues else sorted(set(ask.queues)),
-        kinds=[ALL] if ALL in ask.kinds else sorted(set(ask.kinds)),
-        effect_classes=[name for name in EFFECT_CLASSES if name in ask.effect_classes],
-        scopes=[name for name in SCOPES if name in ask.scopes],
-        days=ask.days,
-        workspace_id=ask.workspace_id,
+        queues=[ALL] if ALL in request.queues else sorted(set(request.queues)),
+        kinds=[ALL] if ALL in request.kinds else sorted(set(request.kinds)),
+        effect_classes=[name for name in EFFECT_CLASSES if name in request.effect_classes],
+        scopes=[name for name in SCOPES if name in request.scopes],
+        days=request.days,
+        workspace_id=request.workspace_id,
     )
 
 
-def _refuse_workspace(tx: Transaction, grant: ApprovalBody) -> None:
-    """An agent's key is its workspace's and nothing else's; no other key is a workspace's."""
+def _check_workspace(tx: Transaction, grant: ApprovalBody) -> None:
+    """Check that a grant names an existing workspace exactly when its only scope is `agent:runtime`."""
     if (RUNTIME in grant.scopes) != (grant.workspace_id is not None):
-        raise InvalidRequest(f"workspace_id: the scope {RUNTIME} and a workspace go together")
+        raise InvalidRequest(f"workspace_id: required with the {RUNTIME} scope, and not allowed without it")
     if grant.workspace_id is None:
         return
     if grant.scopes != [RUNTIME]:
-        raise InvalidRequest(f"scopes: {RUNTIME} stands alone")
+        raise InvalidRequest(f"scopes: {RUNTIME} cannot be combined with other scopes")
     if tx.one("workspace_named", workspace_id=grant.workspace_id) is None:
-        raise NotFound(f"no workspace {grant.workspace_id}: define it first")
+        raise NotFound(f"workspace {grant.workspace_id} does not exist: define it first")
 
 
-def _text(grant: ApprovalBody) -> str:
-    """A grant as it is kept, and compared: its fields in the order of the model."""
+def _grant_json(grant: ApprovalBody) -> str:
+    """Encode a grant as the JSON that is stored and compared, with fields in the model's order."""
     return msgspec.json.encode(grant).decode()

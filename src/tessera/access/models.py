@@ -1,4 +1,4 @@
-"""Keys: grants, secrets, approvals."""
+"""Request and response models for API keys and approvals."""
 
 from __future__ import annotations
 
@@ -14,31 +14,31 @@ Effects = Annotated[list[EffectClass], Meta(min_length=1, max_length=len(names.E
 
 
 class ApprovalBody(Model, frozen=True):
-    """The grant that an approval is for, as `issue_key` will be asked for it."""
+    """The grant to approve. It must match the grant that is later passed to `issue_key`."""
 
     queues: Covered = field(default_factory=lambda: [names.ALL])
     kinds: Covered = field(default_factory=lambda: [names.ALL])
     effect_classes: Effects = field(default_factory=lambda: ["read"])
     scopes: Annotated[list[Scope], Meta(max_length=len(names.SCOPES))] = []
     days: Annotated[int, Meta(ge=1, le=limits.KEY_DAYS_MAX)] = limits.KEY_DAYS_MAX
-    workspace_id: WorkspaceId | None = None  # of the scope agent:runtime, and of no other
+    workspace_id: WorkspaceId | None = None  # required with the agent:runtime scope, otherwise not allowed
 
 
 class IssueKeyBody(ApprovalBody, frozen=True):
-    """A key to make: its label, its grant, and the approval that `public` needs."""
+    """A request to create an API key. The `public` effect class requires an `approval`."""
 
     name: Annotated[str, Meta(max_length=limits.LABEL_CHARS_MAX)] | None = None
     approval: Annotated[str, Meta(min_length=1, max_length=limits.LABEL_CHARS_MAX)] | None = None
 
 
 class KeyRef(Model, frozen=True):
-    """Names a key."""
+    """A reference to an API key by its id."""
 
     key_id: KnownId
 
 
 class KeyGrant(Answer, frozen=True):
-    """A key without its secret."""
+    """An API key's id, permissions and lifetime, without its secret."""
 
     key_id: str
     name: str | None
@@ -53,21 +53,21 @@ class KeyGrant(Answer, frozen=True):
 
 
 class IssuedKey(Answer, frozen=True):
-    """A new key. No other answer ever holds a secret."""
+    """A newly created API key. This is the only response that contains the key's secret."""
 
     key: str
     grant: KeyGrant
 
 
 class Approval(Answer, frozen=True):
-    """The owner's single-use permission for one `public` key, shown once."""
+    """A single-use token that permits issuing one API key with the `public` effect class. Shown only once."""
 
     approval: str
     expires_at: str
 
 
 class Keys(Answer, frozen=True):
-    """A page of the keys, oldest first; `next` is the cursor of the page that follows, null at the end."""
+    """A page of API keys, oldest first. `next` is the cursor for the next page, or null on the last page."""
 
     keys: list[KeyGrant]
     next: str | None

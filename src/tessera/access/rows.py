@@ -1,4 +1,4 @@
-"""What statements about keys and approvals answer with."""
+"""Database rows for API keys and approvals."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 
 
 class KeyRow(Row, frozen=True):
-    """A key without its secret."""
+    """An API key, without the hash of its secret."""
 
     key_id: str
     name: str | None
@@ -16,15 +16,15 @@ class KeyRow(Row, frozen=True):
     revoked_at: int | None
 
 
-class StandingRow(Row, frozen=True):
-    """What decides whether a key counts."""
+class KeyValidityRow(Row, frozen=True):
+    """An API key's expiry and revocation times."""
 
     expires_at: int
     revoked_at: int | None
 
 
 class ApprovalRow(Row, frozen=True):
-    """The owner's word for one key of a grant."""
+    """An approval for a grant. `key_id` is set once the approval has been used."""
 
     grant_json: str
     expires_at: int

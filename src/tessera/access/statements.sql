@@ -1,23 +1,23 @@
 -- name: key_hashed
 -- row: KeyRow
--- The key behind a bearer secret.
+-- Find an API key by the hash of its secret.
 select key_id, name, grant_json, created_at, expires_at, revoked_at from keys where key_sha256 = :key_sha256;
 
 -- name: key_named
 -- row: KeyRow
--- One key.
+-- Find an API key by its id.
 select key_id, name, grant_json, created_at, expires_at, revoked_at from keys where key_id = :key_id;
 
 -- name: keys_page
 -- row: KeyRow
--- A page of the keys, oldest first: their ids sort by when they were made.
+-- List API keys, oldest first. Their ids sort by creation time.
 select key_id, name, grant_json, created_at, expires_at, revoked_at from keys
 where key_id > :after order by key_id limit :limit;
 
 -- name: key_standing
--- row: StandingRow
+-- row: KeyValidityRow
 -- remembered until: add_key, revoke_key
--- Whether a key still counts.
+-- Read an API key's expiry and revocation times.
 select expires_at, revoked_at from keys where key_id = :key_id;
 
 -- name: add_key
@@ -26,12 +26,12 @@ insert into keys (key_id, key_sha256, name, grant_json, created_at, expires_at)
 values (:key_id, :key_sha256, :name, :grant_json, :now, :expires_at);
 
 -- name: revoke_key
--- From this instant a key counts no more.
+-- Revoke an API key, unless it is already revoked.
 update keys set revoked_at = :now where key_id = :key_id and revoked_at is null;
 
 -- name: approval_hashed
 -- row: ApprovalRow
--- The approval behind a token.
+-- Find an approval by the hash of its token.
 select grant_json, expires_at, key_id from approvals where approval_sha256 = :approval_sha256;
 
 -- name: add_approval
@@ -40,5 +40,5 @@ insert into approvals (approval_sha256, grant_json, created_at, expires_at)
 values (:approval_sha256, :grant_json, :now, :expires_at);
 
 -- name: consume_approval
--- An approval serves one key.
+-- Mark an unused approval as used by a key.
 update approvals set key_id = :key_id where approval_sha256 = :approval_sha256 and key_id is null;

@@ -90,10 +90,10 @@ def lone_surrogate(error: Exception, document: bytes) -> str | None:
 
 def _bounded(kind: str, side: str, number: str) -> str:
     """Describe a violated bound on a number or a length, without Python's type names."""
-    bound = f"{'Must be at most' if side == '<' else 'Must be at least'} {float(number):,.16g}"
-    if kind not in _COUNTED:
-        return bound
-    return f"{bound.replace('Must be', 'Must have')} {_COUNTED[kind]}{'' if number == '1' else 's'}"
+    bound = f"{'at most' if side == '<' else 'at least'} {float(number):,.16g}"
+    if kind in _COUNTED:
+        return f"Must have {bound} {_COUNTED[kind]}{'' if number == '1' else 's'}"
+    return f"Must be {bound}"
 
 
 def _kinds(kinds: str) -> str:

@@ -1,1 +1,1 @@
-"""Blobs, buckets and objects: bytes under a hash or a name. (Specification §6.)"""
+"""File storage: blobs addressed by hash, and versioned objects in buckets."""

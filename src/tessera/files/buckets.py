@@ -1,4 +1,4 @@
-"""Buckets and objects inside a transaction: found, and compared with what a writer expects."""
+"""Helpers for looking up buckets and objects within a transaction."""
 
 from __future__ import annotations
 
@@ -11,35 +11,38 @@ from tessera.storage.port import Transaction
 
 
 def bucket_known(tx: Transaction, name: str) -> BucketRow:
-    """A bucket, or `not_found`."""
+    """Return a bucket by name, or raise `NotFound`."""
     bucket: BucketRow | None = tx.one("bucket_named", name=name)
     if bucket is None:
-        raise NotFound("no such bucket: define_bucket (tessera buckets define) makes one")
+        raise NotFound("the bucket does not exist: create it with define_bucket (tessera buckets define)")
     return bucket
 
 
-def head_expected(
+def check_version(
     tx: Transaction, bucket: BucketRow, key: str, expected: int | None
 ) -> tuple[ObjectRow | None, int]:
-    """The object's latest version, if it is the one that the writer expects, and the number of the next."""
+    """Return an object's latest version and the next version number.
+
+    Raises `VersionConflict` if the latest version is not the expected one.
+    """
     head: ObjectRow | None = tx.one("object_head", bucket=bucket.bucket, key=key)
     return head, compare_and_set.following(None if head is None else head.version, expected, "object")
 
 
-def version_known(tx: Transaction, bucket: BucketRow, key: str, version: int | None) -> ObjectRow:
-    """An object's latest version, or a given one; or `not_found`."""
+def require_version(tx: Transaction, bucket: BucketRow, key: str, version: int | None) -> ObjectRow:
+    """Return the given version of an object, or the latest if `version` is None. Raises `NotFound`."""
     row: ObjectRow | None
     if version is None:
         row = tx.one("object_head", bucket=bucket.bucket, key=key)
     else:
         row = tx.one("object_version", bucket=bucket.bucket, key=key, version=version)
     if row is None:
-        raise NotFound("no such object" if version is None else "no such version of an object")
+        raise NotFound(f"the object{'' if version is None else ' version'} does not exist")
     return row
 
 
-def shown(bucket: str, row: ObjectRow) -> ObjectMeta:
-    """A version as the wire has it."""
+def object_model(bucket: str, row: ObjectRow) -> ObjectMeta:
+    """Convert an object version's row to its response model."""
     return ObjectMeta(
         bucket=bucket,
         key=row.key,
@@ -51,8 +54,8 @@ def shown(bucket: str, row: ObjectRow) -> ObjectMeta:
     )
 
 
-def bucket_shown(row: BucketRow) -> BucketInfo:
-    """A bucket as the wire has it."""
+def bucket_model(row: BucketRow) -> BucketInfo:
+    """Convert a bucket's row to its response model."""
     return BucketInfo(
         name=row.name,
         description=row.description,

@@ -1,9 +1,9 @@
-"""Which bytes a `Range` header asks for. Pure. (RFC 9110 §14; contract §4.13.)
+"""Parse and build HTTP `Range` headers (RFC 9110 §14).
 
-One range is served: `bytes=a-b`, `bytes=a-` or `bytes=-n`. What is malformed, names another unit or asks for
-several ranges is ignored, as the RFC lets a server do: the whole is served.
+A single range is supported: `bytes=a-b`, `bytes=a-` or `bytes=-n`. As the RFC allows, a header that is
+malformed, uses another unit or lists several ranges is ignored, and the whole content is served.
 
-Why: docs/decisions/records-and-files.md#ranges
+See docs/decisions/records-and-files.md#ranges.
 """
 
 from __future__ import annotations
@@ -13,28 +13,27 @@ import re
 from tessera.core.errors import RangeNotSatisfiable
 
 _RANGE = re.compile(r"bytes=(?:(?P<first>[0-9]+)-(?P<last>[0-9]*)|-(?P<suffix>[0-9]+))", re.IGNORECASE)
-_DIGITS_MAX = 18  # a longer number lies beyond every blob, and Python would refuse to read a very long one
+_DIGITS_MAX = 18  # longer numbers exceed any blob's size, and `int` rejects very long ones
 _BEYOND = 10**_DIGITS_MAX
 
 
-def chosen(header: str | None, size: int) -> tuple[int, int] | None:
-    """The first byte and the number of bytes asked for, out of `size`; None for the whole.
+def parse_range(header: str | None, size: int) -> tuple[int, int] | None:
+    """Return the offset and length that a `Range` header selects, or None for the whole content.
 
-    Refuses, as `range_not_satisfiable`, a range that begins at or after the end, and one of the last 0 bytes.
-    The last bytes of nothing are nothing: there the header is ignored, since no `Content-Range` could tell of
-    it.
+    Raises `RangeNotSatisfiable` if the range starts at or after `size`, or asks for the last 0 bytes. A
+    suffix range of empty content is ignored, because no `Content-Range` header could describe it.
     """
-    asked = None if header is None else _RANGE.fullmatch(header)
-    if asked is None:
+    match = None if header is None else _RANGE.fullmatch(header)
+    if match is None:
         return None
-    if (suffix := asked["suffix"]) is not None:
+    if (suffix := match["suffix"]) is not None:
         length = min(_number(suffix), size)
         if _number(suffix) == 0:
             raise _unsatisfiable(size)
         return (size - length, length) if size else None
-    first = _number(asked["first"])
-    last = _number(asked["last"]) if asked["last"] else size - 1
-    if asked["last"] and last < first:
+    first = _number(match["first"])
+    last = _number(match["last"]) if match["last"] else size - 1
+    if match["last"] and last < first:
         return None
     if first >= size:
         raise _unsatisfiable(size)
@@ -42,8 +41,9 @@ def chosen(header: str | None, size: int) -> tuple[int, int] | None:
 
 
 def header_for(start: int | None, stop: int | None) -> str | None:
-    """The header for a slice as Python writes it: a negative start counts from the end. None for the whole.
-    A slice that no header can ask for is a ValueError.
+    """Build the `Range` header for a Python-style slice, or return None for the whole content.
+
+    A negative `start` counts from the end. Raises `ValueError` if no header can express the slice.
     """
     if not start and stop is None:
         return None
@@ -51,7 +51,7 @@ def header_for(start: int | None, stop: int | None) -> str | None:
     if start < 0 and stop is None:
         return f"bytes={start}"
     if start < 0 or (stop is not None and stop <= start):
-        raise ValueError("a slice is start, start and stop, or a negative start alone; stop lies after start")
+        raise ValueError("stop must be greater than start, and cannot be used with a negative start")
     return f"bytes={start}-" if stop is None else f"bytes={start}-{stop - 1}"
 
 
@@ -61,4 +61,4 @@ def _number(digits: str) -> int:
 
 
 def _unsatisfiable(size: int) -> RangeNotSatisfiable:
-    return RangeNotSatisfiable(f"there are {size:,} bytes, and none of them is in the range", size=size)
+    return RangeNotSatisfiable(f"the range selects none of the content's {size:,} bytes", size=size)

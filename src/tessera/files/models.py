@@ -1,4 +1,4 @@
-"""Blobs, buckets and objects: bytes by their hash, and by a name with versions."""
+"""Request and response models for blobs, buckets and objects."""
 
 from __future__ import annotations
 
@@ -11,40 +11,43 @@ from tessera.core.models import After, Answer, Key, Limit, Model, Name, Prefix, 
 
 Sha256 = Annotated[str, Meta(pattern=names.SHA256_PATTERN)]
 MediaType = Annotated[str, Meta(pattern=names.MEDIA_TYPE_PATTERN)]
-OCTETS = names.OCTETS
 
 
 class PutBlob(Model, frozen=True):
-    """Bytes to store under their hash; they travel beside this request. `for_object` marks the bytes of an
-    object that is being imported: retention removes them with the last version that has them.
+    """A request to store a blob. The content is sent separately.
+
+    `for_object` marks the content of an object that is being imported. Retention removes such a blob along
+    with the last object version that uses it.
     """
 
     for_object: bool = False
 
 
 class BlobRef(Model, frozen=True):
-    """Names a blob."""
+    """A reference to a blob by its SHA-256 hash."""
 
     sha256: Sha256
 
 
 class GetBlob(Model, frozen=True):
-    """Which blob to give, and which bytes of it: `range` is what a `Range` header would say."""
+    """A request to read a blob. `range` has the format of an HTTP `Range` header."""
 
     sha256: Sha256
     range: str | None = None
 
 
 class Blob(Answer, frozen=True):
-    """A stored blob; the size is in bytes."""
+    """A stored blob's hash and its size in bytes."""
 
     sha256: str
     size: int
 
 
 class Content(Answer, frozen=True):
-    """Verified bytes, all or a range of them. `first` is the place of the first byte, `length` how many there
-    are, out of `size`; `pieces` holds them in order. Bucket, key, version and time are null for a blob.
+    """The verified content of a blob or object, or a byte range of it.
+
+    `pieces` holds `length` bytes starting at offset `first`, and `size` is the total size. For a blob,
+    `bucket`, `key`, `version` and `created_at` are null.
     """
 
     sha256: str
@@ -61,14 +64,14 @@ class Content(Answer, frozen=True):
 
 
 class BucketConfig(Model, frozen=True):
-    """A bucket to make or to describe; a description left out stays."""
+    """A request to create or update a bucket. If `description` is omitted, it stays unchanged."""
 
     name: Name
     description: Annotated[str, Meta(max_length=limits.DESCRIPTION_BYTES_MAX)] | None = None
 
 
 class BucketInfo(Answer, frozen=True):
-    """A bucket: how many objects it has, and the bytes of their latest versions."""
+    """A bucket, with its number of objects and the total size of their latest versions."""
 
     name: str
     description: str | None
@@ -78,25 +81,26 @@ class BucketInfo(Answer, frozen=True):
 
 
 class Buckets(Answer, frozen=True):
-    """A page of the buckets, by name; `next` is the cursor of the page that follows, null at the end."""
+    """A page of buckets, sorted by name. `next` is the cursor for the next page, or null on the last page."""
 
     buckets: list[BucketInfo]
     next: str | None
 
 
 class PutObject(Model, frozen=True):
-    """A new version of an object; its bytes travel beside this request. `expected_version` is the version it
-    follows; left out, the key must not exist.
+    """A request to store a new version of an object. The content is sent separately.
+
+    `expected_version` must be the object's current version. Omit it to create a new object.
     """
 
     bucket: Name
     key: Key
     expected_version: Version | None = None
-    content_type: MediaType = OCTETS
+    content_type: MediaType = names.OCTETS
 
 
 class ObjectRef(Model, frozen=True):
-    """Names an object's latest version, or an earlier one."""
+    """A reference to a version of an object. `version` defaults to the latest."""
 
     bucket: Name
     key: Key
@@ -104,7 +108,7 @@ class ObjectRef(Model, frozen=True):
 
 
 class GetObject(Model, frozen=True):
-    """Which version of an object to give, and which bytes: `range` is what a `Range` header would say."""
+    """A request to read a version of an object. `range` has the format of an HTTP `Range` header."""
 
     bucket: Name
     key: Key
@@ -113,8 +117,9 @@ class GetObject(Model, frozen=True):
 
 
 class ListObjects(Model, frozen=True):
-    """Which objects to list, by key in byte order. `prefix` is literal; `after` is the last key of the page
-    before.
+    """A request to list objects by key, in byte order.
+
+    `prefix` has no wildcards. `after` is the last key of the previous page.
     """
 
     bucket: Name
@@ -124,7 +129,7 @@ class ListObjects(Model, frozen=True):
 
 
 class ObjectVersions(Model, frozen=True):
-    """Which versions of an object to list, oldest first; `after` is the last version of the page before."""
+    """A request to list an object's versions, oldest first. `after` is the previous page's last version."""
 
     bucket: Name
     key: Key
@@ -133,7 +138,7 @@ class ObjectVersions(Model, frozen=True):
 
 
 class ObjectMeta(Answer, frozen=True):
-    """One version of an object, without its bytes."""
+    """The metadata of one version of an object."""
 
     bucket: str
     key: str
@@ -145,14 +150,14 @@ class ObjectMeta(Answer, frozen=True):
 
 
 class Objects(Answer, frozen=True):
-    """A page of objects, each in its latest version; `next` is the cursor of the page that follows."""
+    """A page of objects at their latest versions. `next` is the cursor for the next page, or null."""
 
     objects: list[ObjectMeta]
     next: str | None
 
 
 class Versions(Answer, frozen=True):
-    """A page of an object's versions; `next` is the cursor of the page that follows, null at the end."""
+    """A page of an object's versions. `next` is the cursor for the next page, or null on the last page."""
 
     versions: list[ObjectMeta]
     next: int | None

@@ -1,6 +1,7 @@
-"""Buckets and the objects in them: bytes under a key, every version kept. (Specification §6.)
+"""Operations on buckets and their versioned objects.
 
-A new version is published by `acts.put`, in one transaction with its bucket's totals.
+`put.py` stages a new version's content. It is published here, in the same transaction that updates the
+bucket's totals.
 """
 
 from __future__ import annotations
@@ -17,10 +18,10 @@ from tessera.core.limits import DESCRIPTION_BYTES_MAX
 from tessera.core.models import ListNames
 from tessera.core.paging import page_of
 from tessera.core.text_sizes import refuse_longer
-from tessera.files import buckets as stored
-from tessera.files import byte_ranges, stored_blobs
+from tessera.core.timestamps import rfc3339
+from tessera.files import stored_blobs
+from tessera.files.buckets import bucket_known, bucket_model, check_version, object_model, require_version
 from tessera.files.models import (
-    BlobRef,
     BucketConfig,
     BucketInfo,
     Buckets,
@@ -41,56 +42,54 @@ from tessera.storage.port import Transaction
 
 
 class StagedVersion(Struct, frozen=True):
-    """A version to publish, and its staged bytes."""
+    """A request to publish staged bytes as a new version of an object."""
 
     object: PutObject
     staged: Staged
 
 
-def define_bucket(tx: Transaction, runtime: Runtime, caller: Caller, ask: BucketConfig) -> BucketInfo:
-    """Make a bucket, or give one that exists another description."""
+def define_bucket(tx: Transaction, runtime: Runtime, caller: Caller, request: BucketConfig) -> BucketInfo:
+    """Create a bucket, or update the description of an existing one."""
     grants.holds_store(caller)
-    refuse_longer(ask.description, "description", DESCRIPTION_BYTES_MAX)
-    bucket: BucketRow | None = tx.one("bucket_named", name=ask.name)
+    refuse_longer(request.description, "description", DESCRIPTION_BYTES_MAX)
+    bucket: BucketRow | None = tx.one("bucket_named", name=request.name)
     runtime.reach("define_bucket.read")
-    if bucket is not None and ask.description in (None, bucket.description):
-        return stored.bucket_shown(bucket)
+    if bucket is not None and request.description in (None, bucket.description):
+        return bucket_model(bucket)
 
     if bucket is None:
-        tx.write("add_bucket", name=ask.name, description=ask.description, now=tx.now)
-        bucket = BucketRow(0, ask.name, ask.description, objects=0, bytes=0, created_at=tx.now)
+        tx.write("add_bucket", name=request.name, description=request.description, now=tx.now)
+        bucket = BucketRow(0, request.name, request.description, objects=0, bytes=0, created_at=tx.now)
     else:
-        tx.write("describe_bucket", bucket=bucket.bucket, description=ask.description)
-        bucket = replace(bucket, description=ask.description)
-    tx.event("bucket_defined", key_id=caller.key_id, data=json_text({"bucket": ask.name}))
+        tx.write("describe_bucket", bucket=bucket.bucket, description=request.description)
+        bucket = replace(bucket, description=request.description)
+    tx.event("bucket_defined", key_id=caller.key_id, data=json_text({"bucket": request.name}))
     runtime.reach("define_bucket.written")
-    return stored.bucket_shown(bucket)
+    return bucket_model(bucket)
 
 
-def buckets(tx: Transaction, runtime: Runtime, caller: Caller, ask: ListNames) -> Buckets:
-    """A page of the buckets, by name, with how many objects each has and the bytes of their latest
-    versions.
-    """
+def buckets(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Buckets:
+    """List buckets by name, with their object counts and the total size of the latest versions."""
     grants.holds_store(caller)
-    rows = tx.all("buckets_page", after=ask.after or "", limit=ask.limit + 1)
-    page, after = page_of(rows, ask.limit, "name")
-    return Buckets(buckets=[stored.bucket_shown(row) for row in page], next=after)
+    rows = tx.all("buckets_page", after=request.after or "", limit=request.limit + 1)
+    page, after = page_of(rows, request.limit, "name")
+    return Buckets(buckets=[bucket_model(row) for row in page], next=after)
 
 
-def expected(tx: Transaction, runtime: Runtime, caller: Caller, ask: PutObject) -> None:
-    """Refuse a version that could not be published now, before its bytes are taken."""
+def check_put(tx: Transaction, runtime: Runtime, caller: Caller, request: PutObject) -> None:
+    """Check that the bucket exists and the expected version matches, before any content is uploaded."""
     grants.holds_store(caller)
-    stored.head_expected(tx, stored.bucket_known(tx, ask.bucket), ask.key, ask.expected_version)
+    check_version(tx, bucket_known(tx, request.bucket), request.key, request.expected_version)
 
 
-def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, ask: StagedVersion) -> ObjectMeta:
-    """Let staged bytes be the next version of an object, all at once, if the latest is the expected one."""
+def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, request: StagedVersion) -> ObjectMeta:
+    """Atomically publish staged bytes as an object's next version, if the expected version matches."""
     grants.holds_store(caller)
-    put, staged = ask.object, ask.staged
-    bucket = stored.bucket_known(tx, put.bucket)
-    head, number = stored.head_expected(tx, bucket, put.key, put.expected_version)
-    what = stored_blobs.publication(tx, staged)
-    beginning = index.beginning(tx, what)
+    put, staged = request.object, request.staged
+    bucket = bucket_known(tx, put.bucket)
+    head, number = check_version(tx, bucket, put.key, put.expected_version)
+    publication = stored_blobs.prepare(tx, staged)
+    beginning = index.beginning(tx, publication)
     version = ObjectRow(
         key=put.key,
         version=number,
@@ -101,75 +100,70 @@ def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, ask: Stage
     )
     runtime.reach("publish_object.read")
 
-    stored_blobs.publish(tx, caller, what, stands_alone=False)
-    _add(tx, bucket.bucket, head, version)
+    stored_blobs.publish(tx, caller, publication, stands_alone=False)
+    _add_version(tx, bucket.bucket, head, version)
     index.keep_object(tx, bucket.name, version, beginning)
     data = json_text(
         {"bucket": bucket.name, "key": put.key, "version": version.version, "sha256": staged.sha256}
     )
     tx.event("object_stored", key_id=caller.key_id, data=data)
     runtime.reach("publish_object.written")
-    return stored.shown(bucket.name, version)
+    return object_model(bucket.name, version)
 
 
-def object_meta(tx: Transaction, runtime: Runtime, caller: Caller, ask: ObjectRef) -> ObjectMeta:
-    """An object's latest version, or a given one, without its bytes."""
+def object_meta(tx: Transaction, runtime: Runtime, caller: Caller, request: ObjectRef) -> ObjectMeta:
+    """Return the metadata of an object's latest version, or of the given version."""
     grants.holds_store(caller)
-    bucket = stored.bucket_known(tx, ask.bucket)
-    return stored.shown(bucket.name, stored.version_known(tx, bucket, ask.key, ask.version))
+    bucket = bucket_known(tx, request.bucket)
+    return object_model(bucket.name, require_version(tx, bucket, request.key, request.version))
 
 
-def get_object(tx: Transaction, runtime: Runtime, caller: Caller, ask: GetObject) -> Content:
-    """The bytes of an object's latest version, or of a given one, or a range of them. All of them are
-    verified before any byte is given.
+def get_object(tx: Transaction, runtime: Runtime, caller: Caller, request: GetObject) -> Content:
+    """Return an object's content, or a byte range of it. Reads the latest version unless one is given.
+
+    The whole content is verified against its hash first.
     """
     grants.holds_store(caller)
-    bucket = stored.bucket_known(tx, ask.bucket)
-    row = stored.version_known(tx, bucket, ask.key, ask.version)
-    part = byte_ranges.chosen(ask.range, row.size)
-    first, length = (0, row.size) if part is None else part
-    blob = stored_blobs.known(tx, BlobRef(row.sha256))
-    meta = stored.shown(bucket.name, row)
-    return Content(
-        sha256=row.sha256,
-        size=row.size,
-        first=first,
-        length=length,
-        partial=part is not None,
+    bucket = bucket_known(tx, request.bucket)
+    row = require_version(tx, bucket, request.key, request.version)
+    return replace(
+        stored_blobs.content(tx, row.sha256, request.range),
         content_type=row.content_type,
-        pieces=stored_blobs.verified(tx, blob, first, length),
-        bucket=meta.bucket,
-        key=meta.key,
-        version=meta.version,
-        created_at=meta.created_at,
+        bucket=bucket.name,
+        key=row.key,
+        version=row.version,
+        created_at=rfc3339(row.created_at),
     )
 
 
-def list_objects(tx: Transaction, runtime: Runtime, caller: Caller, ask: ListObjects) -> Objects:
-    """A page of a bucket's objects whose keys begin with a prefix, by key, each in its latest version."""
+def list_objects(tx: Transaction, runtime: Runtime, caller: Caller, request: ListObjects) -> Objects:
+    """List the latest versions of a bucket's objects by key, optionally filtered by a key prefix."""
     grants.holds_store(caller)
-    bucket = stored.bucket_known(tx, ask.bucket)
+    bucket = bucket_known(tx, request.bucket)
     rows: list[ObjectRow] = tx.all(
-        "objects_page", bucket=bucket.bucket, limit=ask.limit + 1, **key_prefixes.page(ask.prefix, ask.after)
+        "objects_page",
+        bucket=bucket.bucket,
+        limit=request.limit + 1,
+        **key_prefixes.page(request.prefix, request.after),
     )
-    page, after = page_of(rows, ask.limit, "key")
-    return Objects(objects=[stored.shown(bucket.name, row) for row in page], next=after)
+    page, after = page_of(rows, request.limit, "key")
+    return Objects(objects=[object_model(bucket.name, row) for row in page], next=after)
 
 
-def object_history(tx: Transaction, runtime: Runtime, caller: Caller, ask: ObjectVersions) -> Versions:
-    """A page of an object's versions, oldest first."""
+def object_history(tx: Transaction, runtime: Runtime, caller: Caller, request: ObjectVersions) -> Versions:
+    """List an object's versions, oldest first."""
     grants.holds_store(caller)
-    bucket = stored.bucket_known(tx, ask.bucket)
-    stored.version_known(tx, bucket, ask.key, None)
+    bucket = bucket_known(tx, request.bucket)
+    require_version(tx, bucket, request.key, None)
     rows: list[ObjectRow] = tx.all(
-        "object_versions", bucket=bucket.bucket, key=ask.key, after=ask.after, limit=ask.limit + 1
+        "object_versions", bucket=bucket.bucket, key=request.key, after=request.after, limit=request.limit + 1
     )
-    page, after = page_of(rows, ask.limit, "version")
-    return Versions(versions=[stored.shown(bucket.name, row) for row in page], next=after)
+    page, after = page_of(rows, request.limit, "version")
+    return Versions(versions=[object_model(bucket.name, row) for row in page], next=after)
 
 
-def _add(tx: Transaction, bucket: int, head: ObjectRow | None, version: ObjectRow) -> None:
-    """Write a version and its head, and add it to its bucket's totals."""
+def _add_version(tx: Transaction, bucket: int, head: ObjectRow | None, version: ObjectRow) -> None:
+    """Insert an object version, move the object's head to it, and update the bucket's totals."""
     tx.write(
         "add_object",
         bucket=bucket,

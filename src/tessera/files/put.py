@@ -1,8 +1,9 @@
-"""put_blob, put_object: bytes come in pieces, are staged in a transaction each, and appear in one small one.
+"""Multi-transaction uploads: `put_blob` and `put_object`.
 
-Whoever knows the bytes beforehand says their hash: if the store has them, whole, nothing is staged.
+Content is staged one chunk per transaction and then published in one short transaction. If the caller
+provides the hash and the store already has an intact copy, nothing is staged.
 
-Why: docs/decisions/records-and-files.md#bytes-are-staged-in-chunks
+See docs/decisions/records-and-files.md#bytes-are-staged-in-chunks.
 """
 
 from __future__ import annotations
@@ -23,55 +24,57 @@ from tessera.storage.operations import Operation, ReadStep, TakeBytes, VerbStep,
 
 _STAGE = Guarded(blobs.stage_chunk, None, provisional=True)
 _DISCARD = Guarded(blobs.discard_upload, None)
-_STANDING = Guarded(blobs.standing, None)
+_BLOB_STATUS = Guarded(blobs.blob_status, None)
 _PUBLISH_BLOB = Guarded(blobs.publish_blob, None)
-_EXPECTED = Guarded(objects.expected, None)
+_CHECK_PUT = Guarded(objects.check_put, None)
 _PUBLISH_OBJECT = Guarded(objects.publish_object, None)
-_NEW = blobs.Standing()
+_NOT_STORED = blobs.BlobStatus()
 
 
-def put_blob(ask: PutBlob, sha256: str | None = None) -> Operation[Blob]:
-    """Store up to 16 MiB under their SHA-256. The same bytes again change nothing, and replace those that
-    were damaged on disk.
+def put_blob(request: PutBlob, sha256: str | None = None) -> Operation[Blob]:
+    """Store up to 16 MiB of content under its SHA-256 hash.
+
+    Storing the same content again has no effect, except that it repairs a copy that was damaged on disk.
     """
-    blob: Blob = yield from _published(_PUBLISH_BLOB, lambda staged: blobs.StagedBlob(ask, staged), sha256)
+    blob: Blob = yield from _upload(_PUBLISH_BLOB, lambda staged: blobs.StagedBlob(request, staged), sha256)
     return blob
 
 
-def put_object(ask: PutObject, sha256: str | None = None) -> Operation[ObjectMeta]:
-    """Store bytes as the next version of an object, if the latest one is the expected one. Without an
-    expected version the key must not exist. Earlier versions stay.
+def put_object(request: PutObject, sha256: str | None = None) -> Operation[ObjectMeta]:
+    """Store content as a new version of an object. Earlier versions are kept.
+
+    `expected_version` must be the object's current version. Omit it to create a new object.
     """
-    yield ReadStep(_EXPECTED, ask)
-    meta: ObjectMeta = yield from _published(
-        _PUBLISH_OBJECT, lambda staged: objects.StagedVersion(ask, staged), sha256
+    yield ReadStep(_CHECK_PUT, request)
+    meta: ObjectMeta = yield from _upload(
+        _PUBLISH_OBJECT, lambda staged: objects.StagedVersion(request, staged), sha256
     )
     return meta
 
 
-def _published(publish: Guarded, ask_for: Callable[[Staged], Any], sha256: str | None) -> Operation[Any]:
-    """Stage what the store does not have, and publish it. What was staged in vain is left to the sweep."""
+def _upload(publish: Guarded, make_request: Callable[[Staged], Any], sha256: str | None) -> Operation[Any]:
+    """Stage the content unless it is already stored, then publish it. On failure, discard the upload."""
     upload = _Upload()
     try:
-        standing = _NEW if sha256 is None else (yield ReadStep(_STANDING, BlobRef(sha256)))
-        if standing.size is None:
-            found = yield from upload.stage(sha256)
+        status = _NOT_STORED if sha256 is None else (yield ReadStep(_BLOB_STATUS, BlobRef(sha256)))
+        if status.size is None:
+            digest = yield from upload.stage(sha256)
             if sha256 is None:
-                standing = yield ReadStep(_STANDING, BlobRef(found))
-            staged = upload.staged(found, standing.damaged)
+                status = yield ReadStep(_BLOB_STATUS, BlobRef(digest))
+            staged = upload.staged(digest, status.damaged)
         else:
-            assert sha256 is not None, "only bytes of a known hash can have been found"
-            staged = Staged(sha256, standing.size)
-        return (yield VerbStep(publish, ask_for(staged)))
+            assert sha256 is not None, "a blob can only be found by its hash"
+            staged = Staged(sha256, status.size)
+        return (yield VerbStep(publish, make_request(staged)))
     except Exception:
         if upload.name is not None:
-            with suppress(TesseraError):  # what went wrong first is what the caller is told
+            with suppress(TesseraError):  # report the original error, not a failed cleanup
                 yield VerbStep(_DISCARD, upload.name)
         raise
 
 
 class _Upload:
-    """The chunks that a put has staged."""
+    """An upload in progress, with its chunk count, size and running hash."""
 
     def __init__(self) -> None:
         self.name: str | None = None
@@ -80,25 +83,25 @@ class _Upload:
         self._digest = hashlib.sha256()
 
     def stage(self, sha256: str | None) -> Operation[str]:
-        """Take the body to its end, in chunks of one size whatever it comes in; returns its hash."""
-        rest, taken = bytearray(), 0
+        """Read the whole body, stage it in fixed-size chunks, and return its hash."""
+        buffer, received = bytearray(), 0
         while piece := (yield TakeBytes()):
-            taken += len(piece)
-            if taken > BLOB_BYTES_MAX:
+            received += len(piece)
+            if received > BLOB_BYTES_MAX:
                 raise InvalidRequest(f"body: larger than {BLOB_BYTES_MAX:,} bytes")
-            if not rest and len(piece) == CHUNK_BYTES_MAX:
+            if not buffer and len(piece) == CHUNK_BYTES_MAX:
                 yield from self._stage_chunk(piece, hashed=sha256 is not None)
                 continue
-            rest += piece
-            while len(rest) >= CHUNK_BYTES_MAX:
-                yield from self._stage_chunk(bytes(rest[:CHUNK_BYTES_MAX]), hashed=sha256 is not None)
-                del rest[:CHUNK_BYTES_MAX]
-        if rest:
-            yield from self._stage_chunk(bytes(rest), hashed=sha256 is not None)
+            buffer += piece
+            while len(buffer) >= CHUNK_BYTES_MAX:
+                yield from self._stage_chunk(bytes(buffer[:CHUNK_BYTES_MAX]), hashed=sha256 is not None)
+                del buffer[:CHUNK_BYTES_MAX]
+        if buffer:
+            yield from self._stage_chunk(bytes(buffer), hashed=sha256 is not None)
         return sha256 or self._digest.hexdigest()
 
     def staged(self, sha256: str, damaged: str | None) -> Staged:
-        """What there is to publish."""
+        """Describe the staged content for the publishing step."""
         return Staged(sha256, self._size, self._chunks, self.name, damaged)
 
     def _stage_chunk(self, piece: bytes, *, hashed: bool) -> Operation[None]:

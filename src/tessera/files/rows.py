@@ -1,4 +1,4 @@
-"""What statements about blobs, buckets and objects answer with."""
+"""Database rows for blobs, buckets and objects."""
 
 from __future__ import annotations
 
@@ -6,23 +6,23 @@ from tessera.core.rows import Row
 
 
 class BlobRow(Row, frozen=True):
-    """A blob, and the upload whose chunks are its bytes; none for the blob of no bytes."""
+    """A blob. `upload` identifies its chunks, and is None for the empty blob."""
 
     sha256: str
     size: int
     created_at: int
     upload: str | None
-    stands_alone: int  # 0: only versions of objects have brought it
+    stands_alone: int  # 0 if the blob was only ever stored as an object's content
 
 
 class ChunkRow(Row, frozen=True):
-    """A piece of a blob."""
+    """One chunk of a blob's content."""
 
     bytes: bytes
 
 
 class UploadRow(Row, frozen=True):
-    """How much a put has staged."""
+    """An upload in progress, with the number and total size of its staged chunks."""
 
     upload: str
     chunks: int
@@ -30,7 +30,7 @@ class UploadRow(Row, frozen=True):
 
 
 class BucketRow(Row, frozen=True):
-    """A bucket with its totals."""
+    """A bucket, with its object count and total size."""
 
     bucket: int
     name: str

@@ -1,9 +1,9 @@
-"""Blobs inside a transaction: read and verified, published, swept.
+"""Helpers for verifying, publishing and cleaning up blobs within a transaction.
 
-A blob's bytes are the chunks of one upload. A chunk never changes once it is staged, and an upload that is
-published is no longer in `uploads`, so no sweep can reach it.
+A blob's content is the chunks of one upload. Staged chunks never change. Publishing removes the upload from
+the `uploads` table, so the sweep for expired uploads can never delete a blob's chunks.
 
-Why: docs/decisions/records-and-files.md#bytes-are-staged-in-chunks
+See docs/decisions/records-and-files.md#bytes-are-staged-in-chunks.
 """
 
 from __future__ import annotations
@@ -18,7 +18,9 @@ from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import NotFound, Unavailable
 from tessera.core.limits import CHUNKS_PER_SWEEP_MAX
 from tessera.core.loggers import logger
-from tessera.files.models import BlobRef
+from tessera.core.names import OCTETS
+from tessera.files.byte_ranges import parse_range
+from tessera.files.models import Content
 from tessera.files.rows import BlobRow, ChunkRow, UploadRow
 from tessera.storage.port import Transaction
 
@@ -26,9 +28,10 @@ log = logger("tessera.blobs")
 
 
 class Staged(Struct, frozen=True):
-    """What a put has in store, to be published: the hash and size of its bytes, and the upload that holds
-    them; no upload when the store was found to have the bytes already, or when there are none. `damaged` is
-    the upload of a blob that does not match its hash any more, which this one shall replace.
+    """Uploaded content that is ready to publish.
+
+    `upload` is None if the content is empty or was already stored. `damaged` is the upload id of a corrupt
+    stored copy that this content will replace.
     """
 
     sha256: str
@@ -39,56 +42,75 @@ class Staged(Struct, frozen=True):
 
 
 class Publication(Struct, frozen=True):
-    """What publishing will write, decided before the first write."""
+    """Staged content and the existing blob with the same hash, if any, read before the first write."""
 
     staged: Staged
     known: BlobRow | None
 
 
-def known(tx: Transaction, ask: BlobRef) -> BlobRow:
-    """A blob, or `not_found`."""
-    blob: BlobRow | None = tx.one("blob_named", sha256=ask.sha256)
+def require_blob(tx: Transaction, sha256: str) -> BlobRow:
+    """Return a blob by its hash, or raise `NotFound`."""
+    blob: BlobRow | None = tx.one("blob_named", sha256=sha256)
     if blob is None:
-        raise NotFound("no such blob")
+        raise NotFound("the blob does not exist")
     return blob
 
 
-def verified(tx: Transaction, blob: BlobRow, first: int, length: int) -> list[bytes]:
-    """Some of a blob's bytes, in pieces, once all of its bytes were seen to match its hash; only what was
-    asked for is kept. Refuses a damaged blob with `unavailable`, and logs it.
+def read_verified(tx: Transaction, blob: BlobRow, first: int, length: int) -> list[bytes]:
+    """Verify a whole blob against its hash, and return the chunks that make up the requested range.
+
+    Logs an error and raises `Unavailable` if the blob is damaged.
     """
     pieces: list[bytes] = []
     if not _intact(tx, blob, first, length, pieces):
-        log.error("blob %s does not match its hash: its bytes are damaged on disk", blob.sha256)
+        log.error("blob %s does not match its hash: its content is damaged on disk", blob.sha256)
         raise Unavailable(
-            "the blob is damaged on disk and is not given out: store its bytes again, or restore a backup",
+            "the blob is damaged on disk: upload its content again, or restore a backup",
             definite=True,
         )
     return pieces
 
 
+def content(tx: Transaction, sha256: str, range_header: str | None) -> Content:
+    """Return a blob's verified content, or the part of it that a `Range` header selects."""
+    blob = require_blob(tx, sha256)
+    part = parse_range(range_header, blob.size)
+    first, length = part or (0, blob.size)
+    return Content(
+        sha256=sha256,
+        size=blob.size,
+        first=first,
+        length=length,
+        partial=part is not None,
+        content_type=OCTETS,
+        pieces=read_verified(tx, blob, first, length),
+    )
+
+
 def intact(tx: Transaction, blob: BlobRow) -> bool:
-    """Whether a blob's bytes still match its hash."""
+    """Return True if a blob's content still matches its hash."""
     return _intact(tx, blob, 0, 0, [])
 
 
-def publication(tx: Transaction, staged: Staged) -> Publication:
-    """What publishing will write. Refuses an upload that was swept meanwhile."""
+def prepare(tx: Transaction, staged: Staged) -> Publication:
+    """Read the rows needed to publish staged content. Raises `Unavailable` if the upload has expired."""
     blob: BlobRow | None = tx.one("blob_named", sha256=staged.sha256)
     if staged.upload is not None:
         upload: UploadRow | None = tx.one("upload_named", upload=staged.upload)
         if upload is None or (upload.chunks, upload.size) != (staged.chunks, staged.size):
-            raise swept()
+            raise upload_expired()
     elif blob is None and staged.size:
-        raise swept()
+        raise upload_expired()
     return Publication(staged, blob)
 
 
-def publish(tx: Transaction, caller: Caller, what: Publication, *, stands_alone: bool) -> None:
-    """Let the staged bytes be the blob, of its own or for a version of an object. If the store has it
-    already, what was staged is left to the sweep; if it has it damaged, the damaged bytes are.
+def publish(tx: Transaction, caller: Caller, prepared: Publication, *, stands_alone: bool) -> None:
+    """Publish staged content as a blob, either in its own right or for an object version.
+
+    If the blob already exists, the redundant upload is left for the sweep to delete. If the existing blob is
+    damaged, the upload replaces it and the damaged chunks are swept instead.
     """
-    staged, blob = what.staged, what.known
+    staged, blob = prepared.staged, prepared.known
     if blob is None:
         tx.write(
             "add_blob",
@@ -113,8 +135,9 @@ def publish(tx: Transaction, caller: Caller, what: Publication, *, stands_alone:
 
 
 def sweep(tx: Transaction, runtime: Runtime) -> int:
-    """Delete some chunks of an upload whose time has run out. A settle; nothing that it does counts as
-    reaped.
+    """Delete a few chunks of an expired upload.
+
+    Runs as overdue work. Always returns 0, because swept chunks do not count as reaped tasks.
     """
     upload: UploadRow | None = tx.one("upload_left_behind", now=tx.now)
     if upload is None:
@@ -131,21 +154,21 @@ def sweep(tx: Transaction, runtime: Runtime) -> int:
     return 0
 
 
-def swept() -> Unavailable:
-    """The refusal of a put that took too long."""
-    return Unavailable("what was staged was swept meanwhile: send the bytes again", definite=True)
+def upload_expired() -> Unavailable:
+    """Build the error for an upload that expired before it was published."""
+    return Unavailable("the upload expired before it was complete: send the content again", definite=True)
 
 
 def _intact(tx: Transaction, blob: BlobRow, first: int, length: int, kept: list[bytes]) -> bool:
-    """Hash a blob chunk by chunk, keeping what lies in a range."""
-    digest, place, number = hashlib.sha256(), 0, 0
-    while place < blob.size:
+    """Return True if a blob matches its hash, appending the bytes of the given range to `kept`."""
+    digest, offset, number = hashlib.sha256(), 0, 0
+    while offset < blob.size:
         chunk: ChunkRow | None = tx.one("chunk", upload=blob.upload, chunk=number)
         if chunk is None or not chunk.bytes:
             return False
         digest.update(chunk.bytes)
-        begin, end = max(first - place, 0), min(first + length - place, len(chunk.bytes))
+        begin, end = max(first - offset, 0), min(first + length - offset, len(chunk.bytes))
         if begin < end:
             kept.append(chunk.bytes[begin:end])
-        place, number = place + len(chunk.bytes), number + 1
-    return place == blob.size and digest.hexdigest() == blob.sha256
+        offset, number = offset + len(chunk.bytes), number + 1
+    return offset == blob.size and digest.hexdigest() == blob.sha256

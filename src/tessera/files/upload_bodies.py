@@ -1,4 +1,4 @@
-"""The bytes of a request that are in this process already, or behind a file."""
+"""Read an upload's content from bytes in memory or from an open file."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from tessera.core.limits import BLOB_BYTES_MAX, CHUNK_BYTES_MAX
 
 
 def hash_of(body: bytes | BinaryIO) -> str | None:
-    """The hash of bytes at hand; None for a file, which is read once. Refuses more bytes than a blob has."""
+    """Return the hash of in-memory content, or None for a file, which can be read only once.
+
+    Raises `InvalidRequest` if in-memory content exceeds the blob size limit.
+    """
     if not isinstance(body, bytes):
         return None
     if len(body) > BLOB_BYTES_MAX:
@@ -21,7 +24,7 @@ def hash_of(body: bytes | BinaryIO) -> str | None:
 
 
 def takes(body: bytes | BinaryIO) -> Callable[[], bytes | memoryview]:
-    """What gives the body's next bytes, a chunk at a time, and none at its end."""
+    """Return a function that returns the body's next chunk, or empty bytes at the end."""
     if not isinstance(body, bytes):
         return partial(_read, body)
     pieces = _pieces(body)
@@ -29,14 +32,14 @@ def takes(body: bytes | BinaryIO) -> Callable[[], bytes | memoryview]:
 
 
 def _read(file: BinaryIO) -> bytes:
-    """The next bytes of a file. One that has none *yet* says None, which is not its end."""
+    """Read the next chunk of a file. Rejects text files, and non-blocking files that have no data yet."""
     piece: object = file.read(CHUNK_BYTES_MAX)
     if not isinstance(piece, bytes):
-        raise InvalidRequest("body: the file gives no bytes: open it for reading bytes, and blocking")
+        raise InvalidRequest("body: reading the file did not return bytes: open it in blocking binary mode")
     return piece
 
 
 def _pieces(body: bytes) -> Iterator[memoryview]:
     view = memoryview(body)
-    for place in range(0, len(body), CHUNK_BYTES_MAX):
-        yield view[place : place + CHUNK_BYTES_MAX]
+    for offset in range(0, len(body), CHUNK_BYTES_MAX):
+        yield view[offset : offset + CHUNK_BYTES_MAX]

@@ -1,1 +1,1 @@
-"""Lite claims: claim-next, decided by an ordered log that anybody can check. See this folder's README.md."""
+"""Workspaces and lite claims, which an ordered log decides verifiably. See README.md in this package."""

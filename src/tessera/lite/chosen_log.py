@@ -1,4 +1,4 @@
-"""The log that the environment chooses for lite claims."""
+"""Select the ordered log for lite claims from the environment."""
 
 from __future__ import annotations
 
@@ -6,36 +6,34 @@ import os
 from functools import partial
 
 from tessera.core.clock_and_chance import Runtime
-from tessera.lite.ordered_log import LaterLog, OrderedLog
+from tessera.lite.ordered_log import LazyLog, OrderedLog
 
 
 def chosen(runtime: Runtime) -> OrderedLog:
-    """The log that lite claims go to, as the environment says. Refuses wrong settings with
-    `invalid_request`.
-    """
+    """Open the configured log. Raises `InvalidRequest` if its settings are invalid."""
     from tessera.core.settings import log_from_environ
 
     settings = log_from_environ(os.environ)
     if settings.lite_log == "local":
         return the_stores_own()
-    from tessera.lite.open_log import log_of  # what a log in the store need not load
+    from tessera.lite.open_log import log_of  # imported lazily: the local log does not need it
 
     return log_of(settings, runtime)
 
 
 def the_stores_own() -> OrderedLog:
-    """The log that lies in the store itself."""
-    from tessera.lite.local_log import LOCAL  # what a plain claim need not load
+    """Return the local log, which is kept in the store's own tables."""
+    from tessera.lite.local_log import LOCAL  # imported lazily: ordinary claims do not need it
 
     return LOCAL
 
 
-def later(runtime: Runtime) -> LaterLog:
-    """The same, chosen when something is first asked of it."""
-    return LaterLog(partial(chosen, runtime), _at_home, _contests)
+def later(runtime: Runtime) -> LazyLog:
+    """Return a proxy that opens the configured log on first use."""
+    return LazyLog(partial(chosen, runtime), _is_local, _contests)
 
 
-def _at_home() -> bool:
+def _is_local() -> bool:
     from tessera.core.settings import log_from_environ
 
     return log_from_environ(os.environ).lite_log == "local"

@@ -1,5 +1,7 @@
-"""What a claim that won is told. Called once claim and proof are stored, or by the transaction that stores
-them.
+"""Build the response for a winning claim.
+
+The response reveals the task's content, so it may only be built in or after the transaction that stores the
+claim and its proof.
 """
 
 from __future__ import annotations
@@ -14,10 +16,11 @@ from tessera.storage.port import Transaction
 
 
 def claimed(tx: Transaction, task: TaskRow, claim: ClaimRow, brief: Brief) -> Claimed:
-    """The lease that a claim has won, with the task's details and the proof. Of a brief that was damaged
-    since it was first handed out there is nothing to tell.
+    """Build a winning claim's response from its lease, the task's content and the proof.
+
+    If the brief has been damaged since the first response, the task's content is left empty.
     """
-    told = brief_details.or_nothing(brief.text)
+    details = brief_details.or_nothing(brief.text)
     contents = leases.contents(tx, task, brief)
     proof = proof_of(claim)
     assert task.expires_at is not None
@@ -27,9 +30,9 @@ def claimed(tx: Transaction, task: TaskRow, claim: ClaimRow, brief: Brief) -> Cl
         task_id=task.task_id,
         claim_id=claim.claim_id,
         event_id=claim.event_id,
-        title=told.title,
-        brief=told.brief,
-        input=told.input,
+        title=details.title,
+        brief=details.brief,
+        input=details.input,
         fencing_token=task.fencing_token,
         lease_expires_at=rfc3339(task.expires_at),
         proof=proof,
@@ -40,7 +43,7 @@ def claimed(tx: Transaction, task: TaskRow, claim: ClaimRow, brief: Brief) -> Cl
 
 
 def proof_of(claim: ClaimRow) -> Proof | None:
-    """Where a claim's message stands in the log, if it does."""
+    """Return a claim's proof, or None if its message has no recorded position in the log."""
     if claim.sequence_number is None:
         return None
     assert claim.running_hash is not None

@@ -1,10 +1,10 @@
-"""The message that a lite claim leaves in the log, and nothing else: an allow-list of twelve fields.
+"""The format of the message that a lite claim appends to the log: exactly twelve fields.
 
-No field can hold a word of anybody's: five ids travel as keyed commitments and the idempotency key as a keyed
-hash, under the workspace's secret, so a reader of the log can neither guess a short id nor tell that two
-workspaces use the same one. The rest are numbers, a time and an id drawn by chance. (Contract §8.4.)
+No field can contain user text. Five ids and the idempotency key appear only as commitments, which are hashes
+keyed with the workspace's secret. A reader of the log therefore cannot guess a short id, or tell that two
+workspaces use the same one. The other fields are numbers, a timestamp and a random id.
 
-Why: docs/decisions/lite-claims.md#what-a-message-says
+See docs/decisions/lite-claims.md#what-a-message-says.
 """
 
 from __future__ import annotations
@@ -27,8 +27,8 @@ SECRET_BYTES_MIN: Final = 16
 Kind = Literal["workspace", "queue", "role", "agent", "task", "idempotency", "topic"]
 
 _COMMITMENT = "[0-9a-f]{64}"
-_NUMBER = "[1-9][0-9]{0,15}"  # and no more than INTEGER_MAX
-_FORMS: Final = {  # every field: what it may hold, in the order of the message's bytes
+_NUMBER = "[1-9][0-9]{0,15}"  # `decode` also enforces INTEGER_MAX
+_FORMS: Final = {  # the pattern of each field's value, in message order
     "type": f'"{TYPE}"',
     "version": f"{VERSION}",
     "claim_id": '"(clm_[0-9a-f]{8,40})"',
@@ -46,7 +46,7 @@ _MESSAGE = re.compile(r"\{" + ",".join(f'"{name}":{form}' for name, form in _FOR
 
 
 class LiteClaim(Struct, frozen=True, gc=False):
-    """A claim as the log has it: the fields of its message but the type and the version, in their order."""
+    """The fields of a claim message in order, without the constant `type` and `version`."""
 
     claim_id: str
     workspace: str
@@ -54,31 +54,29 @@ class LiteClaim(Struct, frozen=True, gc=False):
     role: str
     task: str
     agent: str
-    fencing_token: int  # the token that the claim's lease will have
+    fencing_token: int  # the token that the lease will have if the claim wins
     lease_seconds: int
     idempotency_sha256: str
-    created_at: str  # by its producer's clock
+    created_at: str  # by the sender's clock
 
 
 class Commitments:
-    """What a workspace's ids are called in the log: HMAC-SHA-256 under the workspace's secret, in hex.
+    """Computes a workspace's commitments: the hex HMAC-SHA-256 of an id, keyed with the workspace's secret.
 
-    The kind of an id is part of what is hashed, so an agent and a task of one name look unrelated too.
+    The kind of id is hashed too, so an agent and a task with the same name get unrelated commitments.
     """
 
     def __init__(self, secret: bytes) -> None:
         if len(secret) < SECRET_BYTES_MIN:
-            raise ValueError(f"a workspace's secret has at least {SECRET_BYTES_MIN} bytes")
+            raise ValueError(f"a workspace's secret must have at least {SECRET_BYTES_MIN} bytes")
         self._secret = secret
 
     def of(self, kind: Kind, name: str) -> str:
-        """The commitment to an id (or idempotency key) of a kind."""
+        """Return the commitment to an id or idempotency key of the given kind."""
         return _commitment(self._secret, kind, name)
 
     def topic(self, role_id: str) -> str:
-        """The id of a role's topic in the store's own log: an entity's number of 48 bits that says nothing of
-        the role.
-        """
+        """Derive the id of a role's topic in the local log, from 48 bits of a commitment to the role."""
         return f"0.0.{int(self.of('topic', role_id)[:12], 16)}"
 
 
@@ -88,7 +86,7 @@ def _commitment(secret: bytes, kind: str, name: str) -> str:
 
 
 def claim_message(
-    names: Commitments,
+    commitments: Commitments,
     *,
     claim_id: str,
     workspace_id: str,
@@ -101,43 +99,48 @@ def claim_message(
     idempotency_key: str,
     created_at: str,
 ) -> bytes:
-    """The message of a claim. Raises `invalid_request` for what it cannot express."""
+    """Build and encode a claim message. Raises `InvalidRequest` if a value does not fit the format."""
     return encode(
         LiteClaim(
             claim_id=claim_id,
-            workspace=names.of("workspace", workspace_id),
-            queue=names.of("queue", queue_id),
-            role=names.of("role", role_id),
-            task=names.of("task", task_id),
-            agent=names.of("agent", agent_id),
+            workspace=commitments.of("workspace", workspace_id),
+            queue=commitments.of("queue", queue_id),
+            role=commitments.of("role", role_id),
+            task=commitments.of("task", task_id),
+            agent=commitments.of("agent", agent_id),
             fencing_token=fencing_token,
             lease_seconds=lease_seconds,
-            idempotency_sha256=names.of("idempotency", idempotency_key),
+            idempotency_sha256=commitments.of("idempotency", idempotency_key),
             created_at=created_at,
         )
     )
 
 
 def encode(claim: LiteClaim) -> bytes:
-    """The claim's bytes, of which there is one form. Raises `invalid_request` for a value outside the
-    allow-list, without repeating it.
+    """Encode a claim in its one valid byte form.
+
+    Raises `InvalidRequest` if a value does not fit the format. The error does not include the value.
     """
     fields = {"type": TYPE, "version": VERSION, **msgspec.structs.asdict(claim)}
     message = msgspec.json.encode(fields)
     if decode(message) is None:
-        raise InvalidRequest("a claim's message holds commitments, numbers, a time and a claim id alone")
+        raise InvalidRequest("a claim message may contain only commitments, numbers, a time and a claim id")
     return message
 
 
 def decode(message: bytes) -> LiteClaim | None:
-    """The claim that a message's bytes are, or None: unknown, missing, repeated or reordered fields, other
-    forms of a value, blanks and more bytes than one chunk has all make it no claim.
+    """Decode a claim message, or return None if the bytes are not exactly in the required format.
+
+    Unknown, missing, repeated or reordered fields, alternative spellings of a value, whitespace, and more
+    than one chunk's worth of bytes all make a message invalid.
     """
     found = _MESSAGE.fullmatch(message.decode("ascii", "replace"))
     if found is None or len(message) > TOPIC_MESSAGE_BYTES_MAX:
         return None
-    claim_id, workspace, queue, role, task, agent, token, seconds, key, made = found.groups()
+    claim_id, workspace, queue, role, task, agent, token, seconds, key, created_at = found.groups()
     fencing_token, lease_seconds = int(token), int(seconds)
     if fencing_token > INTEGER_MAX or lease_seconds > INTEGER_MAX:
         return None
-    return LiteClaim(claim_id, workspace, queue, role, task, agent, fencing_token, lease_seconds, key, made)
+    return LiteClaim(
+        claim_id, workspace, queue, role, task, agent, fencing_token, lease_seconds, key, created_at
+    )

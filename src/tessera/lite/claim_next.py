@@ -1,8 +1,9 @@
-"""claim_next, claim_task: reserve, append, settle. Two transactions of the store with the log between them,
-as an act: while the log is asked nobody waits for a transaction, and whoever dies on the way leaves a
-reservation that `recover_claims` finishes.
+"""The lite claim operations, which reserve a task, append a message to the log and settle the claim.
 
-Why: docs/decisions/lite-claims.md#a-claim-has-three-steps
+The log is called between two transactions, so it never holds one open. If the process dies midway, it leaves
+a reservation that `recover_claims` finishes.
+
+See docs/decisions/lite-claims.md#a-claim-has-three-steps.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from tessera.core.limits import CLAIM_REST_SECONDS, CLAIM_RESTS_MAX, MISSED_RETR
 from tessera.lite.local_log import LOCAL
 from tessera.lite.models import ClaimAnswer, ClaimNext, ClaimTask, Proof, Rejected
 from tessera.lite.ordered_log import OrderedLog
-from tessera.lite.repeated_requests import Asked, Pending
+from tessera.lite.repeated_requests import ClaimRequest, Pending
 from tessera.lite.reserve_claim import Reserve, Reserved, reserve_claim
 from tessera.lite.settle_claim import Settle, Settled, settle_claim
 from tessera.lite.winner import winner
@@ -23,25 +24,26 @@ _RESERVE = Guarded(reserve_claim, None)
 _BUSY = Rejected("rate_limited", retryable=True, retry_after_seconds=MISSED_RETRY_SECONDS)
 
 
-def claim_next(ask: ClaimNext, log: OrderedLog = LOCAL) -> Operation[ClaimAnswer]:
-    """Contend for the first tasks of a workspace's queue, a few at most, until one is won. The answer has the
-    task's details only once its claim and the proof of it are stored. The same idempotency key gets the same
-    answer while that stands.
+def claim_next(request: ClaimNext, log: OrderedLog = LOCAL) -> Operation[ClaimAnswer]:
+    """Claim the next task in a workspace's queue, trying a few tasks in turn if other agents win them.
+
+    The task's content is returned only after the claim and its proof are stored. Repeating the request with
+    the same idempotency key returns the same response for as long as that response is valid.
     """
-    return (yield from _claim(ask, log))
+    return (yield from _claim(request, log))
 
 
-def claim_task(ask: ClaimTask, log: OrderedLog = LOCAL) -> Operation[ClaimAnswer]:
-    """Contend for one task of a workspace, by its id. Another agent may win it."""
-    return (yield from _claim(ask, log))
+def claim_task(request: ClaimTask, log: OrderedLog = LOCAL) -> Operation[ClaimAnswer]:
+    """Try to claim a specific task in a workspace. Another agent may win it first."""
+    return (yield from _claim(request, log))
 
 
-def _claim(ask: Asked, log: OrderedLog) -> Operation[ClaimAnswer]:
+def _claim(request: ClaimRequest, log: OrderedLog) -> Operation[ClaimAnswer]:
     tried: tuple[int, ...] = ()
     last: str | None = None
     for _ in range(CLAIM_RESTS_MAX):
         reserved: Reserved | Pending | ClaimAnswer = yield VerbStep(
-            _RESERVE, Reserve(ask, tried, last, log.at_home, log.contests)
+            _RESERVE, Reserve(request, tried, last, log.is_local, log.contests)
         )
         if isinstance(reserved, Pending):
             yield PauseStep(CLAIM_REST_SECONDS)
@@ -62,28 +64,29 @@ def _claim(ask: Asked, log: OrderedLog) -> Operation[ClaimAnswer]:
 
 
 def _contend(reserved: Reserved, log: OrderedLog) -> Operation[Settled | None]:
-    """Put a claim to the log and settle it by what the log says; None: the log has not said yet, and
-    `recover_claims` will settle it.
+    """Append a claim to the log and settle it according to the winner.
+
+    Returns None if the log does not show the message in time. `recover_claims` then settles the claim.
     """
     claim = reserved.claim
     if reserved.accounts and (yield from log.payer()) not in reserved.accounts:
         yield VerbStep(settle_claim, Settle(claim.claim_id, None, None))
-        raise Unavailable("the role lists accounts, and not the one that this store pays with", definite=True)
+        raise Unavailable("the role's accounts do not include this store's payer account", definite=True)
     try:
         entered = yield from log.enter(claim.topic_id, claim.message.encode(), claim.after_sequence)
-    except TesseraError as refusal:
-        if refusal.definite:
+    except TesseraError as error:
+        if error.definite:
             yield VerbStep(settle_claim, Settle(claim.claim_id, None, None))
         raise
     proof, rows = entered
     if rows is None:
         return None
     won = winner(rows, reserved.accounts or [payer_of(proof)], reserved.task, claim.fencing_token)
-    name = None if won is None else won.claim.claim_id
-    settled: Settled = yield VerbStep(settle_claim, Settle(claim.claim_id, proof, name))
+    winner_id = None if won is None else won.claim.claim_id
+    settled: Settled = yield VerbStep(settle_claim, Settle(claim.claim_id, proof, winner_id))
     return settled
 
 
 def payer_of(proof: Proof) -> str:
-    """The account that paid for a message: whom a role trusts that lists no accounts."""
+    """Return the account that paid for a message. A role that lists no accounts trusts only this one."""
     return proof.transaction_id.partition("@")[0]

@@ -1,4 +1,4 @@
-"""define_lite_task: a task for the agents of a workspace."""
+"""The operation that adds a task to a workspace's queue."""
 
 from __future__ import annotations
 
@@ -23,37 +23,42 @@ from tessera.storage.port import Transaction
 READ = EFFECT_RANK["read"]
 
 
-def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, ask: LiteTaskSpec) -> Enqueued:
-    """Put a task on a workspace's queue, for an agent with the role and all of the capabilities. If its id
-    exists in this queue, nothing changes.
+def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, request: LiteTaskSpec) -> Enqueued:
+    """Add a task to a workspace's queue, for agents that have the required role and capabilities.
+
+    If the queue already has a task with this id, nothing changes.
     """
-    details = msgspec.json.encode(Details(title=ask.title, brief=ask.brief, input=ask.input))
+    details = msgspec.json.encode(Details(title=request.title, brief=request.brief, input=request.input))
     brief = canonical(details, "", BRIEF_BYTES_MAX)
     grants.is_admin(caller)
-    queue = _queue(tx, caller, ask)
-    known = tasks.named(tx, (ask.task_id, *ask.depends_on))
-    if ask.task_id in known:
-        if known[ask.task_id].queue != queue.queue:
-            raise IdempotencyConflict("the task id is in use: choose another")
-        return EnqueuedBefore(task_id=known[ask.task_id].task_id)
-    if ask.task_id is not None and removed_tasks.of_tasks(tx, [ask.task_id]):
-        raise IdempotencyConflict("the task id was in use: choose another")
-    depends_on = _dependencies(tx, ask, known)
-    asked = (queue.queue, ask.required_role_id, requirements.capabilities_text(ask.required_capabilities))
-    numbers, missing = requirements.numbered(tx, [asked])
+    queue = _queue(tx, caller, request)
+    known = tasks.named(tx, (request.task_id, *request.depends_on))
+    if request.task_id in known:
+        if known[request.task_id].queue != queue.queue:
+            raise IdempotencyConflict("the task id is already in use: choose another")
+        return EnqueuedBefore(task_id=known[request.task_id].task_id)
+    if request.task_id is not None and removed_tasks.of_tasks(tx, [request.task_id]):
+        raise IdempotencyConflict("the task id belonged to a removed task: choose another")
+    depends_on = _dependencies(tx, request, known)
+    requirement_key = (
+        queue.queue,
+        request.required_role_id,
+        requirements.capabilities_text(request.required_capabilities),
+    )
+    numbers, missing = requirements.numbered(tx, [requirement_key])
     task = NewTask(
-        task_id=ask.task_id or runtime.new_id("task_"),
+        task_id=request.task_id or runtime.new_id("task_"),
         queue=queue.queue,
         kind=LITE,
         effect=READ,
-        priority=ask.priority,
+        priority=request.priority,
         brief=brief,
         sha256=briefs.digest(brief),
         title=titles.of_brief(brief),
         now=tx.now,
         depends_on=tuple(depends_on),
         pending_deps=sum(state not in ENDED for state in depends_on.values()),
-        requirement=numbers[asked],
+        requirement=numbers[requirement_key],
     )
     lanes = tasks.missing_lanes(tx, {(queue.queue, LITE, READ)})
     runtime.reach("define_lite_task.read")
@@ -65,22 +70,22 @@ def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, ask: Lit
     return Enqueued(task_id=task.task_id)
 
 
-def _queue(tx: Transaction, caller: Caller, ask: LiteTaskSpec) -> QueueRow:
-    """The workspace's queue, if that and the role are there."""
-    workspace_views.known(tx, caller, ask.workspace_id)
-    queue = tasks.queue_known(tx, caller, ask.queue_id)
+def _queue(tx: Transaction, caller: Caller, request: LiteTaskSpec) -> QueueRow:
+    """Return the task's queue, after checking that the queue and the role belong to the workspace."""
+    workspace_views.require_workspace(tx, caller, request.workspace_id)
+    queue = tasks.queue_known(tx, caller, request.queue_id)
     grants.covers_task(caller, queue.name, LITE)
-    if queue.workspace_id != ask.workspace_id:
-        raise NotFound(f"no queue {ask.queue_id} in the workspace: assign it first")
-    if tx.one("role_named", workspace_id=ask.workspace_id, role_id=ask.required_role_id) is None:
-        raise NotFound("required_role_id: no such role in the workspace: define it first")
+    if queue.workspace_id != request.workspace_id:
+        raise NotFound(f"queue {request.queue_id} is not in the workspace: assign it first")
+    if tx.one("role_named", workspace_id=request.workspace_id, role_id=request.required_role_id) is None:
+        raise NotFound("required_role_id: the role does not exist in the workspace: define it first")
     return queue
 
 
-def _dependencies(tx: Transaction, ask: LiteTaskSpec, known: dict[str, NamedTask]) -> dict[str, int]:
-    """The dependencies' states by id. Those of another workspace, or of none, do not exist here."""
-    for place, one in enumerate(ask.depends_on):
-        if one not in known or known[one].workspace_id != ask.workspace_id:
-            raise NotFound(f"depends_on[{place}]: no such task: enqueue it first")
+def _dependencies(tx: Transaction, request: LiteTaskSpec, known: dict[str, NamedTask]) -> dict[str, int]:
+    """Return the state of each dependency by id. Raises `NotFound` for a task outside the workspace."""
+    for index, task_id in enumerate(request.depends_on):
+        if task_id not in known or known[task_id].workspace_id != request.workspace_id:
+            raise NotFound(f"depends_on[{index}]: the task does not exist: enqueue it first")
     current = known | tasks.replacements(tx, known.values())
-    return {current[one].task_id: current[one].state for one in ask.depends_on}
+    return {current[task_id].task_id: current[task_id].state for task_id in request.depends_on}

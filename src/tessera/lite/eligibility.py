@@ -1,4 +1,4 @@
-"""Who may win what. Pure: roles and capabilities in, an answer out. (Contract §8.)"""
+"""Claim states, and the role and capability checks that decide which tasks an agent may claim."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ RESERVED, CLAIMED, MISSED, VOID = range(4)
 CLAIM_STATES: Final = ("reserved", "claimed", "missed", "void")
 
 
-def eligible_roles(assigned: Collection[str], asked: Sequence[str] | None) -> frozenset[str]:
-    """The roles that an agent claims in: those it has, of those that it asks for, left out all."""
-    return frozenset(assigned) if asked is None else frozenset(assigned) & frozenset(asked)
+def eligible_roles(assigned: Collection[str], requested: Sequence[str] | None) -> frozenset[str]:
+    """Return the roles that an agent claims in: its assigned roles, limited to the requested ones if any."""
+    return frozenset(assigned) if requested is None else frozenset(assigned) & frozenset(requested)
 
 
-def meets(
+def unmet_requirement(
     role_id: str, needed: Collection[str], roles: Collection[str], capabilities: Collection[str]
 ) -> Literal["role_not_assigned", "missing_capability"] | None:
-    """What an agent lacks for a task; None: nothing."""
+    """Return the reason why an agent is not eligible for a task, or None if it is eligible."""
     if role_id not in roles:
         return "role_not_assigned"
     return None if set(needed) <= set(capabilities) else "missing_capability"

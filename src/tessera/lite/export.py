@@ -1,4 +1,4 @@
-"""topic_messages, workspace_secret: what a third party needs to check a topic by itself."""
+"""Operations that export what a third party needs to verify a topic independently."""
 
 from __future__ import annotations
 
@@ -12,47 +12,52 @@ from tessera.lite.local_log import LOCAL
 from tessera.lite.models import TopicMessages, TopicRows, WorkspaceRef, WorkspaceSecret
 from tessera.lite.ordered_log import OrderedLog
 from tessera.lite.rows import RoleTopic
-from tessera.lite.topic_location import is_own, reached
+from tessera.lite.topic_location import is_local_topic, require_log
 from tessera.storage.operations import Operation, ReadStep
 from tessera.storage.port import Transaction
 
 
-def topic_messages(ask: TopicRows, log: OrderedLog = LOCAL) -> Operation[TopicMessages]:
-    """The messages of a role's topic after a sequence number, in order, as a mirror node shows them. They
-    tell how busy a workspace is, so only admin keys and the workspace's own read them. A topic on a network
-    that the settings do not name is `unavailable`.
+def topic_messages(request: TopicRows, log: OrderedLog = LOCAL) -> Operation[TopicMessages]:
+    """List the messages in a role's topic after a sequence number, in a mirror node's format.
+
+    The messages reveal how busy a workspace is, so only its own keys and admin keys can read them. Fails with
+    `unavailable` if the topic is on a network that is not configured.
     """
-    topic, own = yield ReadStep(_TOPIC, ask)
-    rows = yield from reached(log, own).read(topic.topic_id, ask.after, ask.limit)
+    topic, is_local = yield ReadStep(_TOPIC, request)
+    rows = yield from require_log(log, is_local).read(topic.topic_id, request.after, request.limit)
     return TopicMessages(
-        topic_id=topic.topic_id, messages=rows, next=rows[-1].sequence_number if rows else ask.after
+        topic_id=topic.topic_id, messages=rows, next=rows[-1].sequence_number if rows else request.after
     )
 
 
 def topic_of_role(
-    tx: Transaction, runtime: Runtime, caller: Caller, ask: TopicRows
+    tx: Transaction, runtime: Runtime, caller: Caller, request: TopicRows
 ) -> tuple[RoleTopic, bool]:
-    """The topic of a role, if the role exists for the caller, and whether it is of the store's own log."""
-    if ask.workspace_id is not None:
-        workspace_views.known(tx, caller, ask.workspace_id)
+    """Return a role's topic and whether it is in the local log. Raises `NotFound` if it is not visible."""
+    if request.workspace_id is not None:
+        workspace_views.require_workspace(tx, caller, request.workspace_id)
     found: list[RoleTopic] = tx.all(
-        "topics_of_role_id", role_id=ask.role_id, workspace_id=ask.workspace_id or caller.workspace_id
+        "topics_of_role_id", role_id=request.role_id, workspace_id=request.workspace_id or caller.workspace_id
     )
-    seen = [topic for topic in found if grants.sees_workspace(caller, topic.workspace_id)]
-    if not seen:
-        raise NotFound("no such role")
-    if len(seen) > 1:
-        raise InvalidRequest("workspace_id: several workspaces have a role of this id: say whose")
-    topic = seen[0]
-    return topic, is_own(tx, topic.workspace_id, topic.role_id, topic.topic_id)
+    visible = [topic for topic in found if grants.sees_workspace(caller, topic.workspace_id)]
+    if not visible:
+        raise NotFound("the role does not exist")
+    if len(visible) > 1:
+        raise InvalidRequest("workspace_id: required, because several workspaces have a role with this id")
+    topic = visible[0]
+    return topic, is_local_topic(tx, topic.workspace_id, topic.role_id, topic.topic_id)
 
 
-def workspace_secret(tx: Transaction, runtime: Runtime, caller: Caller, ask: WorkspaceRef) -> WorkspaceSecret:
-    """The secret behind a workspace's commitments in the log. Whoever has it can tell which ids they stand
-    for, so only the owner gets it, on the store's machine.
+def workspace_secret(
+    tx: Transaction, runtime: Runtime, caller: Caller, request: WorkspaceRef
+) -> WorkspaceSecret:
+    """Return the secret that a workspace's ids are hashed with in the log.
+
+    Anyone who has the secret can link the hashes to ids, so only the store's owner can read it, on the
+    store's machine.
     """
     grants.is_owner(caller)
-    workspace = workspace_views.known(tx, caller, ask.workspace_id)
+    workspace = workspace_views.require_workspace(tx, caller, request.workspace_id)
     return WorkspaceSecret(workspace_id=workspace.workspace_id, secret=workspace.secret)
 
 

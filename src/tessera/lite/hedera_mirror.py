@@ -1,4 +1,4 @@
-"""A mirror node's REST interface: the only place that shows a public topic's rows whole, payers and all."""
+"""A client for a Hedera mirror node's REST API, the only source of complete messages with their payers."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from tessera.core.limits import CONTESTS_PER_CLAIM, MIRROR_PAGE_MAX, PAGE_MAX
 from tessera.core.proxies import proxy_for
 from tessera.lite.local_log import LOCAL
 from tessera.lite.models import Proof, TopicMessage
-from tessera.lite.ordered_log import Entered
+from tessera.lite.ordered_log import AppendResult
 from tessera.storage.operations import Operation, Work
 
-SECONDS_MAX: Final = 10.0  # for one answer
+SECONDS_MAX: Final = 10.0  # timeout per request
 _NOT_FOUND: Final = 404
 
 
@@ -29,9 +29,9 @@ _DECODER = msgspec.json.Decoder(_Page)
 
 
 def rows_of(mirror: Mirror, topic_id: str, after: int, limit: int) -> list[TopicMessage]:
-    """Rows of a topic after a sequence number, in order, however many pages of the mirror's they are. They
-    end before a row that the mirror does not show yet, even if later ones are there: the missing one may be
-    the winner.
+    """Read up to `limit` consecutive messages after a sequence number, following pagination.
+
+    Stops at the first gap, because a message that the mirror does not have yet could be the winner.
     """
     rows: list[TopicMessage] = []
     while len(rows) < limit:
@@ -39,64 +39,65 @@ def rows_of(mirror: Mirror, topic_id: str, after: int, limit: int) -> list[Topic
         if not page:
             break
         if page[-1].sequence_number <= after:
-            raise Unavailable("the mirror node's answer does not go on", definite=True)
-        whole = [row for number, row in enumerate(page, after + 1) if row.sequence_number == number]
-        rows += whole
-        after += len(whole)
-        if len(whole) < len(page):
+            raise Unavailable("the mirror node returned a page that does not advance", definite=True)
+        consecutive = [row for number, row in enumerate(page, after + 1) if row.sequence_number == number]
+        rows += consecutive
+        after += len(consecutive)
+        if len(consecutive) < len(page):
             break
     return rows
 
 
 class Mirror:
-    """A mirror node by its URL, such as https://testnet.mirrornode.hedera.com. Safe from any thread."""
+    """A thread-safe client for a mirror node such as https://testnet.mirrornode.hedera.com."""
 
     def __init__(self, url: str) -> None:
         if not url.startswith(("http://", "https://")):
-            raise InvalidRequest("a mirror node's URL begins with http:// or https://")
+            raise InvalidRequest("the mirror node's URL must start with http:// or https://")
         transport = httpx.HTTPTransport(proxy=proxy_for(url))
         self._client = httpx.Client(base_url=url.rstrip("/"), timeout=SECONDS_MAX, transport=transport)
 
     def messages(self, topic_id: str, after: int = 0, limit: int = MIRROR_PAGE_MAX) -> list[TopicMessage]:
-        """Rows of a topic after a sequence number, in order; an unknown topic has none. A page of the
-        mirror's may be shorter than asked: whoever wants more goes on after its last row.
+        """Return one page of a topic's messages after a sequence number. An unknown topic is empty.
+
+        The page may be shorter than `limit` even if more messages follow.
         """
         return self._page(topic_id, limit, sequencenumber=f"gt:{after}")
 
     def since(self, topic_id: str, consensus_timestamp: str) -> list[TopicMessage]:
-        """The rows of a topic from a consensus time on, as far as `PAGE_MAX` and one page more."""
+        """Return a topic's messages from a consensus time onward, up to `PAGE_MAX` plus one mirror page."""
         first = self._page(topic_id, MIRROR_PAGE_MAX, timestamp=f"gte:{consensus_timestamp}")
         if not first:
             return first
         return first + rows_of(self, topic_id, first[-1].sequence_number, PAGE_MAX)
 
     def close(self) -> None:
-        """Let go of its connections."""
+        """Close the HTTP connections."""
         self._client.close()
 
-    def _page(self, topic_id: str, limit: int, **which: str) -> list[TopicMessage]:
-        query = {"limit": str(min(limit, MIRROR_PAGE_MAX)), "order": "asc", **which}
+    def _page(self, topic_id: str, limit: int, **filters: str) -> list[TopicMessage]:
+        query = {"limit": str(min(limit, MIRROR_PAGE_MAX)), "order": "asc", **filters}
         try:
-            answer = self._client.get(f"/api/v1/topics/{topic_id}/messages", params=query)
+            response = self._client.get(f"/api/v1/topics/{topic_id}/messages", params=query)
         except (httpx.HTTPError, httpx.InvalidURL) as error:
             raise Unavailable(
-                f"the mirror node does not answer ({type(error).__name__})", definite=True
+                f"could not reach the mirror node ({type(error).__name__})", definite=True
             ) from error
-        if answer.status_code == _NOT_FOUND:
+        if response.status_code == _NOT_FOUND:
             return []
-        if answer.status_code != httpx.codes.OK:
-            raise Unavailable(f"the mirror node answers {answer.status_code}", definite=True)
+        if response.status_code != httpx.codes.OK:
+            raise Unavailable(f"the mirror node returned HTTP {response.status_code}", definite=True)
         try:
-            rows = _DECODER.decode(answer.content).messages
+            rows = _DECODER.decode(response.content).messages
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-            raise Unavailable("the mirror node's answer is no page of a topic", definite=True) from error
+            raise Unavailable("the mirror node returned an invalid response", definite=True) from error
         return rows
 
 
 class MirrorLog:
-    """A log that is only read, from a mirror node: what `verify` needs, without an account or a key."""
+    """A read-only `OrderedLog` on a mirror node, which lets `verify` run without an account or key."""
 
-    at_home = False
+    is_local = False
     contests = CONTESTS_PER_CLAIM
 
     def __init__(self, url: str, account: str | None) -> None:
@@ -104,34 +105,34 @@ class MirrorLog:
         self._account = account
 
     def append(self, topic_id: str, message: bytes) -> Operation[Proof]:
-        """Nothing is ever appended."""
+        """Raise `InvalidRequest`, because this log is read-only."""
         yield from ()
-        raise InvalidRequest("a mirror node takes no messages")
+        raise InvalidRequest("cannot append messages: a mirror node is read-only")
 
-    def enter(self, topic_id: str, message: bytes, after: int) -> Operation[Entered]:
-        """No claim's either."""
+    def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
+        """Raise `InvalidRequest`, because this log is read-only."""
         yield from ()
-        raise InvalidRequest("a mirror node takes no messages")
+        raise InvalidRequest("cannot append messages: a mirror node is read-only")
 
     def read(self, topic_id: str, after: int = 0, limit: int = PAGE_MAX) -> Operation[list[TopicMessage]]:
-        """The messages of a topic after a sequence number, in order, as far as the mirror shows them."""
+        """Return a topic's messages after a sequence number, as far as the mirror has them."""
         rows: list[TopicMessage] = yield Work(
             partial(rows_of, self._mirror, topic_id, after, limit), outside=True
         )
         return rows
 
     def make_topic(self) -> Operation[str]:
-        """No topic is ever made."""
+        """Raise `InvalidRequest`, because this log is read-only."""
         yield from ()
-        raise InvalidRequest("a mirror node makes no topics")
+        raise InvalidRequest("cannot create a topic: a mirror node is read-only")
 
     def payer(self) -> Operation[str]:
-        """The account that the settings name, or the store's own."""
+        """Return the configured account, or the store's local account if there is none."""
         if self._account is not None:
             return self._account
-        own: str = yield from LOCAL.payer()
-        return own
+        account: str = yield from LOCAL.payer()
+        return account
 
     def close(self) -> None:
-        """Let go of the mirror."""
+        """Close the connections to the mirror."""
         self._mirror.close()

@@ -1,7 +1,8 @@
-"""The log in the store itself: the same rows, order and running hash as a public network's, without one.
+"""An ordered log in the store's own tables, with the same message format and running hash as Hedera.
 
-It orders what the store's processes append and shows any change made later to whoever kept a hash. Unlike a
-public log it is written by the one who would change it, so it convinces nobody who kept none.
+It orders the appends of all processes that use the store, and anyone who saved a running hash can detect
+later changes. Unlike a public log it is controlled by the store's operator, so it proves nothing to someone
+who has not saved a hash.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import CONTESTS_PER_CLAIM, PAGE_MAX, ROWS_AT_HAND_MAX
 from tessera.core.models import Nothing
 from tessera.lite.models import AppendMessage, Proof, ReadTopic, TopicMessage
-from tessera.lite.ordered_log import Entered, appendable, rows_in_time
+from tessera.lite.ordered_log import AppendResult, check_appendable, wait_for_rows
 from tessera.lite.rows import TopicMessageRow, TopicRow
 from tessera.lite.running_hash import GENESIS, VERSION, entity, running_hash, timestamp
 from tessera.storage.operations import Operation, ReadStep, VerbStep
@@ -29,123 +30,127 @@ MICROSECOND_NS: Final = 1_000
 
 
 class LocalLog:
-    """An ordered log in the tables of the store that the act's steps run in."""
+    """An `OrderedLog` in the tables of whichever store runs the operation."""
 
-    at_home = True
+    is_local = True
     contests = CONTESTS_PER_CLAIM
 
     def append(self, topic_id: str, message: bytes) -> Operation[Proof]:
-        """Put a message at the end of a topic, in a transaction of its own. Its proof is verified at once:
-        the store computed the hash itself.
+        """Append a message in its own transaction. The proof is already verified, since the store hashed
+        it.
         """
-        appendable(topic_id, message)
-        entered: Entered = yield VerbStep(_APPEND, AppendMessage(topic_id, message))
-        return entered[0]
+        check_appendable(topic_id, message)
+        result: AppendResult = yield VerbStep(_APPEND, AppendMessage(topic_id, message))
+        return result[0]
 
-    def enter(self, topic_id: str, message: bytes, after: int) -> Operation[Entered]:
-        """The same, and in the same transaction the messages since a contest began; if these are many, as
-        they are of a contest that was left long ago, they are read beside the writer.
+    def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
+        """Append a claim message and return its contest's messages from the same transaction.
+
+        If there are many messages, as for a contest that was abandoned long ago, they are read afterwards so
+        that the writer is not held up.
         """
-        appendable(topic_id, message)
-        entered: Entered = yield VerbStep(_APPEND, AppendMessage(topic_id, message, after))
-        proof, rows = entered
+        check_appendable(topic_id, message)
+        result: AppendResult = yield VerbStep(_APPEND, AppendMessage(topic_id, message, after))
+        proof, rows = result
         if rows is None:
-            rows = yield from rows_in_time(self, topic_id, after, proof.sequence_number)
+            rows = yield from wait_for_rows(self, topic_id, after, proof.sequence_number)
         return proof, rows
 
     def read(self, topic_id: str, after: int = 0, limit: int = PAGE_MAX) -> Operation[list[TopicMessage]]:
-        """The messages of a topic after a sequence number, in order."""
+        """Return a topic's messages after a sequence number, in order."""
         rows: list[TopicMessage] = yield ReadStep(_READ, ReadTopic(topic_id, after, limit))
         return rows
 
     def payer(self) -> Operation[str]:
-        """The store's own account."""
+        """Return the store's local account."""
         account: str = yield ReadStep(_PAYER, Nothing())
         return account
 
     def make_topic(self) -> Operation[str]:
-        """Refused: the first message makes a topic, and a role has one without asking."""
+        """Raise `InvalidRequest`, because local topics are created automatically by their first message."""
         yield from ()
-        raise InvalidRequest("lite claims go to the store's own log, which makes its topics by itself")
+        raise InvalidRequest(
+            "the local log creates topics automatically: for Hedera, set TESSERA_LITE_LOG=hedera"
+        )
 
     def close(self) -> None:
-        """The log lies in the store, which somebody else closes."""
+        """Do nothing, because the local log has no resources apart from the store."""
 
 
-def append_message(tx: Transaction, runtime: Runtime, caller: Caller, ask: AppendMessage) -> Entered:
-    """Put a message at the end of a topic; the first one makes the topic. Its consensus time is the verb's
-    instant, or a nanosecond after the last one that any topic got.
+def append_message(tx: Transaction, runtime: Runtime, caller: Caller, request: AppendMessage) -> AppendResult:
+    """Append a message to a topic, creating the topic if needed.
+
+    The consensus time is the transaction's time, or one nanosecond after the latest message in any topic if
+    that is later.
     """
-    (entered,) = append_messages(tx, runtime, [(caller, ask)])
-    return entered
+    (result,) = append_messages(tx, runtime, [(caller, request)])
+    return result
 
 
 def append_messages(
-    tx: Transaction, runtime: Runtime, asks: Sequence[tuple[Caller, AppendMessage]]
-) -> list[Entered]:
-    """The same for several messages, in the order given; their rows are read and written together."""
+    tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, AppendMessage]]
+) -> list[AppendResult]:
+    """Append several messages in order, batching the reads and writes."""
     by_topic: dict[str, list[AppendMessage]] = {}
-    for _, ask in asks:
-        by_topic.setdefault(ask.topic_id, []).append(ask)
-    ends = {topic_id: _End(tx, topic_id, alike) for topic_id, alike in by_topic.items()}
-    latest_ns = max(end.latest_ns for end in ends.values())
+    for _, request in requests:
+        by_topic.setdefault(request.topic_id, []).append(request)
+    tails = {topic_id: _TopicTail(tx, topic_id, group) for topic_id, group in by_topic.items()}
+    latest_ns = max(tail.latest_ns for tail in tails.values())
     placed = []
-    for _, ask in asks:
+    for _, request in requests:
         latest_ns = max(tx.now * MICROSECOND_NS, latest_ns + 1)
-        placed.append(ends[ask.topic_id].put(ask.message, latest_ns))
-    entered = [
-        (_proof(row), ends[row.topic_id].since(ask.after, row.sequence_number))
-        for row, (_, ask) in zip(placed, asks, strict=True)
+        placed.append(tails[request.topic_id].put(request.message, latest_ns))
+    results = [
+        (_proof(row), tails[row.topic_id].since(request.after, row.sequence_number))
+        for row, (_, request) in zip(placed, requests, strict=True)
     ]
     runtime.reach("append_message.read")
 
-    for end in ends.values():
-        end.save(tx)
+    for tail in tails.values():
+        tail.save(tx)
     tx.save_all("add_topic_message", placed)
     runtime.reach("append_message.written")
-    return entered
+    return results
 
 
 class _Placed(TopicMessageRow, frozen=True):
-    """A message at its place, as the statement that adds it wants it."""
+    """A message with its topic id, as the parameters of the `add_topic_message` statement."""
 
     topic_id: str
 
 
-class _End:
-    """The end of a topic while messages are put to it. Of the rows before, those are read that somebody asks
-    for, unless they are many.
-    """
+class _TopicTail:
+    """The end of a topic during a batch of appends, with the recent messages that the requests need."""
 
-    def __init__(self, tx: Transaction, topic_id: str, asks: Sequence[AppendMessage]) -> None:
+    def __init__(self, tx: Transaction, topic_id: str, requests: Sequence[AppendMessage]) -> None:
         head: TopicRow = tx.one("topic_head", topic_id=topic_id)
         self.latest_ns = head.latest_ns or 0
         self._topic_id, self._payer = topic_id, account_of(head.store_id)
         self._before = self._number = head.sequence_number or 0
         self._running_hash, self._consensus_ns = head.running_hash or GENESIS, 0
-        wanted = [self._before, *(ask.after for ask in asks if ask.after is not None)]
-        self._begins = max(min(wanted), self._before - ROWS_AT_HAND_MAX)
+        wanted = [self._before, *(request.after for request in requests if request.after is not None)]
+        self._loaded_after = max(min(wanted), self._before - ROWS_AT_HAND_MAX)
         self._rows: list[TopicMessage] = []
-        if self._begins < self._before:
-            self._rows += _read(tx, topic_id, self._begins, ROWS_AT_HAND_MAX)
+        if self._loaded_after < self._before:
+            self._rows += _read(tx, topic_id, self._loaded_after, ROWS_AT_HAND_MAX)
 
     def put(self, message: bytes, consensus_ns: int) -> _Placed:
-        """Put a message to it."""
+        """Add a message to the topic in memory and return its row."""
         payer, topic, number = entity(self._payer), entity(self._topic_id), self._number + 1
         digest = running_hash(self._running_hash, payer, topic, consensus_ns, number, message)
         row = _Placed(number, consensus_ns, self._payer, message, digest, self._topic_id)
         self._number, self._consensus_ns, self._running_hash = number, consensus_ns, digest
-        self._rows.append(shown(row, self._topic_id))
+        self._rows.append(to_model(row, self._topic_id))
         return row
 
     def since(self, after: int | None, through: int) -> list[TopicMessage] | None:
-        """Its messages after a number, up to and with another; None if they are not all at hand."""
-        if after is None or after < self._begins:
+        """Return the messages numbered `after + 1` to `through`, or None if they are not all loaded."""
+        if after is None or after < self._loaded_after:
             return None
         return [row for row in self._rows if after < row.sequence_number <= through]
 
     def save(self, tx: Transaction) -> None:
-        """Write where it ends now."""
+        """Write the topic's new head."""
         last = dict(
             topic_id=self._topic_id,
             sequence_number=self._number,
@@ -170,24 +175,24 @@ def _proof(row: _Placed) -> Proof:
     )
 
 
-def read_topic(tx: Transaction, runtime: Runtime, caller: Caller, ask: ReadTopic) -> list[TopicMessage]:
-    """The messages of a topic after a sequence number, in order; of an unknown topic none."""
-    return _read(tx, ask.topic_id, ask.after, ask.limit)
+def read_topic(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadTopic) -> list[TopicMessage]:
+    """Return a topic's messages after a sequence number, in order. An unknown topic is empty."""
+    return _read(tx, request.topic_id, request.after, request.limit)
 
 
-def own_account(tx: Transaction, runtime: Runtime, caller: Caller, ask: Nothing) -> str:
-    """The account that this store appends as."""
+def own_account(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> str:
+    """Return the account id that this store uses in the local log."""
     return account_of(tx.one("own_id").value)
 
 
 @lru_cache(maxsize=64)
 def account_of(store_id: str) -> str:
-    """The account of a store, from its id: an entity's number of 48 bits."""
+    """Derive a store's local account id from 48 bits of the hash of its store id."""
     return f"0.0.{int.from_bytes(hashlib.sha256(store_id.encode()).digest()[:6], 'big')}"
 
 
-def shown(row: TopicMessageRow, topic_id: str) -> TopicMessage:
-    """A row of the store as a mirror node would show it."""
+def to_model(row: TopicMessageRow, topic_id: str) -> TopicMessage:
+    """Convert a stored message to a mirror node's format."""
     return TopicMessage(
         consensus_timestamp=timestamp(row.consensus_ns),
         message=row.message,
@@ -201,7 +206,7 @@ def shown(row: TopicMessageRow, topic_id: str) -> TopicMessage:
 
 def _read(tx: Transaction, topic_id: str, after: int, limit: int) -> list[TopicMessage]:
     rows: list[TopicMessageRow] = tx.all("topic_messages", topic_id=topic_id, after=after, limit=limit)
-    return [shown(row, topic_id) for row in rows]
+    return [to_model(row, topic_id) for row in rows]
 
 
 _APPEND = Guarded(append_message, append_messages)

@@ -1,4 +1,4 @@
-"""A topic followed from its first message: one row after the other, none missing, moved or changed."""
+"""Check a topic's hash chain, to detect messages that are missing, reordered or changed."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from tessera.lite.running_hash import GENESIS, VERSION, entity, nanoseconds, run
 
 
 class Break(Struct, frozen=True):
-    """The first row of a topic that does not follow from those before it, and why."""
+    """The first row at which a topic's hash chain is invalid. `reason` completes the sentence "row N …"."""
 
     sequence_number: int
-    says: str
+    reason: str
 
 
 class Chain:
-    """How far a topic has been followed: the last row's number, running hash and consensus time."""
+    """A topic's hash chain, with the sequence number, running hash and time of the last verified row."""
 
     __slots__ = ("_topic", "consensus_ns", "running_hash", "sequence_number", "topic_id")
 
@@ -32,42 +32,42 @@ class Chain:
         self._topic = entity(topic_id)
 
     def follow(self, rows: Sequence[TopicMessage]) -> Break | None:
-        """Follow the rows that come next; the first that does not follow, or None. It, and what comes after
-        it, is not followed.
+        """Verify the next rows and advance the chain. Stop at the first invalid row and return its
+        `Break`.
         """
-        for place, row in enumerate(rows):
-            says = self._step(row)
-            if says is not None:
+        for index, row in enumerate(rows):
+            reason = self._step(row)
+            if reason is not None:
                 if row.sequence_number != self.sequence_number + 1:
-                    return self._out_of_order(rows[place : place + 2])
-                return Break(row.sequence_number, says)
+                    return self._out_of_order(rows[index : index + 2])
+                return Break(row.sequence_number, reason)
         return None
 
     def _step(self, row: TopicMessage) -> str | None:
         if row.sequence_number != self.sequence_number + 1:
-            return "out of order"
+            return "is out of order"
         if row.topic_id != self.topic_id:
-            return "of another topic"
+            return "belongs to another topic"
         if row.running_hash_version != VERSION:
-            return f"a running hash of another version than {VERSION}"
+            return f"has a running hash version other than {VERSION}"
         try:
             payer, consensus_ns = entity(row.payer_account_id), nanoseconds(row.consensus_timestamp)
         except ValueError as error:
-            return str(error)
+            return f"is malformed: {error}"
         if consensus_ns <= self.consensus_ns:
-            return "no later than the row before it"
+            return "is not later than the previous row"
         digest = running_hash(
             self.running_hash, payer, self._topic, consensus_ns, row.sequence_number, row.message
         )
         if digest != row.running_hash:
-            return "its running hash is not that of its content and the row before it"
+            return "has a running hash that does not match its content and the previous row"
         self.sequence_number, self.running_hash, self.consensus_ns = row.sequence_number, digest, consensus_ns
         return None
 
     def _out_of_order(self, rows: Sequence[TopicMessage]) -> Break:
-        due, found = self.sequence_number + 1, rows[0].sequence_number
-        if found < due:
-            return Break(found, f"stands where row {due} belongs")
-        if len(rows) > 1 and rows[1].sequence_number == due:
-            return Break(due, f"has changed places with row {found}")
-        return Break(due, f"is missing: row {found} stands in its place")
+        expected, found = self.sequence_number + 1, rows[0].sequence_number
+        if found < expected:
+            return Break(found, f"appears where row {expected} was expected")
+        if len(rows) > 1 and rows[1].sequence_number == expected:
+            return Break(expected, f"is swapped with row {found}")
+        return Break(expected, f"is missing: found row {found} instead")

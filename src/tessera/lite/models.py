@@ -1,4 +1,4 @@
-"""What travels of workspaces, lite claims, and the ordered log that decides them. (Contract §8.)"""
+"""Request and response models for workspaces, lite claims and the ordered log."""
 
 from __future__ import annotations
 
@@ -47,14 +47,14 @@ ClaimState = Literal["reserved", "claimed", "missed", "void"]
 
 
 class DefineWorkspace(Model, frozen=True):
-    """A workspace to make, or to give another name."""
+    """A request to create or rename a workspace."""
 
     workspace_id: WorkspaceId
     name: Label
 
 
 class Workspace(Answer, frozen=True):
-    """A workspace."""
+    """A workspace: a tenant with its own roles, agents and queues."""
 
     workspace_id: str
     name: str
@@ -62,8 +62,9 @@ class Workspace(Answer, frozen=True):
 
 
 class Workspaces(Answer, frozen=True):
-    """A page of the workspaces that exist for the caller, by id; `next` is the cursor of the page that
-    follows, null at the end.
+    """A page of the workspaces that the caller can see, sorted by id.
+
+    `next` is the cursor for the next page, or null on the last page.
     """
 
     workspaces: list[Workspace]
@@ -71,16 +72,18 @@ class Workspaces(Answer, frozen=True):
 
 
 class WorkspaceRef(Model, frozen=True):
-    """Names a workspace."""
+    """A reference to a workspace by its id."""
 
     workspace_id: KnownId
 
 
 class DefineRole(Model, frozen=True):
-    """A role to make or to change. Its claims go to `topic_id`: a topic on the network that claims go to, or,
-    left out, one of the store's own log; `accounts` are those whose messages count there, by default the one
-    that the store pays with. `lease_seconds` is what a claim gets that asks for no other; null, what the
-    queue says. What is left out stays what it was.
+    """A request to create or update a role. Omitted fields stay unchanged.
+
+    `topic_id` is the Hedera topic that receives the role's claims. Omit it when using the local log.
+    `accounts` lists the accounts whose messages are valid in that topic, and defaults to the store's payer
+    account. `lease_seconds` is the lease duration for claims that specify none, or null to use the queue's
+    setting.
     """
 
     workspace_id: WorkspaceId
@@ -92,7 +95,7 @@ class DefineRole(Model, frozen=True):
 
 
 class Role(Answer, frozen=True):
-    """A role of a workspace."""
+    """A role in a workspace, and the topic that receives its claims."""
 
     workspace_id: str
     role_id: str
@@ -103,23 +106,21 @@ class Role(Answer, frozen=True):
 
 
 class AssignQueue(Model, frozen=True):
-    """A queue to give to a workspace: one that is defined, and has had no task yet."""
+    """A request to assign a queue to a workspace. The queue must exist and must never have had a task."""
 
     workspace_id: WorkspaceId
     queue_id: Name
 
 
 class WorkspaceQueue(Answer, frozen=True):
-    """A queue of a workspace."""
+    """A queue's assignment to a workspace."""
 
     workspace_id: str
     queue_id: str
 
 
 class DefineAgent(Model, frozen=True):
-    """An agent to make or to change: the roles it has, what it is able to do, and whether it may claim. What
-    is left out stays what it was.
-    """
+    """A request to create or update an agent. Omitted fields stay unchanged. Only active agents can claim."""
 
     workspace_id: WorkspaceId
     agent_id: AgentId
@@ -129,7 +130,7 @@ class DefineAgent(Model, frozen=True):
 
 
 class Agent(Answer, frozen=True):
-    """An agent of a workspace."""
+    """An agent in a workspace, with its roles and capabilities."""
 
     workspace_id: str
     agent_id: str
@@ -150,7 +151,7 @@ class WorkspaceView(Answer, frozen=True):
 
 
 class LiteTaskSpec(Model, frozen=True):
-    """A task for the agents of a workspace. What it depends on is of the same workspace."""
+    """A request to add a task to a workspace's queue. Its dependencies must be in the same workspace."""
 
     workspace_id: WorkspaceId
     queue_id: Name
@@ -165,28 +166,32 @@ class LiteTaskSpec(Model, frozen=True):
 
 
 class _Attempt(Model, frozen=True):
+    """The fields that all lite claim requests share."""
+
     agent_id: KnownId
     idempotency_key: IdempotencyKey
     role_ids: Annotated[list[KnownId], Meta(max_length=limits.ROLES_PER_AGENT_MAX)] | None = None
-    lease_seconds: Number | None = None  # outside 1 to 3,600 the claim is rejected: invalid_lease
+    lease_seconds: Number | None = None  # values outside 1 to 3,600 are rejected with invalid_lease
 
 
 class ClaimNext(_Attempt, frozen=True, kw_only=True):
-    """Which agent would work, on a task of which queue, in which of its roles (left out: all), and for how
-    long. The key names this attempt: asking again under it gives what was answered first.
+    """A request to claim the next task in a workspace's queue for an agent.
+
+    `role_ids` defaults to all of the agent's roles. Repeating the request with the same `idempotency_key`
+    returns the original response.
     """
 
     queue_id: KnownId
 
 
 class ClaimTask(_Attempt, frozen=True, kw_only=True):
-    """The same for one task by its id."""
+    """A request to claim a specific task in a workspace for an agent."""
 
     task_id: KnownId
 
 
 class Claimed(Answer, frozen=True, tag_field="status", tag="claimed"):
-    """A claim that won: a lease, what the task is about, and the proof that the log named this claim."""
+    """A successful claim, with the lease, the task's content and the proof from the log."""
 
     status: ClassVar[str] = "claimed"
 
@@ -205,7 +210,7 @@ class Claimed(Answer, frozen=True, tag_field="status", tag="claimed"):
 
 
 class NoTasks(Answer, frozen=True, tag_field="status", tag="no_tasks"):
-    """Nothing that this agent can have now; `retry_after_seconds` is when there may be."""
+    """The response when no task is available to the agent. Retry after `retry_after_seconds`."""
 
     status: ClassVar[str] = "no_tasks"
 
@@ -215,7 +220,7 @@ class NoTasks(Answer, frozen=True, tag_field="status", tag="no_tasks"):
 
 
 class Missed(Answer, frozen=True, tag_field="status", tag="missed"):
-    """Another claim won this task, or it is not to be had now."""
+    """The response when another claim won the requested task, or the task is not available now."""
 
     status: ClassVar[str] = "missed"
 
@@ -225,8 +230,9 @@ class Missed(Answer, frozen=True, tag_field="status", tag="missed"):
 
 
 class Rejected(Answer, frozen=True, tag_field="status", tag="rejected"):
-    """A claim that policy refuses. `retryable` says whether another attempt, under another key, may fare
-    better as things stand.
+    """The response when a claim is not permitted.
+
+    `retryable` is true if a retry with a new idempotency key may succeed without any other change.
     """
 
     status: ClassVar[str] = "rejected"
@@ -240,8 +246,9 @@ ClaimAnswer = Claimed | NoTasks | Missed | Rejected
 
 
 class ListClaims(Model, frozen=True):
-    """Which claims to list, oldest first: all that exist for the caller, or those of one workspace, topic or
-    task; `after` is the last claim of the page before.
+    """A request to list claims, oldest first, optionally filtered by workspace, topic, state or task.
+
+    `after` is the last claim id of the previous page.
     """
 
     workspace_id: WorkspaceId | None = None
@@ -253,7 +260,7 @@ class ListClaims(Model, frozen=True):
 
 
 class ClaimView(Answer, frozen=True):
-    """An attempt to win a task. `fencing_token` is the one that its lease has, or would have had."""
+    """One attempt to claim a task. `fencing_token` is the token that its lease has, or would have had."""
 
     claim_id: str
     workspace_id: str
@@ -272,19 +279,19 @@ class ClaimView(Answer, frozen=True):
 
 
 class Claims(Answer, frozen=True):
-    """A page of claims; `next` is the cursor of the page that follows, null at the end."""
+    """A page of claims. `next` is the cursor for the next page, or null on the last page."""
 
     claims: list[ClaimView]
     next: str | None
 
 
 class Recovered(Answer, frozen=True):
-    """What became of claims that were left unfinished."""
+    """The number of interrupted claims that recovery finished, by outcome."""
 
     claimed: int
     missed: int
     void: int
-    verified: int  # proofs that the log's rows have confirmed
+    verified: int  # pending proofs that were confirmed against the log
 
 
 TopicId = Annotated[str, Meta(pattern=names.ENTITY_PATTERN)]
@@ -292,20 +299,22 @@ AccountId = Annotated[str, Meta(pattern=names.ENTITY_PATTERN)]
 
 
 class Proof(Answer, frozen=True):
-    """Where a message stands in the log. It is `pending` until the log's own messages have been read again
-    and their running hashes computed. Only then is the consensus time of a log elsewhere certain.
+    """The position of a claim's message in the log.
+
+    The status is `pending` until the message has been read back and its running hash recomputed. For a log on
+    a network, the consensus time is certain only after that.
     """
 
     status: Literal["pending", "verified"]
     topic_id: str
     sequence_number: int
-    consensus_timestamp: str | None  # seconds, a dot, nine digits: no float holds them
+    consensus_timestamp: str | None  # seconds.nanoseconds, as a string to keep all nine digits
     running_hash: str  # base64
     transaction_id: str  # account@seconds.nanoseconds
 
 
 class InitialTransaction(Answer, frozen=True):
-    """The transaction that began a message of several chunks."""
+    """The first transaction of a message that was split into chunks."""
 
     account_id: str
     transaction_valid_start: str
@@ -314,7 +323,7 @@ class InitialTransaction(Answer, frozen=True):
 
 
 class ChunkInfo(Answer, frozen=True):
-    """Which chunk of a longer message this is. A claim is never chunked."""
+    """A chunk's position within a longer message. Claim messages always fit in one chunk."""
 
     number: int
     total: int
@@ -322,7 +331,7 @@ class ChunkInfo(Answer, frozen=True):
 
 
 class TopicMessage(Answer, frozen=True):
-    """One message of a topic, as a mirror node shows it."""
+    """One message in a topic, in the format of a Hedera mirror node."""
 
     consensus_timestamp: str
     message: bytes
@@ -335,8 +344,9 @@ class TopicMessage(Answer, frozen=True):
 
 
 class AppendMessage(Model, frozen=True):
-    """A message for the end of a topic; the first one makes the topic. With `after`, the messages after that
-    number are told with it.
+    """A request to append a message to a topic, creating the topic if needed.
+
+    If `after` is set, the response includes the topic's messages after that sequence number.
     """
 
     topic_id: TopicId
@@ -345,7 +355,7 @@ class AppendMessage(Model, frozen=True):
 
 
 class ReadTopic(Model, frozen=True):
-    """What to read of a topic: the messages after a sequence number, in order."""
+    """A request for a topic's messages after a sequence number."""
 
     topic_id: TopicId
     after: After = 0
@@ -353,13 +363,13 @@ class ReadTopic(Model, frozen=True):
 
 
 class MadeTopic(Answer, frozen=True):
-    """A topic that was made on a network."""
+    """A topic that was just created on a Hedera network."""
 
     topic_id: str
 
 
 class TopicMessages(Answer, frozen=True):
-    """Messages of a topic in order; `next` is the number to go on after, also when there was nothing."""
+    """A page of a topic's messages. `next` is the cursor for the next request, even if the page is empty."""
 
     topic_id: str
     messages: list[TopicMessage]
@@ -367,8 +377,9 @@ class TopicMessages(Answer, frozen=True):
 
 
 class TopicRows(Model, frozen=True):
-    """Which rows of a role's topic to show: those after a sequence number, in order. `workspace_id` says
-    whose role it is when several workspaces have one of that id.
+    """A request for the messages in a role's topic after a sequence number.
+
+    `workspace_id` is required if several workspaces have a role with this id.
     """
 
     role_id: KnownId
@@ -378,9 +389,11 @@ class TopicRows(Model, frozen=True):
 
 
 class TopicVerified(Answer, frozen=True):
-    """What a topic's rows say: how many there are, how many contests they decide, how many claims of the
-    store agree; `unseen` are claims whose rows a mirror does not show yet. `finding` is the first thing that
-    is wrong; `unread` says why its rows could not be looked at, which is no word against them.
+    """The result of verifying one topic.
+
+    `rows`, `contests` and `claims` count the messages, contests and stored claims that were checked. `unseen`
+    counts claims whose messages the mirror node does not have yet. `finding` is the first problem found, if
+    any. `unread` explains why the topic could not be read, which does not imply that it is invalid.
     """
 
     topic_id: str
@@ -395,14 +408,14 @@ class TopicVerified(Answer, frozen=True):
 
 
 class TopicsVerified(Answer, frozen=True):
-    """Every topic, verified; `ok` if all were read and nothing is wrong with any."""
+    """The results of verifying topics. `ok` is true if every topic was read and has no problems."""
 
     ok: bool
     topics: list[TopicVerified]
 
 
 class WorkspaceSecret(Answer, frozen=True):
-    """The secret behind a workspace's commitments in the log, in hex."""
+    """The secret that a workspace's ids are hashed with in the log, in hex."""
 
     workspace_id: str
     secret: str

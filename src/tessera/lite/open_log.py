@@ -1,4 +1,4 @@
-"""Which log a store's lite claims go to, as the settings say. What lies elsewhere is reached when needed."""
+"""Create the ordered log described by the settings. Network connections are opened on first use."""
 
 from __future__ import annotations
 
@@ -20,26 +20,26 @@ PUBLIC_MIRRORS: Final = {
 
 
 def log_of(settings: LogSettings, runtime: Runtime) -> OrderedLog:
-    """The log that the settings name. Refuses settings that lack something with `invalid_request`."""
+    """Create the configured log. Raises `InvalidRequest` if a required setting or the SDK is missing."""
     if settings.lite_log == "local":
         return LOCAL
     if settings.hedera_account is None or settings.hedera_key_file is None:
         raise InvalidRequest("a log on Hedera needs TESSERA_HEDERA_ACCOUNT and TESSERA_HEDERA_KEY_FILE")
     try:
         from tessera.lite.hedera_log import HederaLog
-        from tessera.lite.hedera_network import Network, key_in, named_or_nodes
+        from tessera.lite.hedera_network import Network, parse_network, read_key
     except ModuleNotFoundError as error:
         raise InvalidRequest(f"TESSERA_LITE_LOG=hedera needs Hedera's SDK: {HOW_TO_GET_HEDERA}") from error
-    nodes = named_or_nodes(settings.hedera_network)
+    nodes = parse_network(settings.hedera_network)
     mirror = settings.lite_mirror or PUBLIC_MIRRORS.get(settings.hedera_network)
     if mirror is None:
-        raise InvalidRequest("TESSERA_LITE_MIRROR: a network of your own needs its mirror's URL")
+        raise InvalidRequest("TESSERA_LITE_MIRROR: a mirror node's URL is required for a private network")
     submit = settings.hedera_submit_key_file
     network = Network(
         nodes,
         settings.hedera_account,
-        key_in(settings.hedera_key_file),
-        submit_key=None if submit is None else key_in(submit),
+        read_key(settings.hedera_key_file),
+        submit_key=None if submit is None else read_key(submit),
         fee_hbar_max=settings.hedera_fee_hbar_max,
     )
     return HederaLog(network, Mirror(mirror), runtime)

@@ -1,4 +1,4 @@
-"""The ordered log: what a lite claim needs of it, whether it lies in the store or on a public network."""
+"""The interface of the ordered log that decides lite claims, whether local or on a public network."""
 
 from __future__ import annotations
 
@@ -14,135 +14,140 @@ from tessera.storage.operations import Operation, PauseStep
 if TYPE_CHECKING:
     from tessera.lite.models import Proof, TopicMessage
 
-Entered: TypeAlias = "tuple[Proof, list[TopicMessage] | None]"
+AppendResult: TypeAlias = "tuple[Proof, list[TopicMessage] | None]"
 
 
 class OrderedLog(Protocol):
-    """Topics, each a list of messages that only grows, in an order that everybody sees alike.
+    """A set of append-only topics whose messages every reader sees in the same order.
 
-    Its methods are acts: yield from them inside another act. None runs a network call in a transaction.
+    The methods that do I/O are generators of steps, to be called with `yield from` inside another operation.
+    None of them makes a network call during a transaction.
     """
 
     @property
-    def at_home(self) -> bool:
-        """Whether it lies in the store, whose topics are then made by themselves."""
+    def is_local(self) -> bool:
+        """True if the log is kept in the store, where topics are created automatically."""
 
     @property
     def contests(self) -> int:
-        """How many tasks one `claim_next` may contend for: each that is lost costs a message."""
+        """The number of tasks that one `claim_next` may compete for. Each attempt costs a message."""
 
     def append(self, topic_id: str, message: bytes) -> Operation[Proof]:
-        """Put a message at the end of a topic. Once it returns, the message is there for good. Refuses what
-        is no message of 1 to 1,024 bytes with `invalid_request`. A log that cannot say whether the message
-        got in raises `unavailable` with `definite` false: it may be there, or may still come.
+        """Durably append a message to a topic and return its proof.
+
+        Raises `InvalidRequest` unless the message has 1 to 1,024 bytes. Raises `Unavailable` with `definite`
+        false if the outcome is unknown, in which case the message may be in the topic or arrive later.
         """
 
-    def enter(self, topic_id: str, message: bytes, after: int) -> Operation[Entered]:
-        """Append a claim's message, and tell what its contest is decided from: the topic's messages after a
-        number, up to and with this one. None for those: the log does not show them yet, and the message is
-        there all the same. Refuses what `append` does.
+    def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
+        """Append a claim message, and return its proof and the messages that decide its contest.
+
+        These are the topic's messages after `after`, up to and including the new one. They are None if the
+        append succeeded but the log does not show them yet. Raises the same errors as `append`.
         """
 
     def read(self, topic_id: str, after: int = 0, limit: int = PAGE_MAX) -> Operation[list[TopicMessage]]:
-        """The messages of a topic after a sequence number, in order, as far as they can be seen: a public
-        log's mirror may be some seconds behind. An unknown topic has none.
+        """Return a topic's messages after a sequence number, in order. An unknown topic is empty.
+
+        A public log's mirror can lag by a few seconds.
         """
 
     def close(self) -> None:
-        """Let go of what the log lies behind."""
+        """Release the log's connections."""
 
     def make_topic(self) -> Operation[str]:
-        """Make a topic for a role to use, where topics must be made; its id."""
+        """Create a topic for a role and return its id, if this log needs topics to be created."""
 
     def payer(self) -> Operation[str]:
-        """The account that pays for what `append` sends: whom a role trusts that lists no accounts."""
+        """Return the account that pays for appends. A role that lists no accounts trusts only this one."""
 
 
-class LaterLog:
-    """A log that is opened when something is first asked of it: most commands never do."""
+class LazyLog:
+    """An `OrderedLog` that is opened on first use, because most commands never need it."""
 
     def __init__(
-        self, opens: Callable[[], OrderedLog], at_home: Callable[[], bool], contests: Callable[[], int]
+        self, open_log: Callable[[], OrderedLog], is_local: Callable[[], bool], contests: Callable[[], int]
     ) -> None:
-        self._opens = opens
-        self._at_home = at_home
+        self._open_log = open_log
+        self._is_local = is_local
         self._contests = contests
         self._opened: OrderedLog | None = None
         self._lock = threading.Lock()
 
     @property
-    def at_home(self) -> bool:
-        """Whether it lies in the store; to say that it is not opened."""
-        return self._at_home()
+    def is_local(self) -> bool:
+        """True if the log is kept in the store. Reading this does not open the log."""
+        return self._is_local()
 
     @property
     def contests(self) -> int:
-        """How many tasks one `claim_next` may contend for, as the settings say."""
+        """The configured number of tasks that one `claim_next` may compete for."""
         return self._contests()
 
     def append(self, topic_id: str, message: bytes) -> Operation[Proof]:
-        """Put a message at the end of a topic."""
+        """Append a message to a topic."""
         return self._log().append(topic_id, message)
 
-    def enter(self, topic_id: str, message: bytes, after: int) -> Operation[Entered]:
-        """Append a claim's message, and tell what its contest is decided from."""
+    def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
+        """Append a claim message, and return its proof and the messages that decide its contest."""
         return self._log().enter(topic_id, message, after)
 
     def read(self, topic_id: str, after: int = 0, limit: int = PAGE_MAX) -> Operation[list[TopicMessage]]:
-        """The messages of a topic after a sequence number."""
+        """Return a topic's messages after a sequence number."""
         return self._log().read(topic_id, after, limit)
 
     def make_topic(self) -> Operation[str]:
-        """Make a topic for a role to use."""
+        """Create a topic for a role and return its id."""
         return self._log().make_topic()
 
     def payer(self) -> Operation[str]:
-        """The account that appends."""
+        """Return the account that pays for appends."""
         return self._log().payer()
 
     def close(self) -> None:
-        """Let go of the log, if it was opened."""
+        """Close the log if it was opened."""
         if self._opened is not None:
             self._opened.close()
 
     def _log(self) -> OrderedLog:
         with self._lock:
             if self._opened is None:
-                self._opened = self._opens()
+                self._opened = self._open_log()
             return self._opened
 
 
-def appendable(topic_id: str, message: bytes) -> None:
-    """Refuse, with `invalid_request`, what no log takes."""
+def check_appendable(topic_id: str, message: bytes) -> None:
+    """Raise `InvalidRequest` if the topic id is malformed or the message is empty or too large."""
     try:
         entity(topic_id)
     except ValueError as error:
         raise InvalidRequest(f"topic_id: {error}") from error
     if not 1 <= len(message) <= TOPIC_MESSAGE_BYTES_MAX:
-        raise InvalidRequest(f"a message of the log has 1 to {TOPIC_MESSAGE_BYTES_MAX:,} bytes")
+        raise InvalidRequest(f"a log message must have 1 to {TOPIC_MESSAGE_BYTES_MAX:,} bytes")
 
 
 def rows_through(
     log: OrderedLog, topic_id: str, after: int, sequence_number: int
 ) -> Operation[list[TopicMessage]]:
-    """The messages after one number, up to and with another: what a contest is decided from. `after` may be
-    any number that the topic had reached before the contest's first message was sent. Refuses with
-    `unavailable` (definite false) if the log does not show them all yet.
+    """Return the messages after `after`, up to and including `sequence_number`.
+
+    To decide a contest, `after` can be any number that the topic had reached before the contest's first
+    message was sent. Raises `Unavailable` if the log does not show all the messages yet.
     """
     rows: list[TopicMessage] = []
     while after < sequence_number:
         page = yield from log.read(topic_id, after, min(PAGE_MAX, sequence_number - after))
         if not page:
-            raise Unavailable("the log does not show the message yet: look again in some seconds")
+            raise Unavailable("the log does not show the message yet: try again in a few seconds")
         rows += page
         after = page[-1].sequence_number
     return rows
 
 
-def rows_in_time(
+def wait_for_rows(
     log: OrderedLog, topic_id: str, after: int, sequence_number: int
 ) -> Operation[list[TopicMessage] | None]:
-    """The same once the log shows them all; None if that takes too long."""
+    """Poll `rows_through` until the log shows all the messages, or return None on timeout."""
     for _ in range(CLAIM_RESTS_MAX):
         try:
             return (yield from rows_through(log, topic_id, after, sequence_number))

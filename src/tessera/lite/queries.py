@@ -1,4 +1,4 @@
-"""Looks at workspaces and their claims, for admin keys and for the keys of the workspace."""
+"""Read-only operations on workspaces and their claims, for admin keys and the workspace's own keys."""
 
 from __future__ import annotations
 
@@ -12,57 +12,59 @@ from tessera.lite import workspace_views
 from tessera.lite.claim_details import proof_of
 from tessera.lite.eligibility import CLAIM_STATES
 from tessera.lite.models import Claims, ClaimView, ListClaims, WorkspaceRef, Workspaces, WorkspaceView
-from tessera.lite.rows import ClaimShown
+from tessera.lite.rows import ClaimListRow
 from tessera.storage.port import Transaction
 
 
-def workspaces(tx: Transaction, runtime: Runtime, caller: Caller, ask: ListNames) -> Workspaces:
-    """A page of the workspaces that exist for the caller, by id."""
-    sight = grants.workspace_in_sight(caller)
-    rows = tx.all("workspaces_page", after=ask.after or "", only=sight, limit=ask.limit + 1)
-    page, after = page_of(rows, ask.limit, "workspace_id")
-    return Workspaces(workspaces=[workspace_views.shown(row) for row in page], next=after)
+def workspaces(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Workspaces:
+    """List the workspaces that the caller can see, by id."""
+    visible_id = grants.workspace_in_sight(caller)
+    rows = tx.all("workspaces_page", after=request.after or "", only=visible_id, limit=request.limit + 1)
+    page, after = page_of(rows, request.limit, "workspace_id")
+    return Workspaces(workspaces=[workspace_views.workspace_model(row) for row in page], next=after)
 
 
-def workspace(tx: Transaction, runtime: Runtime, caller: Caller, ask: WorkspaceRef) -> WorkspaceView:
-    """One workspace with its roles, queues and agents."""
-    row = workspace_views.known(tx, caller, ask.workspace_id)
+def workspace(tx: Transaction, runtime: Runtime, caller: Caller, request: WorkspaceRef) -> WorkspaceView:
+    """Return a workspace with its roles, queues and agents."""
+    row = workspace_views.require_workspace(tx, caller, request.workspace_id)
     return WorkspaceView(
         workspace_id=row.workspace_id,
         name=row.name,
         created_at=rfc3339(row.created_at),
-        roles=[workspace_views.role_shown(one) for one in tx.all("roles_of", workspace_id=row.workspace_id)],
-        queues=[one.value for one in tx.all("queues_of_workspace", workspace_id=row.workspace_id)],
+        roles=[
+            workspace_views.role_model(item) for item in tx.all("roles_of", workspace_id=row.workspace_id)
+        ],
+        queues=[item.value for item in tx.all("queues_of_workspace", workspace_id=row.workspace_id)],
         agents=[
-            workspace_views.agent_shown(one) for one in tx.all("agents_of", workspace_id=row.workspace_id)
+            workspace_views.agent_model(item) for item in tx.all("agents_of", workspace_id=row.workspace_id)
         ],
     )
 
 
-def claims(tx: Transaction, runtime: Runtime, caller: Caller, ask: ListClaims) -> Claims:
-    """A page of claims, oldest first, of the workspaces that exist for the caller."""
-    workspace_id = ask.workspace_id if caller.admin else caller.workspace_id
-    if ask.workspace_id is not None:
-        workspace_views.known(tx, caller, ask.workspace_id)
+def claims(tx: Transaction, runtime: Runtime, caller: Caller, request: ListClaims) -> Claims:
+    """List the claims in the workspaces that the caller can see, oldest first."""
+    workspace_id = request.workspace_id if caller.admin else caller.workspace_id
+    if request.workspace_id is not None:
+        workspace_views.require_workspace(tx, caller, request.workspace_id)
     elif workspace_id is None and not caller.admin:
         return Claims(claims=[], next=None)
-    which = dict(
+    params = dict(
         workspace_id=workspace_id,
-        topic_id=ask.topic_id,
-        state=None if ask.state is None else CLAIM_STATES.index(ask.state),
-        after=ask.after or "",
-        limit=ask.limit + 1,
+        topic_id=request.topic_id,
+        state=None if request.state is None else CLAIM_STATES.index(request.state),
+        after=request.after or "",
+        limit=request.limit + 1,
     )
-    rows: list[ClaimShown]
-    if ask.task_id is None:
-        rows = tx.all("claims_page", **which)
+    rows: list[ClaimListRow]
+    if request.task_id is None:
+        rows = tx.all("claims_page", **params)
     else:
-        rows = tx.all("claims_page_of_task", task_id=ask.task_id, **which)
-    page, after = page_of(rows, ask.limit, "claim_id")
-    return Claims(claims=[_shown(row) for row in page], next=after)
+        rows = tx.all("claims_page_of_task", task_id=request.task_id, **params)
+    page, after = page_of(rows, request.limit, "claim_id")
+    return Claims(claims=[_claim_model(row) for row in page], next=after)
 
 
-def _shown(row: ClaimShown) -> ClaimView:
+def _claim_model(row: ClaimListRow) -> ClaimView:
     return ClaimView(
         claim_id=row.claim_id,
         workspace_id=row.workspace_id,

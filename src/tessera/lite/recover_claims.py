@@ -1,4 +1,4 @@
-"""recover_claims: finish what was left between two steps of a claim, by what the log says of it."""
+"""Finish lite claims that were interrupted between steps, based on the contents of the log."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from tessera.lite.models import Proof, Recovered, TopicMessage
 from tessera.lite.ordered_log import OrderedLog
 from tessera.lite.rows import ClaimRow, RoleRow
 from tessera.lite.settle_claim import Settle, Settled, settle_claim
-from tessera.lite.topic_location import is_own, reaching
+from tessera.lite.topic_location import is_local_topic, log_for
 from tessera.lite.verify_proofs import verify_proofs
 from tessera.lite.winner import winner
 from tessera.lite.workspace_views import names
@@ -35,108 +35,105 @@ from tessera.storage.operations import Operation, ReadStep, VerbStep
 from tessera.storage.port import Transaction
 
 
-class LeftBehind(Struct, frozen=True):
-    """A claim that nobody has gone on with, the accounts whose messages count in its topic, and whether that
-    is of the store's own log.
+class InterruptedClaim(Struct, frozen=True):
+    """An interrupted claim, the accounts that its topic trusts, and whether that topic is in the local
+    log.
     """
 
     claim: ClaimRow
     accounts: list[str]
-    own: bool
+    is_local: bool
 
 
-class LeftOver(Struct, frozen=True):
-    """What recovery has to do: claims to settle, and whether old answers may be forgotten."""
+class RecoveryWork(Struct, frozen=True):
+    """Pending recovery work: claims to settle, and whether any idempotency records have expired."""
 
-    claims: list[LeftBehind]
-    forgets: bool
+    claims: list[InterruptedClaim]
+    has_expired_requests: bool
 
 
-def recover_claims(ask: Nothing, log: OrderedLog = LOCAL) -> Operation[Recovered]:
-    """Settle claims that were left unfinished a minute ago or earlier. A claim whose message won gets its
-    lease, and its agent finds it under the same key. A claim whose message never came is void, and so is its
-    contest. Claims on a network that the settings do not name are left alone. Answers whose time is over are
-    forgotten.
+def recover_claims(request: Nothing, log: OrderedLog = LOCAL) -> Operation[Recovered]:
+    """Finish claims that were interrupted at least a minute ago, and verify pending proofs.
+
+    A claim whose message won gets its lease, which the agent can retrieve by retrying with the same
+    idempotency key. A claim whose message never arrived is voided, along with its contest. Claims on a
+    network that is not configured are skipped. Expired idempotency records are deleted.
     """
-    left: LeftOver = yield ReadStep(_LEFT, ask)
-    ends: Counter[int] = Counter()
-    for one in left.claims:
-        where = reaching(log, one.own)
-        if where is None:
+    work: RecoveryWork = yield ReadStep(_FIND_WORK, request)
+    outcomes: Counter[int] = Counter()
+    for item in work.claims:
+        topic_log = log_for(log, item.is_local)
+        if topic_log is None:
             continue
         try:
-            trusted = one.accounts or [(yield from where.payer())]
-            rows = yield from _until_own(where, one.claim, trusted)
+            trusted = item.accounts or [(yield from topic_log.payer())]
+            rows = yield from _read_contest(topic_log, item.claim, trusted)
         except Unavailable:
-            continue  # the log cannot be read now
-        settled: Settled = yield VerbStep(settle_claim, _found(one.claim, rows, trusted))
-        ends[settled.state] += 1
-    if left.forgets:
-        yield VerbStep(_FORGET, ask)
+            continue  # try again in the next recovery run
+        settled: Settled = yield VerbStep(settle_claim, _settlement(item.claim, rows, trusted))
+        outcomes[settled.state] += 1
+    if work.has_expired_requests:
+        yield VerbStep(_FORGET, request)
     verified = yield from verify_proofs(log)
-    counted = {name: ends[number] for number, name in enumerate(CLAIM_STATES) if number}
+    counted = {name: outcomes[number] for number, name in enumerate(CLAIM_STATES) if number}
     return Recovered(**counted, verified=verified)
 
 
-def left_behind(tx: Transaction, runtime: Runtime, caller: Caller, ask: Nothing) -> LeftOver:
-    """What recovery has to do."""
+def left_behind(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> RecoveryWork:
+    """Find interrupted claims, and check for expired idempotency records."""
     grants.is_admin(caller)
     before = tx.now - CLAIM_STEPS_SECONDS * SECOND_US
     claims: list[ClaimRow] = tx.all("claims_left_behind", before=before, limit=CLAIMS_PER_RECOVERY_MAX)
-    return LeftOver(
-        [LeftBehind(claim, _accounts(tx, claim), _is_own_topic(tx, claim)) for claim in claims],
-        tx.one("request_to_forget", now=tx.now) is not None,
+    return RecoveryWork(
+        [_interrupted(tx, claim) for claim in claims], tx.one("request_to_forget", now=tx.now) is not None
     )
 
 
-def forget_requests(tx: Transaction, runtime: Runtime, caller: Caller, ask: Nothing) -> None:
-    """Forget answers that nobody is promised any more, a bounded number."""
+def forget_requests(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> None:
+    """Delete a batch of expired idempotency records."""
     grants.is_admin(caller)
-    some = tx.one("request_to_forget", now=tx.now) is not None
+    any_expired = tx.one("request_to_forget", now=tx.now) is not None
     runtime.reach("forget_requests.read")
-    if some:
+    if any_expired:
         tx.write("forget_requests", now=tx.now, limit=REQUESTS_PER_SWEEP_MAX)
     runtime.reach("forget_requests.written")
 
 
-def _accounts(tx: Transaction, claim: ClaimRow) -> list[str]:
+def _interrupted(tx: Transaction, claim: ClaimRow) -> InterruptedClaim:
     role: RoleRow = tx.one("role_named", workspace_id=claim.workspace_id, role_id=claim.role_id)
-    return names(role.accounts)
+    is_local = is_local_topic(tx, claim.workspace_id, claim.role_id, claim.topic_id)
+    return InterruptedClaim(claim, names(role.accounts), is_local)
 
 
-def _is_own_topic(tx: Transaction, claim: ClaimRow) -> bool:
-    return is_own(tx, claim.workspace_id, claim.role_id, claim.topic_id)
-
-
-def _until_own(log: OrderedLog, claim: ClaimRow, trusted: list[str]) -> Operation[list[TopicMessage]]:
-    """The topic's rows from a contest's beginning to the claim's own; all there are if it is not there."""
+def _read_contest(log: OrderedLog, claim: ClaimRow, trusted: list[str]) -> Operation[list[TopicMessage]]:
+    """Read a contest's messages up to the claim's own, or to the end of the topic if that is missing."""
     rows: list[TopicMessage] = []
     after = claim.after_sequence
     while page := (yield from log.read(claim.topic_id, after)):
         for row in page:
             rows.append(row)
-            if _is_own(claim, row, trusted):
+            if _is_claim_message(claim, row, trusted):
                 return rows
         after = page[-1].sequence_number
     return rows
 
 
-def _is_own(claim: ClaimRow, row: TopicMessage, trusted: list[str]) -> bool:
-    """Whether a row is the claim's message, and not somebody's copy of it."""
+def _is_claim_message(claim: ClaimRow, row: TopicMessage, trusted: list[str]) -> bool:
+    """Return True if a row is the claim's own message, rather than a copy from an untrusted account."""
     return row.payer_account_id in trusted and row.message == claim.message.encode()
 
 
-def _found(claim: ClaimRow, rows: list[TopicMessage], trusted: list[str]) -> Settle:
-    """How to settle a claim by the rows that end with its own, if that is there."""
-    own = decode(claim.message.encode())
-    if own is None or not rows or not _is_own(claim, rows[-1], trusted):
+def _settlement(claim: ClaimRow, rows: list[TopicMessage], trusted: list[str]) -> Settle:
+    """Decide how to settle a claim from its contest's rows, which end with its message if that arrived."""
+    message = decode(claim.message.encode())
+    if message is None or not rows or not _is_claim_message(claim, rows[-1], trusted):
         return Settle(claim.claim_id, None, None)
-    won = winner(rows, trusted, own.task, own.fencing_token)
+    won = winner(rows, trusted, message.task, message.fencing_token)
     return Settle(claim.claim_id, _proof(rows[-1]), None if won is None else won.claim.claim_id)
 
 
 def _proof(row: TopicMessage) -> Proof:
-    """A message's place as its row tells it. The pass that verifies proofs computes its hash anew."""
+    """Build a pending proof from a message. `verify_proofs` recomputes its running hash later."""
     first = None if row.chunk_info is None else row.chunk_info.initial_transaction_id
     return Proof(
         status="pending",
@@ -152,5 +149,5 @@ def _proof(row: TopicMessage) -> Proof:
     )
 
 
-_LEFT: Final = Guarded(left_behind, None)
+_FIND_WORK: Final = Guarded(left_behind, None)
 _FORGET: Final = Guarded(forget_requests, None)

@@ -1,4 +1,4 @@
-"""Asking again: what a claim was answered under its key is answered again while it stands."""
+"""Idempotency for lite claims: a repeated request gets the original response while that is valid."""
 
 from __future__ import annotations
 
@@ -19,102 +19,109 @@ from tessera.queue import briefs
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Transaction
 
-Asked = ClaimNext | ClaimTask
-Kept = NoTasks | Missed | Rejected
-_ENDED = Rejected("idempotency_conflict", retryable=True, retry_after_seconds=1)
-_OTHER = Rejected("idempotency_conflict", retryable=False)
+ClaimRequest = ClaimNext | ClaimTask
+StoredResponse = NoTasks | Missed | Rejected
+_LEASE_ENDED = Rejected("idempotency_conflict", retryable=True, retry_after_seconds=1)
+_DIFFERENT_OPTIONS = Rejected("idempotency_conflict", retryable=False)
 
 
-class Place(Struct, frozen=True):
-    """Where a claim looks: a workspace's queue, or one task of it."""
+class ClaimTarget(Struct, frozen=True):
+    """The target of a claim: a workspace's queue, or one task in it."""
 
     queue: QueueRow
     workspace_id: str
     task: TaskRow | None
 
     @property
-    def target(self) -> str:
-        """What the idempotency key is for, besides its agent."""
+    def scope(self) -> str:
+        """The queue or task that, together with the agent, scopes the idempotency key."""
         return f"queue:{self.queue.name}" if self.task is None else f"task:{self.task.task_id}"
 
 
 class Pending(Struct, frozen=True):
-    """A claim under the same key is on its way: look again in a moment."""
+    """A marker that a claim with the same idempotency key is in progress, so the caller should poll."""
 
 
-def key_hash(ask: Asked) -> str:
-    """What is kept of an idempotency key."""
-    return hashlib.sha256(ask.idempotency_key.encode()).hexdigest()
+def key_hash(request: ClaimRequest) -> str:
+    """Return the hash under which a request's idempotency key is stored."""
+    return hashlib.sha256(request.idempotency_key.encode()).hexdigest()
 
 
-def body_hash(ask: Asked) -> str:
-    """What a claim asks for besides its agent, target and key: the same key may not ask for another thing."""
-    asked = {"role_ids": ask.role_ids, "lease_seconds": ask.lease_seconds}
-    return hashlib.sha256(json_text(asked).encode()).hexdigest()
+def body_hash(request: ClaimRequest) -> str:
+    """Hash a request's options, to detect an idempotency key that is reused with different ones."""
+    options = {"role_ids": request.role_ids, "lease_seconds": request.lease_seconds}
+    return hashlib.sha256(json_text(options).encode()).hexdigest()
 
 
-def before(
-    tx: Transaction, caller: Caller, place: Place, ask: Asked, last: str | None
+def previous_response(
+    tx: Transaction, caller: Caller, target: ClaimTarget, request: ClaimRequest, last: str | None
 ) -> ClaimAnswer | Pending | None:
-    """What this key was answered before, or that it is under way; None: nothing that still stands. `last` is
-    the claim with which the same call began: then it is this call's turn.
+    """Return the stored response for an idempotency key, `Pending`, or None if the claim should proceed.
+
+    `last` is this call's own previous claim, if it lost one, which does not block the call.
     """
-    request: RequestRow | None = tx.one(
+    row: RequestRow | None = tx.one(
         "request_keyed",
-        workspace_id=place.workspace_id,
-        agent_id=ask.agent_id,
-        target=place.target,
-        idempotency_sha256=key_hash(ask),
+        workspace_id=target.workspace_id,
+        agent_id=request.agent_id,
+        target=target.scope,
+        idempotency_sha256=key_hash(request),
     )
-    if request is None:
+    if row is None:
         return None
     claim: ClaimRow | None = None
-    if request.claim_id is not None:
-        claim = tx.one("claim_named", claim_id=request.claim_id)
+    if row.claim_id is not None:
+        claim = tx.one("claim_named", claim_id=row.claim_id)
     if claim is not None and claim.claim_id == last and claim.state != CLAIMED:
         return None
-    under_way = claim is not None and claim.state == RESERVED
-    if request.until <= tx.now and not under_way:
+    in_progress = claim is not None and claim.state == RESERVED
+    if row.until <= tx.now and not in_progress:
         return None
-    if request.body_sha256 != body_hash(ask):
-        return _OTHER
-    if request.answer is not None:
-        return msgspec.json.decode(request.answer, type=Kept)
+    if row.body_sha256 != body_hash(request):
+        return _DIFFERENT_OPTIONS
+    if row.answer is not None:
+        return msgspec.json.decode(row.answer, type=StoredResponse)
     if claim is not None and claim.state == CLAIMED:
-        return _again(tx, caller, claim)
+        return _replay_claim(tx, caller, claim)
     return Pending()
 
 
-def note(tx: Transaction, place: Place, ask: Asked, until: int, **said: str | None) -> None:
-    """Note under a claim's key what it is answered, or which claim is under way for it."""
-    request = RequestRow(
-        workspace_id=place.workspace_id,
-        agent_id=ask.agent_id,
-        target=place.target,
-        idempotency_sha256=key_hash(ask),
-        body_sha256=body_hash(ask),
-        claim_id=said.get("claim_id"),
-        answer=said.get("answer"),
+def save_request(
+    tx: Transaction, target: ClaimTarget, request: ClaimRequest, until: int, **fields: str | None
+) -> None:
+    """Record the response for an idempotency key, or the claim that is in progress for it."""
+    row = RequestRow(
+        workspace_id=target.workspace_id,
+        agent_id=request.agent_id,
+        target=target.scope,
+        idempotency_sha256=key_hash(request),
+        body_sha256=body_hash(request),
+        claim_id=fields.get("claim_id"),
+        answer=fields.get("answer"),
         until=until,
     )
-    tx.save("save_request", request)
+    tx.save("save_request", row)
 
 
-def keep(tx: Transaction, place: Place, ask: Asked, answer: Kept) -> None:
-    """Keep an answer without a lease: a rejection for a day, the others until it is time to come back."""
+def save_response(
+    tx: Transaction, target: ClaimTarget, request: ClaimRequest, answer: StoredResponse
+) -> None:
+    """Store a response that has no lease: a rejection for a day, and others until their retry time."""
     seconds = CLAIM_REPLAY_SECONDS if isinstance(answer, Rejected) else answer.retry_after_seconds
-    note(tx, place, ask, tx.now + seconds * SECOND_US, answer=msgspec.json.encode(answer).decode())
+    save_request(
+        tx, target, request, tx.now + seconds * SECOND_US, answer=msgspec.json.encode(answer).decode()
+    )
 
 
-def _again(tx: Transaction, caller: Caller, claim: ClaimRow) -> Claimed | Rejected:
-    """The lease that the key won before, if it lives and is the caller's."""
+def _replay_claim(tx: Transaction, caller: Caller, claim: ClaimRow) -> Claimed | Rejected:
+    """Replay a won claim if its lease is still live and held by the caller's key, or else reject it."""
     task: TaskRow = tx.one("task_numbered", serial=claim.serial)
-    lives = (
+    is_live = (
         task.state == LEASED
         and task.fencing_token == claim.fencing_token
         and task.expires_at is not None
         and tx.now < task.expires_at
     )
-    if not lives or task.key_id != caller.key_id:
-        return _ENDED
+    if not is_live or task.key_id != caller.key_id:
+        return _LEASE_ENDED
     return claimed(tx, task, claim, briefs.for_holder(tx, task))

@@ -1,4 +1,4 @@
-"""What statements about workspaces, their claims and their topics answer with. Lists are JSON arrays."""
+"""Database rows for workspaces, claims and topics. List values are stored as JSON arrays."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 
 
 class WorkspaceRow(Row, frozen=True):
-    """A workspace, and the secret that its commitments are made under, in hex."""
+    """A workspace, with the hex secret that keys its commitments."""
 
     workspace_id: str
     name: str
@@ -15,7 +15,7 @@ class WorkspaceRow(Row, frozen=True):
 
 
 class RoleRow(Row, frozen=True):
-    """A role of a workspace."""
+    """A role in a workspace."""
 
     workspace_id: str
     role_id: str
@@ -26,7 +26,7 @@ class RoleRow(Row, frozen=True):
 
 
 class AgentRow(Row, frozen=True):
-    """An agent of a workspace."""
+    """An agent in a workspace."""
 
     workspace_id: str
     agent_id: str
@@ -36,7 +36,7 @@ class AgentRow(Row, frozen=True):
 
 
 class ClaimRow(Row, frozen=True):
-    """An attempt to win a task; its proof once the log has its message."""
+    """One attempt to claim a task. The proof fields are set once its message is in the log."""
 
     claim_id: str
     workspace_id: str
@@ -62,15 +62,15 @@ class ClaimRow(Row, frozen=True):
     proof_status: str | None
 
 
-class ClaimShown(ClaimRow, frozen=True):
-    """The same with the public names of its task and queue."""
+class ClaimListRow(ClaimRow, frozen=True):
+    """A claim with the ids of its task and queue."""
 
     task_id: str
     queue_id: str
 
 
 class RequestRow(Row, frozen=True):
-    """What a claim-next was asked, and answered, under its key."""
+    """The idempotency record of a claim request, with its response or the id of its claim."""
 
     workspace_id: str
     agent_id: str
@@ -83,16 +83,16 @@ class RequestRow(Row, frozen=True):
 
 
 class TopicRow(Row, frozen=True):
-    """How far this store knows a topic (nothing of a new one), and what its next message needs."""
+    """The head of a local topic (None for a new topic), and the values needed to append to it."""
 
     sequence_number: int | None
     running_hash: bytes | None
-    latest_ns: int | None  # the last consensus time of all topics
+    latest_ns: int | None  # the latest consensus time in any topic
     store_id: str
 
 
 class TopicMessageRow(Row, frozen=True):
-    """One message of a topic."""
+    """One message in a local topic."""
 
     sequence_number: int
     consensus_ns: int
@@ -102,7 +102,7 @@ class TopicMessageRow(Row, frozen=True):
 
 
 class RoleTopic(Row, frozen=True):
-    """A role's topic, and the accounts whose messages count there, as a JSON array."""
+    """A role's topic, with its trusted accounts as a JSON array."""
 
     topic_id: str
     workspace_id: str
@@ -111,7 +111,7 @@ class RoleTopic(Row, frozen=True):
 
 
 class PlacedClaim(Row, frozen=True):
-    """A claim whose message stands in a topic: all that the message is made of, and where it stands."""
+    """A claim's position in the log, with all the values needed to rebuild its message."""
 
     claim_id: str
     state: int
@@ -132,7 +132,7 @@ class PlacedClaim(Row, frozen=True):
 
 
 class PendingProof(Row, frozen=True):
-    """A proof that is to be verified."""
+    """A proof that has not been verified yet."""
 
     claim_id: str
     message: str
@@ -142,7 +142,7 @@ class PendingProof(Row, frozen=True):
 
 
 class VerifiedPlace(Row, frozen=True):
-    """A place of a topic that has been verified."""
+    """A verified position in a topic, from which verification can resume."""
 
     sequence_number: int
     consensus_timestamp: str

@@ -1,9 +1,11 @@
-"""The running hash of a topic, version 3, as the nodes of a Hedera network compute it.
+"""A topic's running hash (version 3), computed exactly as Hedera's nodes compute it.
 
-Every message's hash covers the one before it, so whoever has the last hash can tell whether any earlier
-message was changed, left out or moved. A node hashes what Java's ObjectOutputStream writes of two byte arrays
-and nine numbers; the framing below is that stream's. (hiero-consensus-node,
-ConsensusSubmitMessageHandler.updateRunningHashAndSequenceNumber; Java Object Serialization Specification §6.)
+Each message's hash covers the previous hash, so the latest hash reveals whether any earlier message was
+changed, removed or reordered. Nodes hash two byte arrays and ten numbers as serialized by Java's
+ObjectOutputStream, and the constants below reproduce that framing.
+
+References: `ConsensusSubmitMessageHandler.updateRunningHashAndSequenceNumber` in hiero-consensus-node, and
+chapter 6 of the Java Object Serialization Specification.
 """
 
 from __future__ import annotations
@@ -15,13 +17,13 @@ from typing import Final
 
 VERSION: Final = 3
 HASH_BYTES: Final = 48
-GENESIS: Final = bytes(HASH_BYTES)  # what comes before a topic's first message
+GENESIS: Final = bytes(HASH_BYTES)  # the running hash before a topic's first message
 SECOND_NS: Final = 1_000_000_000
 
 _LENGTH = HASH_BYTES.to_bytes(4, "big")
 _STREAM = bytes.fromhex("aced 0005")
-_BYTE_ARRAY = bytes.fromhex("75 72 0002 5b42 acf317f8060854e0 02 0000 78 70")  # an array, its class in full
-_SAME_CLASS = bytes.fromhex("75 71 007e0000")  # another one, its class by reference
+_BYTE_ARRAY = bytes.fromhex("75 72 0002 5b42 acf317f8060854e0 02 0000 78 70")  # with its class descriptor
+_SAME_CLASS = bytes.fromhex("75 71 007e0000")  # a second array, with a back-reference to that descriptor
 _NUMBERS = struct.Struct(">qqqqqqqqiq")
 _BLOCK = bytes((0x77, _NUMBERS.size))
 _HEAD = _STREAM + _BYTE_ARRAY + _LENGTH
@@ -32,40 +34,41 @@ Entity = tuple[int, int, int]  # shard, realm, number
 
 @lru_cache(maxsize=4_096)
 def entity(name: str) -> Entity:
-    """An account or topic id by its three numbers, such as `0.0.1002`. Raises ValueError for other text."""
+    """Parse an account or topic id such as `0.0.1002`. Raises `ValueError` if it is malformed."""
     parts = name.split(".")
     if len(parts) != 3 or not all(
         part.isascii() and part.isdigit() and str(int(part)) == part for part in parts
     ):
-        raise ValueError("an entity's id is three numbers with dots between them")
+        raise ValueError("an entity id must be three numbers separated by dots")
     shard, realm, number = map(int, parts)
     if max(shard, realm, number) >= 1 << 63:
-        raise ValueError("an entity's numbers have at most 63 bits")
+        raise ValueError("each number in an entity id must fit in 63 bits")
     return shard, realm, number
 
 
 def timestamp(consensus_ns: int) -> str:
-    """A consensus time as mirror nodes show it: seconds, a dot, nine digits of nanoseconds."""
+    """Format a consensus time as mirror nodes do: seconds, a dot and nine digits of nanoseconds."""
     seconds, nanos = divmod(consensus_ns, SECOND_NS)
     return f"{seconds}.{nanos:09d}"
 
 
 @lru_cache(maxsize=1_024)
 def nanoseconds(stamp: str) -> int:
-    """The consensus time that such a string shows, in nanoseconds since 1970. Raises ValueError for any other
-    string: one with eight digits would be another time to whoever pads it.
+    """Parse a consensus time into nanoseconds since 1970.
+
+    Raises `ValueError` unless there are exactly nine fractional digits, since fewer would be ambiguous.
     """
     seconds, _, nanos = stamp.partition(".")
     digits = seconds + nanos
     if len(nanos) != 9 or not seconds or not digits.isascii() or not digits.isdigit():
-        raise ValueError("a consensus time is seconds, a dot and nine digits")
+        raise ValueError("a consensus time must be seconds, a dot and nine digits")
     return int(digits)
 
 
 def running_hash(
     previous: bytes, payer: Entity, topic: Entity, consensus_ns: int, sequence_number: int, message: bytes
 ) -> bytes:
-    """The running hash after a message, from the one before it."""
+    """Compute a topic's running hash after a message, given the previous hash."""
     seconds, nanos = divmod(consensus_ns, SECOND_NS)
     numbers = _NUMBERS.pack(VERSION, *payer, *topic, seconds, nanos, sequence_number)
     content = hashlib.sha384(message).digest()

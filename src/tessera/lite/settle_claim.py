@@ -1,5 +1,6 @@
-"""settle_claim: the last of a claim's three steps. The log has said who won; here that becomes a lease, or
-the claim is given up. Only this transaction, or one after it, tells anybody what the task is.
+"""The last step of a lite claim: lease the task if the claim won, or record that it did not.
+
+The task's content is revealed only in this transaction or a later one.
 """
 
 from __future__ import annotations
@@ -25,11 +26,14 @@ from tessera.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Overdue, Transaction
 
 WRITE = "claim_arbitration_write"
-Why = Literal["lost", "gone", "unauthorized", "inactive_agent"]
+LossReason = Literal["lost", "gone", "unauthorized", "inactive_agent"]
 
 
 class Settle(Struct, frozen=True):
-    """A claim whose message the log has, or certainly has not; and which claim the log says has won."""
+    """The input of `settle_claim`: a claim, its proof, and the id of the claim that won the contest.
+
+    `proof` is None if the message is known not to be in the log.
+    """
 
     claim_id: str
     proof: Proof | None
@@ -37,38 +41,40 @@ class Settle(Struct, frozen=True):
 
 
 class Settled(Struct, frozen=True):
-    """What has become of a claim: its answer if it won, else why it did not."""
+    """A claim's final state, with its response if it won or the reason if it did not."""
 
     state: int
     answer: Claimed | None = None
-    why: Why | None = None
+    why: LossReason | None = None
 
 
-def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, ask: Settle) -> Settled:
-    """Give the winner its lease, if the contest is still open, and store its proof. A winner that may not
-    have the lease any more, and a claim whose message never came, close the contest: the task's token rises,
-    so that no message of this contest wins it later. A claim that is settled already stays as it is.
+def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, settle: Settle) -> Settled:
+    """Store a claim's proof, and lease the task if the claim won and its contest is still open.
+
+    If the winner may no longer hold the lease, or the claim's message never arrived, the contest is voided.
+    That increments the task's fencing token, so that no late message can win it. A claim that is already
+    settled is left unchanged.
     """
-    claim: ClaimRow = tx.one("claim_named", claim_id=ask.claim_id)
+    claim: ClaimRow = tx.one("claim_named", claim_id=settle.claim_id)
     if claim.state != RESERVED:
         return Settled(claim.state, None, "gone")
     task: TaskRow = tx.one("task_numbered", serial=claim.serial)
     queue = tasks.queue_of(tx, task)
     is_open = task.state == READY and task.fencing_token + 1 == claim.fencing_token
     request = _request(tx, claim)
-    why = _why_not(tx, claim, task, queue, ask, is_open and request is not None)
+    why = _loss_reason(tx, claim, task, queue, settle, is_open and request is not None)
     brief = briefs.intact(tx, task) if why is None else None
     if why is None and brief is None:
         raise Overdue(partial(overdue.settle_unreadable, task.serial))
-    voids = is_open and (ask.proof is None or why not in (None, "lost"))
-    state = CLAIMED if why is None else MISSED if why == "lost" and ask.proof is not None else VOID
-    after = _settled(claim, state, tx.now, ask.proof, runtime)
+    voids = is_open and (settle.proof is None or why not in (None, "lost"))
+    state = CLAIMED if why is None else MISSED if why == "lost" and settle.proof is not None else VOID
+    after = _settled(claim, state, tx.now, settle.proof, runtime)
     won = transitions.won(task, tx.now, claim.agent_id, claim.key_id, claim.lease_seconds)
     answer = None if brief is None else claimed(tx, won, after, brief)
     runtime.reach("settle_claim.read")
 
     tx.save("settle_claim", after)
-    if ask.proof is not None:
+    if settle.proof is not None:
         tx.write(
             "add_usage_event",
             event_id=after.event_id,
@@ -89,11 +95,11 @@ def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, ask: Settle)
     return Settled(state, answer, why)
 
 
-def _why_not(
-    tx: Transaction, claim: ClaimRow, task: TaskRow, queue: QueueRow, ask: Settle, is_wanted: bool
-) -> Why | None:
-    """Why a claim gets no lease; None: it does."""
-    if ask.proof is None or ask.winner != claim.claim_id:
+def _loss_reason(
+    tx: Transaction, claim: ClaimRow, task: TaskRow, queue: QueueRow, settle: Settle, is_wanted: bool
+) -> LossReason | None:
+    """Return the reason why a claim gets no lease, or None if it gets one."""
+    if settle.proof is None or settle.winner != claim.claim_id:
         return "lost"
     if not is_wanted or task.due is not None or queue.paused:
         return "gone"
@@ -106,7 +112,7 @@ def _why_not(
 
 
 def _request(tx: Transaction, claim: ClaimRow) -> RequestRow | None:
-    """The call that the claim was made for, unless it has gone on with another claim since."""
+    """Return the claim's idempotency record, or None if that now refers to another claim."""
     request: RequestRow | None = tx.one(
         "request_keyed",
         workspace_id=claim.workspace_id,
@@ -118,7 +124,7 @@ def _request(tx: Transaction, claim: ClaimRow) -> RequestRow | None:
 
 
 def _settled(claim: ClaimRow, state: int, now: int, proof: Proof | None, runtime: Runtime) -> ClaimRow:
-    """The claim's row as it becomes, with its place in the log."""
+    """Return the claim's updated row, with its final state and its position in the log."""
     after = replace(claim, state=state, settled_at=now)
     if proof is None:
         return after

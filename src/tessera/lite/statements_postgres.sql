@@ -1,7 +1,7 @@
 -- name: heads_to_win
 -- row: TaskRow
--- The first ready task of each of some requirements (a JSON array), then the first of those; without the tasks of a
--- list, and unless told to, without those that others are contending for.
+-- Find the first ready task with any of the requirements in a JSON array. Skips the tasks in :tried and,
+-- unless :contested is 1, tasks that have a claim in progress.
 select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null::bigint as claimed_at,
   null::bigint as expires_at, null::bigint as hard_expires_at
 from json_array_elements_text(cast(:requirements as json)) j (value)
@@ -16,7 +16,7 @@ order by t.priority desc, t.created_at, t.task_id limit 1;
 
 -- name: head_to_win
 -- row: TaskRow
--- The same for one requirement, as most agents have it in a queue.
+-- A faster form of `heads_to_win` for the common case of a single requirement.
 select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null::bigint as claimed_at,
   null::bigint as expires_at, null::bigint as hard_expires_at
 from (
@@ -29,18 +29,18 @@ from (
 
 -- name: claims_known
 -- row: Text
--- Those of some claim ids (a JSON array) that the store has.
+-- Return those claim ids from a JSON array that exist.
 select c.claim_id as value from json_array_elements_text(cast(:claim_ids as json)) j (value)
   join claims c on c.claim_id = j.value;
 
 -- name: topic_head
 -- row: TopicRow
--- How far the store knows a topic, the last consensus time of all topics, and the store's own id.
+-- Read a local topic's head, the latest consensus time in any topic, and the store's id.
 select t.sequence_number, t.running_hash, (select max(consensus_ns) from topics) as latest_ns,
   (select words from meta where name = 'store_id') as store_id
 from (select 1 as one) o left join topics t on t.topic_id = :topic_id;
 
 -- name: own_id
 -- row: Text
--- The store's own id.
+-- Read the store's id.
 select words as value from meta where name = 'store_id';

@@ -1,5 +1,6 @@
-"""A topic checked page by page: its chain, its contests' winners, and what the store's claims say of it.
-Pure. What is wrong comes back as a sentence; nothing is checked after the first.
+"""Check a topic page by page: its hash chain, its winners, and their agreement with the stored claims.
+
+Each check returns a description of the first problem that it finds, or None.
 """
 
 from __future__ import annotations
@@ -18,85 +19,90 @@ from tessera.lite.winner import Winners, claim_of
 
 
 class TopicCheck:
-    """One topic on its way. Call `rows` with each page in order, then `claims` with those of its rows."""
+    """The verification state of one topic. For each page in order, call `rows` and then `claims`."""
 
     def __init__(self, topic_id: str, trusted: Collection[str]) -> None:
         self.chain = Chain(topic_id)
         self.winners = Winners()
-        self.contested: list[str] = []  # the claims that won in the last page
+        self.contested: list[str] = []  # ids of the winning claims in the latest page
         self._trusted = frozenset(trusted)
         self._page: Sequence[TopicMessage] = ()
-        self._said: list[LiteClaim | None] = []
-        self._names: dict[str, Commitments] = {}  # by their secrets
+        self._logged: list[LiteClaim | None] = []
+        self._commitments: dict[str, Commitments] = {}  # keyed by workspace secret
 
     def rows(self, page: Sequence[TopicMessage]) -> str | None:
-        """Read a page's rows; what is wrong with them, or None."""
+        """Verify a page's hash chain and record its winners. Return the first problem, or None."""
         broken = self.chain.follow(page)
         if broken is not None:
-            return f"row {broken.sequence_number} {broken.says}"
+            return f"row {broken.sequence_number} {broken.reason}"
         self._page = page
-        self._said = [claim_of(row, self._trusted) for row in page]
+        self._logged = [claim_of(row, self._trusted) for row in page]
         self.contested = [
-            said.claim_id
-            for row, said in zip(page, self._said, strict=True)
-            if said is not None and self.winners.see(row.sequence_number, said)
+            logged.claim_id
+            for row, logged in zip(page, self._logged, strict=True)
+            if logged is not None and self.winners.see(row.sequence_number, logged)
         ]
         return None
 
     def claims(self, claims: Sequence[PlacedClaim]) -> str | None:
-        """Compare claims, whose messages stand in the page, with it; what is wrong with them, or None."""
-        for one, other in pairwise(claims):
-            if one.sequence_number == other.sequence_number:
-                return f"claims {one.claim_id} and {other.claim_id} name one row, {one.sequence_number}"
+        """Compare stored claims with their messages in the current page. Return the first problem, or
+        None.
+        """
+        for first, second in pairwise(claims):
+            if first.sequence_number == second.sequence_number:
+                return (
+                    f"claims {first.claim_id} and {second.claim_id} both refer to row {first.sequence_number}"
+                )
         for claim in claims:
-            wrong = self._wrong(claim)
-            if wrong is not None:
-                return f"claim {claim.claim_id}: {wrong}"
+            problem = self._check_claim(claim)
+            if problem is not None:
+                return f"claim {claim.claim_id}: {problem}"
         return None
 
     def end(self, sequence_number: int, running_hash: bytes | None) -> str | None:
-        """What is wrong with the last row that was read, if the log knows the topic to end there; or None."""
+        """Compare the last row read with the topic's stored head. Return the mismatch, or None."""
         last = self.chain.sequence_number
         if last < sequence_number:
-            return f"row {last + 1} is missing: the topic has {sequence_number}"
+            return f"row {last + 1} is missing: the topic ends at row {sequence_number}"
         if last > sequence_number:
-            return f"row {sequence_number + 1} stands after the last row that the topic has"
+            return f"row {sequence_number + 1} is beyond the topic's recorded end"
         if last and running_hash != self.chain.running_hash:
-            return f"row {last} has another running hash than the topic's last row"
+            return f"row {last} has a running hash that differs from the topic's head"
         return None
 
     def unknown(self, known: Collection[str]) -> str | None:
-        """What is wrong with the page's winners, if the store has only these claims; or None."""
+        """Check that every winner in the current page is a known claim. Return the first problem, or None."""
         for claim_id in self.contested:
             if claim_id not in known:
-                return f"claim {claim_id} won by the rows, and the store does not have it"
+                return f"claim {claim_id} won according to the log, but is not in the store"
         return None
 
-    def _wrong(self, claim: PlacedClaim) -> str | None:
+    def _check_claim(self, claim: PlacedClaim) -> str | None:
         number = claim.sequence_number
-        place = number - self._page[0].sequence_number
-        row, said = self._page[place], self._said[place]
+        index = number - self._page[0].sequence_number
+        row, logged = self._page[index], self._logged[index]
         if claim.running_hash != b64encode(row.running_hash).decode():
-            return f"its proof has another running hash than row {number}"
+            return f"its proof's running hash differs from row {number}"
         if claim.consensus_timestamp not in (None, row.consensus_timestamp):
-            return f"its proof has another consensus time than row {number}"
-        if said is None:  # it came late, or nobody's word counts that it was
-            return f"it was won, but row {number} is no valid claim" if claim.state == CLAIMED else None
-        if said != (ours := self._said_by(claim)):
-            return f"its {_first_other(said, ours)} is not that of row {number}"
-        won = self.winners.found[said.task, said.fencing_token].claim.claim_id == claim.claim_id
+            return f"its proof's consensus time differs from row {number}"
+        if logged is None:  # the message arrived late or came from an untrusted account
+            problem = f"is recorded as won, but row {number} is not a valid claim"
+            return problem if claim.state == CLAIMED else None
+        if logged != (expected := self._expected_message(claim)):
+            return f"its {_first_difference(logged, expected)} differs from row {number}"
+        won = self.winners.found[logged.task, logged.fencing_token].claim.claim_id == claim.claim_id
         if claim.state == CLAIMED and not won:
-            return f"it was won, but by the rows of its contest another claim won before row {number}"
+            return f"is recorded as won, but another claim won its contest before row {number}"
         if claim.state == MISSED and won:
-            return f"it was missed, but by row {number} it won"
+            return f"is recorded as missed, but won in row {number}"
         return None
 
-    def _said_by(self, claim: PlacedClaim) -> LiteClaim:
-        """What a claim's message says, made anew of the store's words."""
-        names = self._names.get(claim.secret)
-        if names is None:
-            names = self._names[claim.secret] = Commitments(bytes.fromhex(claim.secret))
-        of = names.of
+    def _expected_message(self, claim: PlacedClaim) -> LiteClaim:
+        """Rebuild the message that a stored claim should have produced."""
+        commitments = self._commitments.get(claim.secret)
+        if commitments is None:
+            commitments = self._commitments[claim.secret] = Commitments(bytes.fromhex(claim.secret))
+        of = commitments.of
         return LiteClaim(
             claim.claim_id,
             of("workspace", claim.workspace_id),
@@ -111,7 +117,7 @@ class TopicCheck:
         )
 
 
-def _first_other(one: LiteClaim, other: LiteClaim) -> str:
-    """The first field in which two claims differ."""
+def _first_difference(first: LiteClaim, second: LiteClaim) -> str:
+    """Return the name of the first field in which two claims differ."""
     fields = LiteClaim.__struct_fields__
-    return next(name for name in fields if getattr(one, name) != getattr(other, name))
+    return next(name for name in fields if getattr(first, name) != getattr(second, name))

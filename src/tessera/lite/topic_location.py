@@ -1,6 +1,6 @@
-"""Where a role's topic lies: in the store's own log, or on a network. Its id tells which.
+"""Determine whether a role's topic is in the local log or on a network.
 
-Why: docs/decisions/lite-claims.md#where-a-topic-lies
+See docs/decisions/lite-claims.md#where-a-topic-lies.
 """
 
 from __future__ import annotations
@@ -14,15 +14,16 @@ from tessera.lite.ordered_log import OrderedLog
 from tessera.lite.rows import TopicRow, WorkspaceRow
 from tessera.storage.port import Transaction
 
-_FAR: Final = (
-    "the role's topic lies on a network, and claims go to the store's own log here: set "
-    "TESSERA_LITE_LOG=hedera"
+_NETWORK_NOT_CONFIGURED: Final = (
+    "the role's topic is on a network, but the local log is configured: set TESSERA_LITE_LOG=hedera"
 )
 
 
-def is_own(tx: Transaction, workspace_id: str, role_id: str, topic_id: str) -> bool:
-    """Whether a role's topic is of the store's own log: its id is then made of the workspace's secret, and
-    once it has a message the store has it in its tables, whatever somebody has done to the secret since.
+def is_local_topic(tx: Transaction, workspace_id: str, role_id: str, topic_id: str) -> bool:
+    """Return True if a role's topic is in the local log.
+
+    A local topic's id is derived from the workspace's secret. A topic with messages in the store also counts
+    as local, in case the secret has been tampered with.
     """
     workspace: WorkspaceRow = tx.one("workspace_named", workspace_id=workspace_id)
     if topic_id == Commitments(bytes.fromhex(workspace.secret)).topic(role_id):
@@ -31,16 +32,16 @@ def is_own(tx: Transaction, workspace_id: str, role_id: str, topic_id: str) -> b
     return head.sequence_number is not None
 
 
-def reaching(log: OrderedLog, own: bool) -> OrderedLog | None:
-    """The log that a topic lies in; None: on a network that the log of the settings is not."""
-    if own:
+def log_for(log: OrderedLog, topic_is_local: bool) -> OrderedLog | None:
+    """Return the log that holds a topic, or None if the topic is on a network that is not configured."""
+    if topic_is_local:
         return LOCAL
-    return None if log.at_home else log
+    return None if log.is_local else log
 
 
-def reached(log: OrderedLog, own: bool) -> OrderedLog:
-    """The same, or `unavailable`."""
-    found = reaching(log, own)
+def require_log(log: OrderedLog, topic_is_local: bool) -> OrderedLog:
+    """Return the log that holds a topic. Raises `Unavailable` if its network is not configured."""
+    found = log_for(log, topic_is_local)
     if found is None:
-        raise Unavailable(_FAR, definite=True)
+        raise Unavailable(_NETWORK_NOT_CONFIGURED, definite=True)
     return found

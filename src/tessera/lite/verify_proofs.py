@@ -1,4 +1,4 @@
-"""verify_proofs: turn pending proofs into verified ones, by the log's own rows."""
+"""Verify pending proofs against the messages in the log."""
 
 from __future__ import annotations
 
@@ -27,89 +27,90 @@ log = logging.getLogger("tessera.lite")
 
 
 class PendingProofs(Struct, frozen=True):
-    """The proofs of a topic that are to be verified, and the last place before them that has been."""
+    """A topic's pending proofs, and the last verified position before them."""
 
     proofs: list[PendingProof]
     start: VerifiedPlace | None
 
 
-class Next(Struct, frozen=True):
-    """Which proofs to look for: a topic's, after a number."""
+class ProofsAfter(Struct, frozen=True):
+    """A request for a topic's pending proofs after a sequence number."""
 
     topic_id: str
     after: int
 
 
-class Found(Struct, frozen=True):
-    """A proof that holds, and the consensus time that its row tells."""
+class VerifiedProof(Struct, frozen=True):
+    """A claim whose proof matches the log, with its message's consensus time."""
 
     claim_id: str
     consensus_timestamp: str
 
 
-def verify_proofs(ordered: OrderedLog) -> Operation[int]:
-    """Follow each topic that has pending proofs from the last verified place on, or from its first row, and
-    note the proofs that agree with their rows. Returns how many. What a mirror does not show yet is left
-    for the next time; what disagrees stays pending and is logged.
+def verify_proofs(ordered_log: OrderedLog) -> Operation[int]:
+    """Verify all pending proofs, and return how many were confirmed.
+
+    Each topic's hash chain is checked from its last verified position. Messages that the mirror does not have
+    yet are left for the next run. A proof that does not match is logged and stays pending.
     """
     topics: list[str] = yield ReadStep(_TOPICS, Nothing())
     verified = 0
     for topic_id in topics:
         try:
-            verified += yield from _topic(topic_id, ordered)
-        except Unavailable as refusal:
-            log.warning("the proofs of topic %s wait: %s", topic_id, refusal.detail)
+            verified += yield from _verify_topic(topic_id, ordered_log)
+        except Unavailable as error:
+            log.warning("cannot verify the proofs of topic %s yet: %s", topic_id, error.detail)
     return verified
 
 
-def _topic(topic_id: str, ordered: OrderedLog) -> Operation[int]:
+def _verify_topic(topic_id: str, ordered_log: OrderedLog) -> Operation[int]:
     verified, after = 0, 0
     while True:
-        pending: PendingProofs = yield ReadStep(_PENDING, Next(topic_id, after))
+        pending: PendingProofs = yield ReadStep(_PENDING, ProofsAfter(topic_id, after))
         if not pending.proofs:
             return verified
         chain = _chain(topic_id, pending.start)
-        found, whole = yield from _found(chain, pending.proofs, ordered)
+        found, is_complete = yield from _check_proofs(chain, pending.proofs, ordered_log)
         if found:
             yield VerbStep(_NOTE, found)
             verified += len(found)
-        if not whole:
+        if not is_complete:
             return verified
         after = pending.proofs[-1].sequence_number
 
 
-def _found(
-    chain: Chain, proofs: list[PendingProof], ordered: OrderedLog
-) -> Operation[tuple[list[Found], bool]]:
-    """The proofs that hold, and whether the topic was seen up to the last of them."""
+def _check_proofs(
+    chain: Chain, proofs: list[PendingProof], ordered_log: OrderedLog
+) -> Operation[tuple[list[VerifiedProof], bool]]:
+    """Return the proofs that match the log, and whether the chain was verified up to the last of them."""
     wanted = {proof.sequence_number: proof for proof in proofs}
     last = proofs[-1].sequence_number
-    found: list[Found] = []
+    found: list[VerifiedProof] = []
     while (before := chain.sequence_number) < last:
-        page = yield from ordered.read(chain.topic_id, before, min(PAGE_MAX, last - before))
+        page = yield from ordered_log.read(chain.topic_id, before, min(PAGE_MAX, last - before))
         if not page:
             return found, False
         broken = yield Work(partial(chain.follow, page))
         for row in page[: chain.sequence_number - before]:
             proof = wanted.get(row.sequence_number)
-            if proof is not None and _agree(proof, row):
-                found.append(Found(proof.claim_id, row.consensus_timestamp))
+            if proof is not None and _matches(proof, row):
+                found.append(VerifiedProof(proof.claim_id, row.consensus_timestamp))
         if broken is not None:
-            log.error("topic %s is broken: row %d %s", chain.topic_id, broken.sequence_number, broken.says)
+            log.error("topic %s is broken: row %d %s", chain.topic_id, broken.sequence_number, broken.reason)
             return found, False
     return found, True
 
 
-def _agree(proof: PendingProof, row: TopicMessage) -> bool:
-    """Whether a proof says what its row says."""
-    right = (
+def _matches(proof: PendingProof, row: TopicMessage) -> bool:
+    """Return True if a proof matches its message in the log. Logs an error otherwise."""
+    matches = (
         row.message == proof.message.encode()
         and row.running_hash == b64decode(proof.running_hash)
         and proof.consensus_timestamp in (None, row.consensus_timestamp)
     )
-    if not right:
-        log.error("claim %s: its proof is not what row %d says", proof.claim_id, row.sequence_number)
-    return right
+    if not matches:
+        log.error("claim %s: its proof does not match row %d", proof.claim_id, row.sequence_number)
+    return matches
 
 
 def _chain(topic_id: str, start: VerifiedPlace | None) -> Chain:
@@ -120,27 +121,29 @@ def _chain(topic_id: str, start: VerifiedPlace | None) -> Chain:
     )
 
 
-def topics_pending(tx: Transaction, runtime: Runtime, caller: Caller, ask: Nothing) -> list[str]:
-    """The topics that have proofs to verify."""
+def topics_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> list[str]:
+    """List the topics that have pending proofs."""
     grants.is_admin(caller)
     return [row.value for row in tx.all("topics_pending")]
 
 
-def proofs_pending(tx: Transaction, runtime: Runtime, caller: Caller, ask: Next) -> PendingProofs:
-    """The next proofs of a topic that are to be verified, and where to begin."""
+def proofs_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: ProofsAfter) -> PendingProofs:
+    """Return a topic's next pending proofs, and the position from which to verify them."""
     grants.is_admin(caller)
-    proofs = tx.all("proofs_pending", topic_id=ask.topic_id, after=ask.after, limit=PAGE_MAX)
+    proofs = tx.all("proofs_pending", topic_id=request.topic_id, after=request.after, limit=PAGE_MAX)
     if not proofs:
         return PendingProofs([], None)
     return PendingProofs(
-        proofs, tx.one("verified_before", topic_id=ask.topic_id, before=proofs[0].sequence_number)
+        proofs, tx.one("verified_before", topic_id=request.topic_id, before=proofs[0].sequence_number)
     )
 
 
-def note_verified(tx: Transaction, runtime: Runtime, caller: Caller, ask: list[Found]) -> None:
-    """Note proofs that have been verified, but for those that somebody else has noted since."""
+def note_verified(tx: Transaction, runtime: Runtime, caller: Caller, request: list[VerifiedProof]) -> None:
+    """Mark proofs as verified, skipping any that another process has already marked."""
     grants.is_admin(caller)
-    new = [one for one in ask if tx.one("claim_named", claim_id=one.claim_id).proof_status == "pending"]
+    new = [
+        proof for proof in request if tx.one("claim_named", claim_id=proof.claim_id).proof_status == "pending"
+    ]
     runtime.reach("note_verified.read")
     if new:
         tx.save_all("verify_proof", new)

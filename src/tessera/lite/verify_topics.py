@@ -1,12 +1,10 @@
-"""verify_topics: every topic from its first row on: its hashes, its winners, and the store's claims."""
+"""Verify whole topics: their hash chains, their winners, and the stored claims that refer to them."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-import msgspec
 from msgspec import Struct
 
 from tessera.access import grants
@@ -16,54 +14,56 @@ from tessera.core.canonical_json import json_text
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import NotFound
 from tessera.core.limits import INTEGER_MAX, PAGE_MAX
+from tessera.core.progress import Tell
 from tessera.lite.models import TopicsVerified, TopicVerified
 from tessera.lite.ordered_log import OrderedLog
 from tessera.lite.rows import PlacedClaim, RoleTopic, TopicRow
 from tessera.lite.topic_check import TopicCheck
-from tessera.lite.topic_location import is_own, reaching
+from tessera.lite.topic_location import is_local_topic, log_for
+from tessera.lite.workspace_views import names
 from tessera.storage.operations import Operation, ReadStep, Work
 from tessera.storage.port import Transaction
 
 PENDING: Final = "pending"
 _UNREAD: Final = (
-    "its rows lie on a network, and this is the store's own log: set TESSERA_LITE_LOG=hedera, or name a "
-    "mirror node (--mirror URL)"
+    "the topic is on a network, but the local log is configured: set TESSERA_LITE_LOG=hedera, or specify a "
+    "mirror node with --mirror URL"
 )
-Tell = Callable[[str, int, int], None]  # which topic, how many of its rows, out of about how many
 
 
-class Placed(Struct, frozen=True):
-    """Which claims to compare: those whose messages stand in a topic after one number and up to another."""
+class SequenceRange(Struct, frozen=True):
+    """A range of a topic's sequence numbers, from `after + 1` to `through`."""
 
     topic_id: str
     after: int
     through: int
 
 
-class Home(Struct, frozen=True):
-    """A role's topic, and whether it is of the store's own log."""
+class LocatedTopic(Struct, frozen=True):
+    """A role's topic, and whether it is in the local log."""
 
     topic: RoleTopic
-    own: bool
+    is_local: bool
 
 
-def verify_topics(topic_id: str | None, log: OrderedLog, tell: Tell) -> Operation[TopicsVerified]:
-    """Read every role's topic, or one, from its first row: recompute its running hashes and the winners of
-    its contests, and compare each claim of the store. Refuses a topic that is no role's with `not_found`.
-    A topic of the store's own log is read there, whatever `log` is. Tells after each page how far it is, out
-    of the rows that the store's claims name.
+def verify_topics(topic_id: str | None, log: OrderedLog, progress: Tell) -> Operation[TopicsVerified]:
+    """Verify one topic, or those of all roles, from the first message.
+
+    Recomputes the running hashes and winners and compares them with the stored claims. Local topics are
+    always read from the store, whatever `log` is. Progress is reported after each page. Raises `NotFound` if
+    no role uses `topic_id`.
     """
-    topics: list[Home] = yield ReadStep(_TOPICS, topic_id)
+    topics: list[LocatedTopic] = yield ReadStep(_TOPICS, topic_id)
     if topic_id is not None and not topics:
-        raise NotFound("no role's claims go to this topic")
+        raise NotFound("no role uses this topic")
     found = []
-    for home in topics:
-        where = reaching(log, home.own)
-        if where is None:
-            found.append(_unread(home.topic))
+    for located in topics:
+        topic_log = log_for(log, located.is_local)
+        if topic_log is None:
+            found.append(_unread(located.topic))
         else:
-            found.append((yield from _verified(home.topic, where, tell)))
-    return TopicsVerified(ok=not any(one.finding or one.unread for one in found), topics=found)
+            found.append((yield from _verify_topic(located.topic, topic_log, progress)))
+    return TopicsVerified(ok=not any(result.finding or result.unread for result in found), topics=found)
 
 
 def _unread(topic: RoleTopic) -> TopicVerified:
@@ -80,34 +80,35 @@ def _unread(topic: RoleTopic) -> TopicVerified:
     )
 
 
-def _verified(topic: RoleTopic, log: OrderedLog, tell: Tell) -> Operation[TopicVerified]:
-    accounts = msgspec.json.decode(topic.accounts, type=list[str])
-    trusted = accounts or [(yield from log.payer())]
+def _verify_topic(topic: RoleTopic, log: OrderedLog, progress: Tell) -> Operation[TopicVerified]:
+    trusted = names(topic.accounts) or [(yield from log.payer())]
     check, compared, unseen, finding = TopicCheck(topic.topic_id, trusted), 0, 0, None
     last: int = yield ReadStep(_LAST, topic.topic_id)
     while finding is None:
         after = check.chain.sequence_number
         page = yield from log.read(topic.topic_id, after, PAGE_MAX)
         if not page:
-            beyond: list[PlacedClaim] = yield ReadStep(_PLACED, Placed(topic.topic_id, after, INTEGER_MAX))
+            beyond: list[PlacedClaim] = yield ReadStep(
+                _PLACED, SequenceRange(topic.topic_id, after, INTEGER_MAX)
+            )
             head: TopicRow = yield ReadStep(_HEAD, topic.topic_id)
             if (yield from log.read(topic.topic_id, after, 1)):
-                continue  # the topic has grown since
+                continue  # the topic grew in the meantime
             unseen, finding = _beyond(beyond)
             finding = finding or (
-                check.end(head.sequence_number or 0, head.running_hash) if log.at_home else None
+                check.end(head.sequence_number or 0, head.running_hash) if log.is_local else None
             )
             break
         finding = yield Work(partial(check.rows, page))
         if finding is None:
             through = check.chain.sequence_number
-            claims: list[PlacedClaim] = yield ReadStep(_PLACED, Placed(topic.topic_id, after, through))
+            claims: list[PlacedClaim] = yield ReadStep(_PLACED, SequenceRange(topic.topic_id, after, through))
             finding = yield Work(partial(check.claims, claims))
             compared += len(claims)
         if finding is None:
             known: set[str] = yield ReadStep(_KNOWN, check.contested)
             finding = check.unknown(known)
-            tell(f"topic {topic.topic_id}", through, max(through, last))
+            progress(f"topic {topic.topic_id}", through, max(through, last))
     return TopicVerified(
         topic_id=topic.topic_id,
         role_id=topic.role_id,
@@ -121,8 +122,9 @@ def _verified(topic: RoleTopic, log: OrderedLog, tell: Tell) -> Operation[TopicV
 
 
 def _beyond(claims: list[PlacedClaim]) -> tuple[int, str | None]:
-    """How many claims name rows that are still to come, or what is wrong with one that names a row that was
-    there.
+    """Check claims that refer to rows past the end of the topic.
+
+    Returns their number if all are pending, or a problem if one was verified and its row is now missing.
     """
     for claim in claims:
         if claim.proof_status != PENDING:
@@ -130,39 +132,50 @@ def _beyond(claims: list[PlacedClaim]) -> tuple[int, str | None]:
     return len(claims), None
 
 
-def topics_to_verify(tx: Transaction, runtime: Runtime, caller: Caller, ask: str | None) -> list[Home]:
-    """The topics of all roles, or one of them, and which of them are of the store's own log."""
+def topics_to_verify(
+    tx: Transaction, runtime: Runtime, caller: Caller, request: str | None
+) -> list[LocatedTopic]:
+    """Return the topics of all roles, or only the given topic, and whether each is local."""
     grants.is_admin(caller)
-    topics: list[RoleTopic] = tx.all("topics_of_roles", topic_id=ask)
-    return [Home(one, is_own(tx, one.workspace_id, one.role_id, one.topic_id)) for one in topics]
+    topics: list[RoleTopic] = tx.all("topics_of_roles", topic_id=request)
+    return [
+        LocatedTopic(topic, is_local_topic(tx, topic.workspace_id, topic.role_id, topic.topic_id))
+        for topic in topics
+    ]
 
 
-def topic_head(tx: Transaction, runtime: Runtime, caller: Caller, ask: str) -> TopicRow:
-    """Where the store's own log knows a topic to end."""
+def topic_head(tx: Transaction, runtime: Runtime, caller: Caller, request: str) -> TopicRow:
+    """Return the head of a topic in the local log."""
     grants.is_admin(caller)
-    head: TopicRow = tx.one("topic_head", topic_id=ask)
+    head: TopicRow = tx.one("topic_head", topic_id=request)
     return head
 
 
-def last_place(tx: Transaction, runtime: Runtime, caller: Caller, ask: str) -> int:
-    """The last row of a topic that a claim names, 0 if none does."""
+def last_place(tx: Transaction, runtime: Runtime, caller: Caller, request: str) -> int:
+    """Return the highest sequence number in a topic that any claim refers to, or 0."""
     grants.is_admin(caller)
-    number: int = tx.one("last_place", topic_id=ask).value
+    number: int = tx.one("last_place", topic_id=request).value
     return number
 
 
-def claims_placed(tx: Transaction, runtime: Runtime, caller: Caller, ask: Placed) -> list[PlacedClaim]:
-    """The claims whose messages stand in some rows, with all that the messages are made of."""
+def claims_placed(
+    tx: Transaction, runtime: Runtime, caller: Caller, request: SequenceRange
+) -> list[PlacedClaim]:
+    """List the claims in a range of a topic, with the values needed to rebuild their messages."""
     grants.is_admin(caller)
     return tx.all(
-        "claims_placed", topic_id=ask.topic_id, after=ask.after, through=ask.through, limit=PAGE_MAX + 1
+        "claims_placed",
+        topic_id=request.topic_id,
+        after=request.after,
+        through=request.through,
+        limit=PAGE_MAX + 1,
     )
 
 
-def claims_known(tx: Transaction, runtime: Runtime, caller: Caller, ask: list[str]) -> set[str]:
-    """Those of some claim ids that the store has."""
+def claims_known(tx: Transaction, runtime: Runtime, caller: Caller, request: list[str]) -> set[str]:
+    """Return those of the given claim ids that exist."""
     grants.is_admin(caller)
-    return {row.value for row in tx.all("claims_known", claim_ids=json_text(ask))}
+    return {row.value for row in tx.all("claims_known", claim_ids=json_text(request))}
 
 
 _TOPICS = Guarded(topics_to_verify, None)

@@ -1,11 +1,11 @@
-"""Who won a claim, from the log's rows alone. Pure, so that everybody who reads a topic finds the same.
+"""Determine the winner of a claim from the log alone, so that every reader reaches the same result.
 
-A contest is a task and the fencing token that its next lease will have; both are in the message, the task as
-a commitment. A contest's winner is the first message for it, by sequence number, that is valid: exactly a
-claim, in one chunk, paid for by an account that the topic's role trusts, and in the log at most
-`CLAIM_MESSAGE_SECONDS_MAX` after it was made. A lapse raises the token, so it opens another contest, which
-no earlier message speaks of. What comes late by that bound never wins; so a claim whose message has not come
-by then may be given up for good.
+A contest is identified by a task's commitment and the fencing token of its next lease. The valid message with
+the lowest sequence number wins. A message is valid if it is a well-formed claim in one chunk, was paid for by
+an account that the role trusts, and reached the log within `CLAIM_MESSAGE_SECONDS_MAX` of its creation. A
+claim that has not arrived by then can therefore be abandoned safely.
+
+After a lease expires, the next lease has a higher token, so earlier messages cannot win the new contest.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ _LATE_NS = CLAIM_MESSAGE_SECONDS_MAX * SECOND_NS
 
 
 class Won(Struct, frozen=True, gc=False):
-    """A winning claim and where it stands."""
+    """A winning claim and its sequence number."""
 
     claim: LiteClaim
     sequence_number: int
 
 
 def claim_of(row: TopicMessage, trusted: Collection[str]) -> LiteClaim | None:
-    """The claim that a row makes, if it may win at all."""
+    """Return the claim in a row, or None if the row is not a valid claim."""
     if row.payer_account_id not in trusted:
         return None
     if row.chunk_info is not None and row.chunk_info.total != 1:
@@ -42,13 +42,13 @@ def claim_of(row: TopicMessage, trusted: Collection[str]) -> LiteClaim | None:
 
 
 class Winners:
-    """The winners of one topic's contests as its claims are read, in any order and however often."""
+    """Tracks the winner of each contest in a topic. Claims can be added in any order and more than once."""
 
     def __init__(self) -> None:
         self.found: dict[Contest, Won] = {}
 
     def see(self, sequence_number: int, claim: LiteClaim) -> bool:
-        """Read a claim that may win; whether it does, as far as has been read."""
+        """Record a valid claim, and return True if it is the earliest one seen for its contest."""
         contest = (claim.task, claim.fencing_token)
         best = self.found.get(contest)
         if best is not None and best.sequence_number <= sequence_number:
@@ -58,28 +58,29 @@ class Winners:
 
 
 def winners(rows: Iterable[TopicMessage], trusted: Collection[str]) -> dict[Contest, Won]:
-    """The winner of every contest that the rows of one topic speak of, whatever order they are handed in and
-    however often. `trusted` are the accounts of the topic's role.
+    """Return the winner of every contest in a topic's rows, which may be unordered or repeated.
+
+    `trusted` lists the accounts that the topic's role trusts.
     """
-    read = Winners()
+    tracker = Winners()
     for row in rows:
         claim = claim_of(row, trusted)
         if claim is not None:
-            read.see(row.sequence_number, claim)
-    return read.found
+            tracker.see(row.sequence_number, claim)
+    return tracker.found
 
 
 def winner(
     rows: Iterable[TopicMessage], trusted: Collection[str], task: str, fencing_token: int
 ) -> Won | None:
-    """The winner of one contest, or None. The rows may begin anywhere before the contest's first message."""
-    names_it = task.encode()  # the other rows are of other contests, whatever they hold
-    return winners((row for row in rows if names_it in row.message), trusted).get((task, fencing_token))
+    """Return the winner of one contest, or None. The rows must include the contest's first message."""
+    commitment = task.encode()  # rows without this commitment need not be decoded
+    return winners((row for row in rows if commitment in row.message), trusted).get((task, fencing_token))
 
 
 def _came_late(claim: LiteClaim, row: TopicMessage) -> bool:
     try:
-        made_ns = instant_us(claim.created_at) * 1_000
-        return nanoseconds(row.consensus_timestamp) - made_ns > _LATE_NS
-    except ValueError:  # a month of 13, or a row that is none
+        created_ns = instant_us(claim.created_at) * 1_000
+        return nanoseconds(row.consensus_timestamp) - created_ns > _LATE_NS
+    except ValueError:  # an impossible date or a malformed row
         return True

@@ -1,6 +1,6 @@
-"""Workspaces: whether one exists for a caller, and how what is in it is shown.
+"""Look up workspaces for a caller, and convert their rows to response models.
 
-Why: docs/decisions/lite-claims.md#what-a-key-sees
+See docs/decisions/lite-claims.md#what-a-key-sees.
 """
 
 from __future__ import annotations
@@ -16,28 +16,28 @@ from tessera.lite.rows import AgentRow, RoleRow, WorkspaceRow
 from tessera.storage.port import Transaction
 
 
-def known(tx: Transaction, caller: Caller, workspace_id: str) -> WorkspaceRow:
-    """The workspace's row, or `not_found`: also for one that the caller knows nothing of."""
+def require_workspace(tx: Transaction, caller: Caller, workspace_id: str) -> WorkspaceRow:
+    """Return a workspace's row. Raises `NotFound` if it does not exist or the caller may not see it."""
     workspace: WorkspaceRow | None = tx.one("workspace_named", workspace_id=workspace_id)
     if workspace is None or not grants.sees_workspace(caller, workspace_id):
-        raise NotFound(f"no workspace {workspace_id}: define it first")
+        raise NotFound(f"workspace {workspace_id} does not exist: define it first")
     return workspace
 
 
 def names(text: str) -> list[str]:
-    """The names in a row's JSON array."""
+    """Decode a JSON array of names from a row."""
     return msgspec.json.decode(text, type=list[str])
 
 
-def shown(workspace: WorkspaceRow) -> Workspace:
-    """A workspace without its secret."""
+def workspace_model(workspace: WorkspaceRow) -> Workspace:
+    """Convert a workspace's row to its response model, which does not include the secret."""
     return Workspace(
         workspace_id=workspace.workspace_id, name=workspace.name, created_at=rfc3339(workspace.created_at)
     )
 
 
-def role_shown(role: RoleRow) -> Role:
-    """A role as the wire has it."""
+def role_model(role: RoleRow) -> Role:
+    """Convert a role's row to its response model."""
     return Role(
         workspace_id=role.workspace_id,
         role_id=role.role_id,
@@ -48,8 +48,8 @@ def role_shown(role: RoleRow) -> Role:
     )
 
 
-def agent_shown(agent: AgentRow) -> Agent:
-    """An agent as the wire has it."""
+def agent_model(agent: AgentRow) -> Agent:
+    """Convert an agent's row to its response model."""
     return Agent(
         workspace_id=agent.workspace_id,
         agent_id=agent.agent_id,

@@ -1,1 +1,1 @@
-"""Finding what is known: search and reflexes. (Specification §6.)"""
+"""Full-text search over records and objects (together called nouns), and reflex matching."""

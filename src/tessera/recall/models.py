@@ -1,6 +1,4 @@
-"""Nouns, found by their scent and read further as far as is needed; reflexes and dead ends. (Specification
-§6, contract §3.)
-"""
+"""Request and response models for searching nouns (records and objects) and matching reflexes."""
 
 from __future__ import annotations
 
@@ -17,8 +15,10 @@ Home = Literal["store", "bucket"]
 
 
 class SearchNouns(Model, frozen=True):
-    """What to look for, in any language. `store` looks among its records only, `bucket` among its objects
-    only, both in both; left out, everywhere.
+    """A full-text search request, in any language.
+
+    `store` limits the search to a record store and `bucket` to a bucket. If both are given, both are
+    searched. By default, everything is searched.
     """
 
     query: Query
@@ -28,9 +28,10 @@ class SearchNouns(Model, frozen=True):
 
 
 class NounScent(Answer, frozen=True):
-    """A record or object in brief: what it is and why it was found. Title and summary have at most 150 tokens
-    of four bytes together. `ref` is `store/key` or `bucket/key`; one of `store` and `bucket` is null. Sizes
-    are in bytes.
+    """A search result: a short summary of a record or object.
+
+    The title and summary together have at most 150 tokens, counted as four bytes each. `ref` is `store/key`
+    or `bucket/key`, and either `store` or `bucket` is null. `size` is in bytes.
     """
 
     ref: str
@@ -46,14 +47,16 @@ class NounScent(Answer, frozen=True):
 
 
 class Nouns(Answer, frozen=True):
-    """What was found, the best first."""
+    """Search results, best match first."""
 
     nouns: list[NounScent]
 
 
 class NounRef(Model, frozen=True):
-    """Names a noun by the two halves of its `ref`. `home` says which is meant when a store and a bucket have
-    the same name; left out, the bucket's comes first.
+    """A reference to a record or object. `place` and `key` are the two halves of its `ref`.
+
+    If a record store and a bucket have the same name, `home` selects one. By default the bucket is tried
+    first.
     """
 
     place: Name
@@ -62,7 +65,7 @@ class NounRef(Model, frozen=True):
 
 
 class NounVersion(Answer, frozen=True):
-    """One version of a record or object; the size is in bytes."""
+    """One version of a record or object, with its size in bytes."""
 
     version: int
     size: int
@@ -70,9 +73,7 @@ class NounVersion(Answer, frozen=True):
 
 
 class Noun(Answer, frozen=True):
-    """What is known of a record or object: its latest version without the text, and its last versions, newest
-    first.
-    """
+    """The metadata of a record or object, and its recent versions, newest first."""
 
     ref: str
     store: str | None
@@ -87,7 +88,7 @@ class Noun(Answer, frozen=True):
 
 
 class ReadNoun(Model, frozen=True):
-    """Which bytes of a noun to read as text: at most `length` of them from `first` on."""
+    """A request to read up to `length` bytes of a record or object as text, starting at offset `first`."""
 
     place: Name
     key: Key
@@ -98,8 +99,10 @@ class ReadNoun(Model, frozen=True):
 
 
 class NounText(Answer, frozen=True):
-    """A piece of a text: `length` bytes from `first` on, out of `size`, never half a character. `next` is
-    where to go on, null at the end.
+    """A slice of a record's or object's text, which never splits a character.
+
+    `text` has `length` bytes starting at offset `first`, and `size` is the total size. `next` is the offset
+    of the next slice, or null at the end.
     """
 
     ref: str
@@ -112,14 +115,14 @@ class NounText(Answer, frozen=True):
 
 
 class MatchReflex(Model, frozen=True):
-    """What somebody is about to do, in their own words."""
+    """A request for reflexes and dead tasks similar to `query`, which describes the work to be done."""
 
     query: Query
     limit: Scents = limits.SCENTS_DEFAULT
 
 
 class ReflexMatch(Answer, frozen=True):
-    """A learned step for a similar situation; `exact` says that it is for just this one."""
+    """A saved step whose trigger is similar to the query. `exact` is true if the trigger equals the query."""
 
     key: str
     step: Document
@@ -128,7 +131,7 @@ class ReflexMatch(Answer, frozen=True):
 
 
 class DeadEnd(Answer, frozen=True):
-    """A similar task that was given up, and its last error."""
+    """A dead task that is similar to the query, with its last error."""
 
     task_id: str
     kind: str
@@ -137,7 +140,7 @@ class DeadEnd(Answer, frozen=True):
 
 
 class Recalled(Answer, frozen=True):
-    """What was learned, and what failed before, the most alike first."""
+    """The reflexes (`matches`) and dead tasks (`warnings`) that match a query, most similar first."""
 
     matches: list[ReflexMatch]
     warnings: list[DeadEnd]

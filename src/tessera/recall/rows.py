@@ -1,4 +1,4 @@
-"""What statements about nouns and reflexes answer with."""
+"""Database rows for the search index and reflexes."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ from tessera.core.rows import Row
 
 
 class NounRow(Row, frozen=True):
-    """A noun as the index keeps it: its latest version, title and text. `in_bucket` is 1 for an object of a
-    bucket, 0 for a record of a store.
+    """The indexed title and text of a record's or object's latest version.
+
+    `in_bucket` is 1 for an object and 0 for a record. `place` is the name of its bucket or record store.
     """
 
     in_bucket: int
@@ -21,7 +22,7 @@ class NounRow(Row, frozen=True):
 
 
 class FoundNoun(Row, frozen=True):
-    """The same, with how well it fits a query: the higher the better."""
+    """An indexed record or object that matches a query. A higher `rank` is a better match."""
 
     in_bucket: int
     place: str
@@ -35,14 +36,14 @@ class FoundNoun(Row, frozen=True):
 
 
 class ReflexRow(Row, frozen=True):
-    """What a reflex or a tombstone is compared by, folded."""
+    """The key of a reflex or tombstone, and the normalized text that queries are compared with."""
 
     key: str
     text: str
 
 
 class VersionRow(Row, frozen=True):
-    """One version of a noun."""
+    """One version of a record or object."""
 
     version: int
     size: int
@@ -50,15 +51,15 @@ class VersionRow(Row, frozen=True):
 
 
 class SliceRow(Row, frozen=True):
-    """Some bytes of a record's value, and how many there are."""
+    """A byte range of a record's value, with the value's total size."""
 
     version: int
     size: int
     bytes: bytes
 
 
-class Left(Row, frozen=True):
-    """A head that an upgrade has left to be indexed."""
+class UnindexedRow(Row, frozen=True):
+    """A record or object from before an upgrade that has not been indexed yet."""
 
     place: str
     key: str

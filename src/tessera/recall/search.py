@@ -1,7 +1,6 @@
-"""search_nouns, noun, read_noun: found by scent, looked at, read; match_reflex: what is known of something
-like it. (Specification §6.)
+"""Read-only operations for searching and reading records and objects, and for matching reflexes.
 
-All are looks: they find what the last commit has written, for callers that may read it.
+The index is updated with every write, so results always reflect the latest commit.
 """
 
 from __future__ import annotations
@@ -24,7 +23,6 @@ from tessera.core.limits import ALIKE_MAX, RECORD_BYTES_MAX, VERSIONS_SHOWN_MAX
 from tessera.core.names import REFLEXES, TOMBSTONES
 from tessera.core.timestamps import rfc3339
 from tessera.files import buckets, stored_blobs
-from tessera.files.models import BlobRef
 from tessera.files.rows import BucketRow, ChunkRow, ObjectRow
 from tessera.recall import index_words, summaries
 from tessera.recall.index import IN_BUCKET, IN_STORE
@@ -44,130 +42,147 @@ from tessera.recall.models import (
     SearchNouns,
 )
 from tessera.recall.rows import FoundNoun, ReflexRow, SliceRow
-from tessera.recall.similarity import ALIKE_MIN, likeness
+from tessera.recall.similarity import SIMILARITY_MIN, best_score
 from tessera.records.rows import RecordHeadRow
 from tessera.storage.port import Transaction
 
-_UTF8_BYTES_MAX = 4  # of one character
-Told = TypeVar("Told")
+_UTF8_BYTES_MAX = 4  # per character
+T = TypeVar("T")
 
 
-def search_nouns(tx: Transaction, runtime: Runtime, caller: Caller, ask: SearchNouns) -> Nouns:
-    """Records and objects that have the words of a query, the best first, each in at most 150 tokens. Those
-    with all words come first; if they are too few, those with any; if there are none, those with words that
-    begin alike. An unknown bucket is `not_found`.
+def search_nouns(tx: Transaction, runtime: Runtime, caller: Caller, request: SearchNouns) -> Nouns:
+    """Search records and objects by text. Results are sorted best first and have at most 150 tokens each.
+
+    Results that contain all words of the query come first. If there are too few, results that contain any
+    word are added. If there are none, the words are matched as prefixes. An unknown bucket fails with
+    `not_found`.
     """
     grants.holds_store(caller)
-    if ask.bucket is not None:
-        buckets.bucket_known(tx, ask.bucket)
-    wanted = index_words.phrases(ask.query)
-    if not wanted:
+    if request.bucket is not None:
+        buckets.bucket_known(tx, request.bucket)
+    terms = index_words.phrases(request.query)
+    if not terms:
         return Nouns(nouns=[])
-    found = _found(tx, ask, wanted, every=True)
-    if len(found) < ask.limit and len(loose := index_words.loosened(wanted)) > 1:
-        wanted = loose
-        found = _found(tx, ask, wanted, every=False)
+    found = _search(tx, request, terms, every=True)
+    if len(found) < request.limit and len(loose := index_words.loosened(terms)) > 1:
+        terms = loose
+        found = _search(tx, request, terms, every=False)
     if not found:
-        found = _found(tx, ask, [Phrase(one.asked, True, one.pieces) for one in wanted], every=False)
+        found = _search(
+            tx, request, [Phrase(phrase.term, True, phrase.pieces) for phrase in terms], every=False
+        )
     best = max((row.rank for row in found), default=0.0)
-    nouns = [_scent(row, wanted, best) for row in found]
+    nouns = [_search_result(row, terms, best) for row in found]
     return Nouns(nouns=sorted(nouns, key=lambda noun: (-noun.score, noun.ref)))
 
 
-def noun(tx: Transaction, runtime: Runtime, caller: Caller, ask: NounRef) -> Noun:
-    """What is known of a record or object, with its last versions but without its text."""
+def noun(tx: Transaction, runtime: Runtime, caller: Caller, request: NounRef) -> Noun:
+    """Return the metadata and recent versions of a record or object, without its content."""
     grants.holds_store(caller)
-    bucket, version = _head(tx, ask)
+    bucket, version = _head(tx, request)
     if bucket is not None:
-        of = dict(bucket=bucket.bucket, key=ask.key)
-        row: ObjectRow = tx.one("object_version", **of, version=version)
+        params = dict(bucket=bucket.bucket, key=request.key)
+        row: ObjectRow = tx.one("object_version", **params, version=version)
         sha256, content_type, statement = row.sha256, row.content_type, "object_lasts"
     else:
-        of = dict(store=ask.place, key=ask.key)
-        value: SliceRow = tx.one("record_slice", **of, version=version, first=0, length=RECORD_BYTES_MAX)
+        params = dict(store=request.place, key=request.key)
+        value: SliceRow = tx.one("record_slice", **params, version=version, first=0, length=RECORD_BYTES_MAX)
         sha256, content_type = hashlib.sha256(value.bytes).hexdigest(), "application/json"
         statement = "record_lasts"
-    lasts = tx.all(statement, **of, limit=VERSIONS_SHOWN_MAX)
+    recent = tx.all(statement, **params, limit=VERSIONS_SHOWN_MAX)
     home = IN_STORE if bucket is None else IN_BUCKET
-    title = tx.one("noun_title", in_bucket=home, place=ask.place, key=ask.key)
+    title = tx.one("noun_title", in_bucket=home, place=request.place, key=request.key)
     return Noun(
-        ref=f"{ask.place}/{ask.key}",
-        store=ask.place if bucket is None else None,
-        bucket=None if bucket is None else ask.place,
-        title=ask.key if title is None else title.value,
+        ref=f"{request.place}/{request.key}",
+        store=request.place if bucket is None else None,
+        bucket=None if bucket is None else request.place,
+        title=request.key if title is None else title.value,
         content_type=content_type,
-        size=lasts[0].size,
+        size=recent[0].size,
         sha256=sha256,
         version=version,
-        created_at=rfc3339(lasts[0].created_at),
-        versions=[NounVersion(one.version, one.size, rfc3339(one.created_at)) for one in lasts],
+        created_at=rfc3339(recent[0].created_at),
+        versions=[NounVersion(entry.version, entry.size, rfc3339(entry.created_at)) for entry in recent],
     )
 
 
-def read_noun(tx: Transaction, runtime: Runtime, caller: Caller, ask: ReadNoun) -> NounText:
-    """A piece of the text of a record or object, by bytes. An object is verified first. What is not text is
-    refused: `get_object` gives its bytes.
+def read_noun(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadNoun) -> NounText:
+    """Read a byte range of a record or object as text.
+
+    An object is verified against its hash first. Content that is not UTF-8 is rejected and must be read with
+    `get_object`.
     """
     grants.holds_store(caller)
-    bucket, head = _head(tx, ask)
-    length = ask.length + _UTF8_BYTES_MAX  # the last character may end there
+    bucket, head = _head(tx, request)
+    length = request.length + _UTF8_BYTES_MAX  # read extra bytes to complete the last character
     if bucket is not None:
-        row = buckets.version_known(tx, bucket, ask.key, ask.version)
+        row = buckets.require_version(tx, bucket, request.key, request.version)
         version, size = row.version, row.size
-        blob = stored_blobs.known(tx, BlobRef(row.sha256))
-        data = b"".join(stored_blobs.verified(tx, blob, ask.first, length))
+        blob = stored_blobs.require_blob(tx, row.sha256)
+        data = b"".join(stored_blobs.read_verified(tx, blob, request.first, length))
     else:
-        of = dict(store=ask.place, key=ask.key, first=ask.first, length=length)
-        value: SliceRow | None = tx.one("record_slice", **of, version=ask.version or head)
+        params = dict(store=request.place, key=request.key, first=request.first, length=length)
+        value: SliceRow | None = tx.one("record_slice", **params, version=request.version or head)
         if value is None:
-            raise NotFound("no such version of a record")
+            raise NotFound("the record version does not exist")
         version, size, data = value.version, value.size, value.bytes
-    text = text_pieces.text_in(data, ask.length, ask.first)
-    told = len(text.encode())
-    end = ask.first + told
+    text = text_pieces.text_in(data, request.length, request.first)
+    text_bytes = len(text.encode())
+    end = request.first + text_bytes
     return NounText(
-        f"{ask.place}/{ask.key}", version, size, ask.first, told, text, end if end < size else None
+        f"{request.place}/{request.key}",
+        version,
+        size,
+        request.first,
+        text_bytes,
+        text,
+        end if end < size else None,
     )
 
 
-def match_reflex(tx: Transaction, runtime: Runtime, caller: Caller, ask: MatchReflex) -> Recalled:
-    """Steps that were learned for what the query says, exactly or nearly, and dead ends of similar tasks:
-    with a similar kind, brief or error. A dead end is left out once its task was requeued and has succeeded.
+def match_reflex(tx: Transaction, runtime: Runtime, caller: Caller, request: MatchReflex) -> Recalled:
+    """Find reflexes whose trigger resembles the query, and dead tasks with a similar kind, brief or error.
+
+    A dead task is omitted once it has been requeued and has succeeded.
     """
     grants.holds_store(caller)
-    query, wanted = index_words.folded(ask.query), index_words.loosened(index_words.phrases(ask.query))
-    if not wanted:
+    query, terms = index_words.folded(request.query), index_words.loosened(index_words.phrases(request.query))
+    if not terms:
         return Recalled(matches=[], warnings=[])
-    exact: list[ReflexRow] = tx.all("step_for", text=query, limit=ask.limit)
-    known = {row.value for row in tx.all("reflex_words_known", phrases=_asked(wanted))}
-    misspelt = index_words.parts([piece for one in wanted if one.asked not in known for piece in one.pieces])
-    found = [phrase for phrase in wanted if phrase.asked in known]
-    steps = [*exact, *_alike(tx, "find_steps", found, "find_steps_by_parts", misspelt)]
-    dead_ends = _alike(tx, "find_dead_ends", found, "find_dead_ends_by_parts", misspelt)
+    exact: list[ReflexRow] = tx.all("step_for", text=query, limit=request.limit)
+    known = {row.value for row in tx.all("reflex_words_known", phrases=_terms_json(terms))}
+    misspelt = index_words.parts(
+        [piece for phrase in terms if phrase.term not in known for piece in phrase.pieces]
+    )
+    found = [phrase for phrase in terms if phrase.term in known]
+    steps = [*exact, *_candidates(tx, "find_steps", found, "find_steps_by_parts", misspelt)]
+    dead_ends = _candidates(tx, "find_dead_ends", found, "find_dead_ends_by_parts", misspelt)
     return Recalled(
-        matches=_whole((_match(tx, *one) for one in _ranked(query, steps)), ask.limit),
-        warnings=_whole((_warning(tx, *one) for one in _ranked(query, dead_ends)), ask.limit),
+        matches=_first_present((_match(tx, *pair) for pair in _ranked(query, steps)), request.limit),
+        warnings=_first_present((_warning(tx, *pair) for pair in _ranked(query, dead_ends)), request.limit),
     )
 
 
-def _found(tx: Transaction, ask: SearchNouns, wanted: Sequence[Phrase], *, every: bool) -> list[FoundNoun]:
+def _search(
+    tx: Transaction, request: SearchNouns, terms: Sequence[Phrase], *, every: bool
+) -> list[FoundNoun]:
     return tx.all(
         "find_nouns",
-        phrases=_asked(wanted),
+        phrases=_terms_json(terms),
         every=int(every),
-        store=ask.store,
-        bucket=ask.bucket,
-        anywhere=int(ask.store is None and ask.bucket is None),
-        limit=ask.limit,
+        store=request.store,
+        bucket=request.bucket,
+        anywhere=int(request.store is None and request.bucket is None),
+        limit=request.limit,
     )
 
 
-def _asked(wanted: Sequence[Phrase]) -> str:
-    return json_text([(one.asked, "*" if one.begins else "") for one in wanted])
+def _terms_json(terms: Sequence[Phrase]) -> str:
+    return json_text([(phrase.term, "*" if phrase.is_prefix else "") for phrase in terms])
 
 
-def _scent(row: FoundNoun, wanted: Sequence[Phrase], best: float) -> NounScent:
-    scent = summaries.scent(row.title, row.key, row.text, wanted)
+def _search_result(row: FoundNoun, terms: Sequence[Phrase], best: float) -> NounScent:
+    scent = summaries.scent(row.title, row.key, row.text, terms)
     return NounScent(
         ref=f"{row.place}/{row.key}",
         store=None if row.in_bucket else row.place,
@@ -182,40 +197,40 @@ def _scent(row: FoundNoun, wanted: Sequence[Phrase], best: float) -> NounScent:
     )
 
 
-def _head(tx: Transaction, ask: NounRef | ReadNoun) -> tuple[BucketRow | None, int]:
-    """Where a noun is, and its latest version; or `not_found`."""
-    if ask.home != "store":
-        bucket: BucketRow | None = tx.one("bucket_named", name=ask.place)
-        latest = None if bucket is None else tx.one("object_head", bucket=bucket.bucket, key=ask.key)
+def _head(tx: Transaction, request: NounRef | ReadNoun) -> tuple[BucketRow | None, int]:
+    """Return a noun's bucket (None for a record) and its latest version number. Raises `NotFound`."""
+    if request.home != "store":
+        bucket: BucketRow | None = tx.one("bucket_named", name=request.place)
+        latest = None if bucket is None else tx.one("object_head", bucket=bucket.bucket, key=request.key)
         if latest is not None:
             return bucket, latest.version
-    if ask.home != "bucket":
-        head: RecordHeadRow | None = tx.one("record_head", store=ask.place, key=ask.key)
+    if request.home != "bucket":
+        head: RecordHeadRow | None = tx.one("record_head", store=request.place, key=request.key)
         if head is not None:
             return None, head.version
-    raise NotFound("no such noun")
+    raise NotFound("the record or object does not exist")
 
 
-def _alike(
+def _candidates(
     tx: Transaction, by_words: str, found: Sequence[Phrase], by_parts: str, misspelt: list[str]
 ) -> list[ReflexRow]:
-    """Candidates: what has any of the words and, for words that nothing has, what is spelt a little so."""
+    """Find candidates that contain any known query word, or that share trigrams with an unknown word."""
     rows: list[ReflexRow] = []
     if found:
-        rows += tx.all(by_words, phrases=_asked(found), limit=ALIKE_MAX)
+        rows += tx.all(by_words, phrases=_terms_json(found), limit=ALIKE_MAX)
     if misspelt:
         rows += tx.all(by_parts, parts=json_text(misspelt), limit=ALIKE_MAX)
     return rows
 
 
 def _ranked(query: str, candidates: Sequence[ReflexRow]) -> list[tuple[str, float]]:
-    scored = {row.key: likeness(query, row.text) for row in candidates}
-    alike = [(key, score) for key, score in scored.items() if score >= ALIKE_MIN]
-    return sorted(alike, key=lambda one: (-one[1], one[0]))
+    scored = {row.key: best_score(query, row.text) for row in candidates}
+    similar = [(key, score) for key, score in scored.items() if score >= SIMILARITY_MIN]
+    return sorted(similar, key=lambda item: (-item[1], item[0]))
 
 
-def _whole(told: Iterable[Told | None], limit: int) -> list[Told]:
-    return list(islice((one for one in told if one is not None), limit))
+def _first_present(items: Iterable[T | None], limit: int) -> list[T]:
+    return list(islice((item for item in items if item is not None), limit))
 
 
 def _match(tx: Transaction, key: str, score: float) -> ReflexMatch | None:
@@ -226,7 +241,7 @@ def _match(tx: Transaction, key: str, score: float) -> ReflexMatch | None:
 
 
 def _warning(tx: Transaction, key: str, score: float) -> DeadEnd | None:
-    """What a tombstone warns of; None if the task was requeued since and has succeeded."""
+    """Build the warning for a tombstone, or return None if its task was requeued and has succeeded."""
     value = _value(tx, TOMBSTONES, key)
     if value is None or tx.one("succeeded_since", task_id=key).value:
         return None
@@ -235,7 +250,7 @@ def _warning(tx: Transaction, key: str, score: float) -> DeadEnd | None:
 
 
 def _value(tx: Transaction, store: str, key: str) -> dict[str, Raw] | None:
-    """A record's members; None if it was damaged since it was indexed."""
+    """Return the fields of a record's value, or None if the record is missing or damaged."""
     row: ChunkRow | None = tx.one("record_bytes", store=store, key=key)
     try:
         return None if row is None else msgspec.json.decode(row.bytes, type=dict[str, Raw])

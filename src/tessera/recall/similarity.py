@@ -1,7 +1,6 @@
-"""How alike a query is to what a reflex answers, or to what has led to a dead end. Pure: the measure is
-rapidfuzz's. (Specification §6.)
+"""Score the similarity between a query and a reflex's trigger or a dead task, using rapidfuzz.
 
-Why: docs/decisions/recall.md#reflexes-and-dead-ends
+See docs/decisions/recall.md#reflexes-and-dead-ends.
 """
 
 from __future__ import annotations
@@ -12,13 +11,13 @@ from typing import Any, Final
 from tessera.core.limits import TRIGGER_CHARS_MAX
 from tessera.recall.index_words import folded, indexable
 
-ALIKE_MIN: Final = 0.5  # below this two texts have little to do with each other
+SIMILARITY_MIN: Final = 0.5  # lower scores do not count as matches
 _NOT_EXACT_MAX: Final = 0.99
-_JOINTS = re.compile(r"[\W_]+")
+_SEPARATORS = re.compile(r"[\W_]+")
 
 
 def trigger_of(value: Any) -> str | None:
-    """What a record of `tessera.reflexes` answers, folded; None if the record is no reflex."""
+    """Return a reflex's normalized trigger, or None if the record is not a valid reflex."""
     if not isinstance(value, dict) or "step" not in value:
         return None
     trigger = value.get("trigger")
@@ -28,35 +27,38 @@ def trigger_of(value: Any) -> str | None:
 
 
 def dead_end_of(value: Any, brief: str) -> str | None:
-    """What a tombstone warns of, folded, a line each: its kind, its error, the brief; None if it is none."""
+    """Return a tombstone's normalized kind, error and brief, one per line, or None if it is invalid."""
     if not isinstance(value, dict) or not isinstance(value.get("kind"), str):
         return None
     error = value.get("last_error")
-    said = (value["kind"], error if isinstance(error, str) else "", brief)
-    return "\n".join(folded(one[:TRIGGER_CHARS_MAX]) for one in said)
+    fields = (value["kind"], error if isinstance(error, str) else "", brief)
+    return "\n".join(folded(field[:TRIGGER_CHARS_MAX]) for field in fields)
 
 
-def likeness(query: str, text: str) -> float:
-    """From 0 to 1, of two folded texts: halfway between how much they share and how much of both that is. Of
-    several lines the one that is most alike counts. 1 only for the same text.
+def best_score(query: str, text: str) -> float:
+    """Score two normalized texts from 0 to 1. Only identical texts score 1.
+
+    The score is the mean of rapidfuzz's token set ratio and token sort ratio. If `text` has several lines,
+    the best line counts.
     """
-    return max(_likeness(query, line) for line in text.split("\n"))
+    return max(_score(query, line) for line in text.split("\n"))
 
 
-def _likeness(query: str, line: str) -> float:
+def _score(query: str, line: str) -> float:
     if not line:
         return 0.0
     if query == line:
         return 1.0
-    from rapidfuzz import fuzz  # here, for most programs compare nothing
+    from rapidfuzz import fuzz  # imported lazily: most programs never need it
 
-    query, line = _apart(query), _apart(line)
+    query, line = _tokenize(query), _tokenize(line)
     share, whole = fuzz.token_set_ratio(query, line), fuzz.token_sort_ratio(query, line)
     return round(min((share + whole) / 200, _NOT_EXACT_MAX), 4)
 
 
-def _apart(text: str) -> str:
-    """A folded text with spaces between its words, and between pairs of characters of scripts that have no
-    spaces: neither how words are joined nor their order shall count for much.
+def _tokenize(text: str) -> str:
+    """Split normalized text into space-separated words, or bigrams for scripts without spaces.
+
+    This keeps punctuation and word order from affecting the score much.
     """
-    return _JOINTS.sub(" ", indexable(text)).strip()
+    return _SEPARATORS.sub(" ", indexable(text)).strip()

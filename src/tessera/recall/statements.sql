@@ -1,72 +1,72 @@
 -- name: add_noun
--- A noun's first or next version.
+-- Insert or update the index entry of a record or object.
 insert into nouns (in_bucket, place, key, version, size, sha256, title, text)
 values (:in_bucket, :place, :key, :version, :size, :sha256, :title, :text)
 on conflict (in_bucket, place, key) do update set version = excluded.version, size = excluded.size,
   sha256 = excluded.sha256, title = excluded.title, text = excluded.text;
 
 -- name: add_reflex
--- What a record of `tessera.reflexes` answers, or what a tombstone warns of; nothing if it is no such thing any more.
+-- Store the text that a reflex or tombstone is matched by. It is empty if the record no longer is one.
 insert into reflexes (noun, warns, text)
 select noun, :warns, :text from nouns where in_bucket = 0 and place = :store and key = :key
 on conflict (noun) do update set text = excluded.text;
 
 -- name: step_for
 -- row: ReflexRow
--- Reflexes for just that.
+-- Find reflexes whose trigger equals the text.
 select n.key, r.text from reflexes r cross join nouns n on n.noun = r.noun
 where r.warns = 0 and r.text = :text order by n.key limit :limit;
 
 -- name: noun_title
 -- row: Text
--- The title that the index has.
+-- Read the indexed title of a record or object.
 select title as value from nouns where in_bucket = :in_bucket and place = :place and key = :key;
 
 -- name: record_lasts
 -- row: VersionRow
--- A record's last versions, newest first.
+-- List a record's recent versions, newest first.
 select version, octet_length(value) as size, created_at from records
 where store = :store and key = :key order by version desc limit :limit;
 
 -- name: object_lasts
 -- row: VersionRow
--- An object's last versions, newest first.
+-- List an object's recent versions, newest first.
 select version, size, created_at from objects
 where bucket = :bucket and key = :key order by version desc limit :limit;
 
 -- name: record_slice
 -- row: SliceRow
--- Some bytes of a record's value.
+-- Read a byte range of a record's value.
 select version, octet_length(value) as size, substr(cast(value as blob), :first + 1, :length) as bytes
 from records where store = :store and key = :key and version = :version;
 
 -- name: record_bytes
 -- row: ChunkRow
--- The latest value of a record, whatever bytes it is.
+-- Read a record's latest value as bytes, even if it is not valid text.
 select cast(r.value as blob) as bytes
 from record_heads h cross join records r on r.store = h.store and r.key = h.key and r.version = h.version
 where h.store = :store and h.key = :key;
 
 -- name: chunk_beginning
 -- row: ChunkRow
--- The first bytes of an upload.
+-- Read the first bytes of an upload.
 select substr(bytes, 1, :bytes) as bytes from chunks where upload = :upload and chunk = 0;
 
 -- name: brief_beginning
 -- row: ChunkRow
--- The first bytes of a brief, whatever they are; of a workspace's task none, for what it says is its holder's to know.
+-- Read the first bytes of a task's brief. Workspace tasks are excluded, because their briefs are private.
 select substr(cast(brief as blob), 1, :bytes) as bytes
 from tasks t cross join briefs b on b.serial = t.serial cross join queues q on q.queue = t.queue
 where t.task_id = :task_id and q.workspace_id is null;
 
 -- name: catch_up_from
 -- row: Text
--- Where indexing what was there before an upgrade goes on; nothing once it is done.
+-- Read the position of the index backfill after an upgrade. There is no row once it is complete.
 select value from meta where name = 'catch_up';
 
 -- name: records_left
--- row: Left
--- The next heads of records after a place and key that the index does not have yet.
+-- row: UnindexedRow
+-- List the next records that have not been indexed yet.
 select h.store as place, h.key, h.version, octet_length(r.value) as size
 from record_heads h cross join records r on r.store = h.store and r.key = h.key and r.version = h.version
 where (h.store, h.key) > (:place, :key)
@@ -74,8 +74,8 @@ where (h.store, h.key) > (:place, :key)
 order by h.store, h.key limit :limit;
 
 -- name: objects_left
--- row: Left
--- The next heads of objects after a place and key that the index does not have yet.
+-- row: UnindexedRow
+-- List the next objects that have not been indexed yet.
 select b.name as place, h.key, h.version, o.size
 from buckets b cross join object_heads h on h.bucket = b.bucket
   cross join objects o on o.bucket = h.bucket and o.key = h.key and o.version = h.version
@@ -84,31 +84,31 @@ where (b.name, h.key) > (:place, :key) and b.name >= :place
 order by b.name, h.key limit :limit;
 
 -- name: end_catch_up
--- All that was there before the upgrade is indexed.
+-- Mark the index backfill as complete.
 delete from meta where name = 'catch_up';
 
--- Full text: what a dialect overrides.
+-- The full-text statements below use FTS5. Other SQL dialects override them.
 
 -- name: index_noun
--- The words of a noun, in place of those it had.
+-- Replace the indexed words of a record or object.
 insert or replace into nouns_words (rowid, title, text)
 select noun, :title, :text from nouns where in_bucket = :in_bucket and place = :place and key = :key;
 
 -- name: index_reflex
--- The words of a reflex or a tombstone, in place of those it had.
+-- Replace the indexed words of a reflex or tombstone.
 insert or replace into reflexes_words (rowid, step, dead_end)
 select noun, case :warns when 0 then :text else '' end, case :warns when 0 then '' else :text end
 from nouns where in_bucket = 0 and place = :store and key = :key;
 
 -- name: index_reflex_parts
--- The same, in runs of three characters.
+-- Replace the indexed trigrams of a reflex or tombstone.
 insert or replace into reflexes_parts (rowid, step, dead_end)
 select noun, case :warns when 0 then :text else '' end, case :warns when 0 then '' else :text end
 from nouns where in_bucket = 0 and place = :store and key = :key;
 
 -- name: find_nouns
 -- row: FoundNoun
--- The nouns that have some phrases.
+-- Find records and objects that contain all or any of the terms.
 select n.in_bucket, n.place, n.key, n.version, n.size, n.sha256, n.title, n.text, -w.rank as rank
 from nouns_words w cross join nouns n on n.noun = w.rowid
 where nouns_words match (select group_concat('"' || replace(value ->> 0, '"', '""') || '"' || (value ->> 1),
@@ -118,7 +118,7 @@ order by w.rank limit :limit;
 
 -- name: find_steps
 -- row: ReflexRow
--- The reflexes that have any of some phrases.
+-- Find reflexes that contain any of the terms.
 select n.key, r.text
 from reflexes_words w cross join reflexes r on r.noun = w.rowid cross join nouns n on n.noun = r.noun
 where reflexes_words match 'step : (' || (select group_concat('"' || replace(value ->> 0, '"', '""') || '"'
@@ -127,7 +127,7 @@ order by w.rank limit :limit;
 
 -- name: find_dead_ends
 -- row: ReflexRow
--- The tombstones that have any of some phrases.
+-- Find tombstones that contain any of the terms.
 select n.key, r.text
 from reflexes_words w cross join reflexes r on r.noun = w.rowid cross join nouns n on n.noun = r.noun
 where reflexes_words match 'dead_end : (' || (select group_concat('"' || replace(value ->> 0, '"', '""') || '"'
@@ -136,7 +136,7 @@ order by w.rank limit :limit;
 
 -- name: find_steps_by_parts
 -- row: ReflexRow
--- The reflexes that share runs of three characters with misspelt words.
+-- Find reflexes that share trigrams with misspelled words.
 select n.key, r.text
 from reflexes_parts w cross join reflexes r on r.noun = w.rowid cross join nouns n on n.noun = r.noun
 where reflexes_parts match 'step : (' || (select group_concat('"' || replace(value, '"', '""') || '"', ' OR ')
@@ -145,7 +145,7 @@ order by w.rank limit :limit;
 
 -- name: find_dead_ends_by_parts
 -- row: ReflexRow
--- The tombstones that share runs of three characters with misspelt words.
+-- Find tombstones that share trigrams with misspelled words.
 select n.key, r.text
 from reflexes_parts w cross join reflexes r on r.noun = w.rowid cross join nouns n on n.noun = r.noun
 where reflexes_parts match 'dead_end : (' || (select group_concat('"' || replace(value, '"', '""') || '"', ' OR ')
@@ -154,6 +154,6 @@ order by w.rank limit :limit;
 
 -- name: reflex_words_known
 -- row: Text
--- Which of some phrases a reflex or a tombstone has.
+-- List the terms that occur in at least one reflex or tombstone.
 select j.value ->> 0 as value from json_each(:phrases) j where exists (
   select 1 from reflexes_words where reflexes_words match '"' || replace(j.value ->> 0, '"', '""') || '"' || (j.value ->> 1));

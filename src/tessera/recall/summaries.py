@@ -1,6 +1,4 @@
-"""The scent of a noun: what it is and why it was found, in at most 150 tokens and without a model. Pure.
-(Specification §6, contract §3.)
-"""
+"""Build the summary ("scent") of a search result: at most 150 tokens of excerpts, without an LLM."""
 
 from __future__ import annotations
 
@@ -13,84 +11,85 @@ from tessera.recall.index_words import Phrase, folded
 from tessera.recall.plain_text import cut
 
 _BYTES_MAX = SCENT_TOKENS_MAX * SCENT_TOKEN_BYTES
-_BEFORE_CHARS = 60  # of a long line, shown before what was found in it
+_BEFORE_CHARS = 60  # context shown before a match in a long line
 
 
 class Scent(Struct, frozen=True):
-    """A summary that fits, and how much of the query the noun has."""
+    """A search result's summary, its size in tokens, and how much of the query the result matches."""
 
     summary: str
     tokens: int
-    share: float  # of the query's words, 0 to 1
+    share: float  # the fraction of query terms that match, from 0 to 1
 
 
-def scent(title: str, key: str, text: str, wanted: Sequence[Phrase]) -> Scent:
-    """The first lines of a noun and, if it stands further down, the line that has most of what was wanted."""
+def scent(title: str, key: str, text: str, terms: Sequence[Phrase]) -> Scent:
+    """Summarize a text with its first lines and, if it comes later, the line that best matches the query."""
     room = _BYTES_MAX - len(title.encode())
     lines = text.split("\n") if text else []
-    place, found = _best(lines, wanted)
+    place, found = _best_line(lines, terms)
     lead = _lead(lines, room)
-    if place < len(lead) and lead[place] == lines[place]:
-        summary = "\n".join(lead)
-    elif place < len(lines):
-        passage = f"… {_around(lines[place], wanted, room // 2)}"
+    if place < len(lines) and lines[place] not in lead[place : place + 1]:
+        passage = f"… {_excerpt(lines[place], terms, room // 2)}"
         summary = "\n".join([*_lead(lines[:place], room - len(passage.encode()) - 1), passage])
     else:
         summary = "\n".join(lead)
     summary = cut(summary, room)
-    share = _share(f"{title} {key}\n{text}", found, wanted) if wanted else 0.0
+    share = _share(f"{title} {key}\n{text}", found, terms) if terms else 0.0
     return Scent(summary, tokens(title, summary), share)
 
 
 def tokens(title: str, summary: str) -> int:
-    """About how many tokens a model reads: a quarter of the bytes, rounded up."""
+    """Estimate the token count of a title and summary, at four bytes per token, rounded up."""
     return -(-(len(title.encode()) + len(summary.encode())) // SCENT_TOKEN_BYTES)
 
 
 def score(share: float, rank: float, best: float) -> float:
-    """From 0 to 1: how many of the query's words a noun has, and among equals how well the index ranks it."""
+    """Score a result from 0 to 1, by the fraction of terms it matches and its rank relative to the best."""
     return round(share * (0.5 + 0.5 * (rank / best if best > 0 else 1.0)), 4)
 
 
-def _best(lines: Sequence[str], wanted: Sequence[Phrase]) -> tuple[int, int]:
-    """The first line that has most of what is wanted, and how much; beyond the last if none has any."""
+def _best_line(lines: Sequence[str], terms: Sequence[Phrase]) -> tuple[int, int]:
+    """Return the index of the first line that matches the most terms, and the number that it matches.
+
+    The index is `len(lines)` if no line matches.
+    """
     place, most = len(lines), 0
-    for number, one in enumerate(lines):
-        said = folded(one)
-        has = sum(phrase.within(said) for phrase in wanted)
-        if has > most:
-            place, most = number, has
-            if has == len(wanted):
+    for number, line in enumerate(lines):
+        normalized = folded(line)
+        matches = sum(phrase.within(normalized) for phrase in terms)
+        if matches > most:
+            place, most = number, matches
+            if matches == len(terms):
                 break
     return place, most
 
 
-def _share(all_of_it: str, in_one_line: int, wanted: Sequence[Phrase]) -> float:
-    """How much of what was wanted a noun has. The index found it, so at least one thing."""
-    if in_one_line < len(wanted):
-        said = folded(all_of_it)
-        in_one_line = max(1, sum(phrase.within(said) for phrase in wanted))
-    return in_one_line / len(wanted)
+def _share(text: str, in_one_line: int, terms: Sequence[Phrase]) -> float:
+    """Return the fraction of terms that a text contains. At least one counts, since the index matched it."""
+    if in_one_line < len(terms):
+        normalized = folded(text)
+        in_one_line = max(1, sum(phrase.within(normalized) for phrase in terms))
+    return in_one_line / len(terms)
 
 
 def _lead(lines: Sequence[str], room: int) -> list[str]:
-    """As many of the first lines as fit, the last perhaps in part."""
+    """Return the leading lines that fit in `room` bytes. The last one may be truncated."""
     lead: list[str] = []
-    for one in lines:
-        said = cut(one, room)
-        if not said:
+    for line in lines:
+        excerpt = cut(line, room)
+        if not excerpt:
             break
-        lead.append(said)
-        room -= len(said.encode()) + 1
-        if said != one:
+        lead.append(excerpt)
+        room -= len(excerpt.encode()) + 1
+        if excerpt != line:
             break
     return lead
 
 
-def _around(line: str, wanted: Sequence[Phrase], room: int) -> str:
-    """The part of a line that has the first thing wanted."""
-    said = folded(line)
-    places = [place for phrase in wanted if (place := said.find(phrase.pieces[0])) >= 0]
+def _excerpt(line: str, terms: Sequence[Phrase], room: int) -> str:
+    """Return up to `room` bytes of a line, around its first matching term."""
+    normalized = folded(line)
+    places = [place for phrase in terms if (place := normalized.find(phrase.pieces[0])) >= 0]
     first = max(min(places, default=0) - _BEFORE_CHARS, 0) if len(line.encode()) > room else 0
     if first:
         first = line.find(" ", first, first + _BEFORE_CHARS) + 1 or first

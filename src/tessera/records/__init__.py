@@ -1,1 +1,1 @@
-"""Records and feeds: JSON documents with every version kept. (Specification §6.)"""
+"""Records (versioned JSON documents) and feeds (append-only streams of JSON documents)."""

@@ -1,4 +1,4 @@
-"""What travels of records and feeds: documents under a key with every version, and streams of documents."""
+"""Request and response models for records and feeds."""
 
 from __future__ import annotations
 
@@ -11,8 +11,9 @@ from tessera.core.models import After, Answer, Document, Key, Limit, Model, Name
 
 
 class PutRecord(Model, frozen=True):
-    """A new version of a record. `expected_version` is the version it follows; left out, the key must not
-    exist.
+    """A request to write a new version of a record.
+
+    `expected_version` must be the record's current version. Omit it to create a new record.
     """
 
     store: Name
@@ -22,13 +23,13 @@ class PutRecord(Model, frozen=True):
 
 
 class PutRecords(Model, frozen=True):
-    """Several new versions, across stores, all or none. The same key twice makes two versions, in order."""
+    """A request to write several records atomically. Writing a key twice creates two versions, in order."""
 
     writes: Annotated[list[PutRecord], Meta(min_length=1, max_length=limits.WRITES_PER_BATCH_MAX)]
 
 
 class RecordRef(Model, frozen=True):
-    """Names a record's latest version, or an earlier one."""
+    """A reference to a version of a record. `version` defaults to the latest."""
 
     store: Name
     key: Key
@@ -36,7 +37,7 @@ class RecordRef(Model, frozen=True):
 
 
 class RecordVersions(Model, frozen=True):
-    """Which versions of a record to list, oldest first; `after` is the last version of the page before."""
+    """A request to list a record's versions, oldest first. `after` is the previous page's last version."""
 
     store: Name
     key: Key
@@ -45,8 +46,9 @@ class RecordVersions(Model, frozen=True):
 
 
 class ListRecords(Model, frozen=True):
-    """Which records to list, by key in byte order. `prefix` is literal; `after` is the last key of the page
-    before.
+    """A request to list records by key, in byte order.
+
+    `prefix` has no wildcards. `after` is the last key of the previous page.
     """
 
     store: Name
@@ -66,43 +68,41 @@ class RecordVersion(Answer, frozen=True):
 
 
 class Written(Answer, frozen=True):
-    """The versions that a batch wrote, in the order given."""
+    """The record versions that a batch wrote, in request order."""
 
     records: list[RecordVersion]
 
 
 class Records(Answer, frozen=True):
-    """A page of records, each in its latest version; `next` is the cursor of the page that follows."""
+    """A page of records at their latest versions. `next` is the cursor for the next page, or null."""
 
     records: list[RecordVersion]
     next: str | None
 
 
 class History(Answer, frozen=True):
-    """A page of a record's versions; `next` is the cursor of the page that follows, null at the end."""
+    """A page of a record's versions. `next` is the cursor for the next page, or null on the last page."""
 
     versions: list[RecordVersion]
     next: int | None
 
 
 class Stores(Answer, frozen=True):
-    """A page of the names of the stores that hold a record, sorted; `next` is the cursor of the page that
-    follows, null at the end.
-    """
+    """A sorted page of record store names. `next` is the cursor for the next page, or null."""
 
     stores: list[str]
     next: str | None
 
 
 class PublishFeed(Model, frozen=True):
-    """A document to append to a feed; the first one makes the feed."""
+    """A request to append a document to a feed. The feed is created if it does not exist."""
 
     feed: Name
     payload: Document
 
 
 class Published(Answer, frozen=True):
-    """The cursor that an item got."""
+    """The cursor assigned to a newly published feed item."""
 
     feed: str
     cursor: int
@@ -110,9 +110,7 @@ class Published(Answer, frozen=True):
 
 
 class PollFeed(Model, frozen=True):
-    """What to read of a feed: the items after a cursor. `wait` is for how many seconds to wait for the first
-    of them.
-    """
+    """A request for a feed's items after a cursor. `wait` is how many seconds to wait for the first item."""
 
     feed: Name
     after: After = 0
@@ -129,7 +127,9 @@ class FeedItem(Answer, frozen=True):
 
 
 class FeedPage(Answer, frozen=True):
-    """Items of a feed in order; `next` is the cursor to go on after, also when there was nothing."""
+    """A page of feed items, in order. `next` is the cursor for the next request, even if the page is
+    empty.
+    """
 
     feed: str
     items: list[FeedItem]
@@ -137,7 +137,7 @@ class FeedPage(Answer, frozen=True):
 
 
 class FeedHead(Answer, frozen=True):
-    """A feed, and the cursor of its last item."""
+    """A feed and the cursor of its latest item."""
 
     feed: str
     head: int
@@ -145,7 +145,7 @@ class FeedHead(Answer, frozen=True):
 
 
 class Feeds(Answer, frozen=True):
-    """A page of the feeds, by name; `next` is the cursor of the page that follows, null at the end."""
+    """A page of feeds, sorted by name. `next` is the cursor for the next page, or null on the last page."""
 
     feeds: list[FeedHead]
     next: str | None

@@ -1,7 +1,6 @@
-"""Records: JSON documents under a key of a store, changed by compare-and-set only, every version kept.
-(Specification §6.)
+"""Operations on records: versioned JSON documents that are updated by compare-and-set.
 
-Writing is written once, for any number of writes and callers.
+Single writes, batches and concurrent callers all share one implementation, `puts`.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from tessera.core.limits import DETAIL_CHARS_MAX, PAGE_BYTES_MAX, RECORD_BYTES_M
 from tessera.core.many_callers import only, refusal_or
 from tessera.core.models import ListNames
 from tessera.core.paging import page_of
-from tessera.records import versions as stored
+from tessera.records import versions
 from tessera.records.models import (
     History,
     ListRecords,
@@ -37,133 +36,141 @@ from tessera.storage.port import Transaction
 
 
 def puts(
-    tx: Transaction, runtime: Runtime, asks: Sequence[tuple[Caller, PutRecord | PutRecords]]
+    tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, PutRecord | PutRecords]]
 ) -> list[RecordVersion | Written | TesseraError]:
-    """Several callers' writes, in order; an earlier one counts as written. Each caller's are all written or
-    none of them, and one that is refused leaves the others be.
+    """Apply the writes of several callers in order, and return a result or an error for each caller.
+
+    Each caller's writes are atomic and see those of earlier callers. One caller's error does not affect the
+    others.
     """
-    heads = Heads(tx, [(one.store, one.key) for _, ask in asks for one in _writes(ask)])
-    decided = [refusal_or(_decide, tx, caller, ask, heads) for caller, ask in asks]
+    heads = Heads(tx, [(write.store, write.key) for _, request in requests for write in _writes(request)])
+    decided = [refusal_or(_prepare, tx, caller, request, heads) for caller, request in requests]
     written = [rows for rows in decided if isinstance(rows, list)]
     runtime.reach("put_record.read")
 
     if written:
-        stored.write(tx, written, heads)
-    for (caller, _), rows in zip(asks, decided, strict=True):
+        versions.write(tx, written, heads)
+    for (caller, _), rows in zip(requests, decided, strict=True):
         if isinstance(rows, list):
-            tx.event("records_written", key_id=caller.key_id, data=_told(rows))
+            tx.event("records_written", key_id=caller.key_id, data=_event_data(rows))
     runtime.reach("put_record.written")
     return [
-        _shown(ask, one) if isinstance(one, list) else one
-        for (_, ask), one in zip(asks, decided, strict=True)
+        _response(request, outcome) if isinstance(outcome, list) else outcome
+        for (_, request), outcome in zip(requests, decided, strict=True)
     ]
 
 
-def put_record(tx: Transaction, runtime: Runtime, caller: Caller, ask: PutRecord) -> RecordVersion:
-    """Write the next version of a record, if the latest one is the expected one. Otherwise it is a
-    `version_conflict`, which tells the latest.
+def put_record(tx: Transaction, runtime: Runtime, caller: Caller, request: PutRecord) -> RecordVersion:
+    """Create a record, or write its next version if `expected_version` is the current one.
+
+    Otherwise fails with `version_conflict`, which reports the current version.
     """
-    return only(puts(tx, runtime, [(caller, ask)]))
+    return only(puts(tx, runtime, [(caller, request)]))
 
 
-def put_records(tx: Transaction, runtime: Runtime, caller: Caller, ask: PutRecords) -> Written:
-    """Write several records, all or none, in one store or several. A later write sees the earlier ones. A
-    refusal names the write by its place, counted from 0.
+def put_records(tx: Transaction, runtime: Runtime, caller: Caller, request: PutRecords) -> Written:
+    """Write several records atomically, in one or more record stores.
+
+    Later writes in the batch see earlier ones. An error identifies the failed write by its zero-based index.
     """
-    return only(puts(tx, runtime, [(caller, ask)]))
+    return only(puts(tx, runtime, [(caller, request)]))
 
 
-def get_record(tx: Transaction, runtime: Runtime, caller: Caller, ask: RecordRef) -> RecordVersion:
-    """A record's latest version, or a given one."""
+def get_record(tx: Transaction, runtime: Runtime, caller: Caller, request: RecordRef) -> RecordVersion:
+    """Return a record's latest version, or the given version."""
     grants.holds_store(caller)
-    return stored.shown(_known(tx, ask.store, ask.key, ask.version))
+    return versions.to_model(_require_record(tx, request.store, request.key, request.version))
 
 
-def record_history(tx: Transaction, runtime: Runtime, caller: Caller, ask: RecordVersions) -> History:
-    """A page of a record's versions, oldest first. A page ends early when its values grow large."""
+def record_history(tx: Transaction, runtime: Runtime, caller: Caller, request: RecordVersions) -> History:
+    """List a record's versions, oldest first. A page may be shorter than `limit` if the values are large."""
     grants.holds_store(caller)
-    _known(tx, ask.store, ask.key, None)
-    of = dict(store=ask.store, key=ask.key, after=ask.after)
-    page, more = _page(tx, "record_versions", "record_versions_sizes", ask.limit, **of)
-    return History(versions=[stored.shown(row) for row in page], next=page[-1].version if more else None)
+    _require_record(tx, request.store, request.key, None)
+    params = dict(store=request.store, key=request.key, after=request.after)
+    page, more = _page(tx, "record_versions", "record_versions_sizes", request.limit, **params)
+    return History(versions=[versions.to_model(row) for row in page], next=page[-1].version if more else None)
 
 
-def stores(tx: Transaction, runtime: Runtime, caller: Caller, ask: ListNames) -> Stores:
-    """A page of the stores that hold a record, by name."""
+def stores(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Stores:
+    """List the record stores that contain records, by name."""
     grants.holds_store(caller)
-    rows = tx.all("stores_page", after=ask.after or "", limit=ask.limit + 1)
-    page, after = page_of(rows, ask.limit, "value")
+    rows = tx.all("stores_page", after=request.after or "", limit=request.limit + 1)
+    page, after = page_of(rows, request.limit, "value")
     return Stores(stores=[row.value for row in page], next=after)
 
 
-def list_records(tx: Transaction, runtime: Runtime, caller: Caller, ask: ListRecords) -> Records:
-    """A page of a store's records whose keys begin with a prefix, by key, each in its latest version. A page
-    ends early when its values grow large; `next` says whether there is more.
+def list_records(tx: Transaction, runtime: Runtime, caller: Caller, request: ListRecords) -> Records:
+    """List the latest versions of a record store's records by key, optionally filtered by a key prefix.
+
+    A page may be shorter than `limit` if the values are large. Use `next` to check for more.
     """
     grants.holds_store(caller)
-    of = dict(store=ask.store, **key_prefixes.page(ask.prefix, ask.after))
-    page, more = _page(tx, "records_page", "records_page_sizes", ask.limit, **of)
-    return Records(records=[stored.shown(row) for row in page], next=page[-1].key if more else None)
+    params = dict(store=request.store, **key_prefixes.page(request.prefix, request.after))
+    page, more = _page(tx, "records_page", "records_page_sizes", request.limit, **params)
+    return Records(records=[versions.to_model(row) for row in page], next=page[-1].key if more else None)
 
 
-def _decide(tx: Transaction, caller: Caller, ask: PutRecord | PutRecords, heads: Heads) -> list[RecordRow]:
-    """The versions that one caller's writes make, noted in `heads`; or a refusal, which notes nothing."""
+def _prepare(
+    tx: Transaction, caller: Caller, request: PutRecord | PutRecords, heads: Heads
+) -> list[RecordRow]:
+    """Validate one caller's writes and return their rows. Updates `heads` only if all of them are valid."""
     grants.holds_store(caller)
     rows = []
-    made: dict[stored.Name, int] = {}  # noted for the others once all of it stands
-    for place, write in enumerate(_writes(ask)):
+    staged: dict[versions.Name, int] = {}  # merged into `heads` after every write has passed
+    for index, write in enumerate(_writes(request)):
         try:
             name = (write.store, write.key)
-            row = _row(tx, write, made.get(name, heads.now.get(name)))
-        except TesseraError as refusal:
-            if isinstance(ask, PutRecord):
+            row = _row(tx, write, staged.get(name, heads.now.get(name)))
+        except TesseraError as error:
+            if isinstance(request, PutRecord):
                 raise
-            detail = f"writes[{place}]: {refusal.detail}"[:DETAIL_CHARS_MAX]
-            raise type(refusal)(detail, **refusal.extra) from refusal
-        made[name] = row.version
+            detail = f"writes[{index}]: {error.detail}"[:DETAIL_CHARS_MAX]
+            raise type(error)(detail, **error.extra) from error
+        staged[name] = row.version
         rows.append(row)
-    heads.now |= made
+    heads.now |= staged
     return rows
 
 
 def _row(tx: Transaction, write: PutRecord, current: int | None) -> RecordRow:
-    stored.refuse_reserved(write.store)
+    versions.refuse_reserved(write.store)
     value = canonical(write.value, "value", RECORD_BYTES_MAX)
     version = compare_and_set.following(current, write.expected_version, "record")
     return RecordRow(write.store, write.key, version, value, tx.now)
 
 
-def _writes(ask: PutRecord | PutRecords) -> Sequence[PutRecord]:
-    return [ask] if isinstance(ask, PutRecord) else ask.writes
+def _writes(request: PutRecord | PutRecords) -> Sequence[PutRecord]:
+    return [request] if isinstance(request, PutRecord) else request.writes
 
 
-def _told(rows: Sequence[RecordRow]) -> str:
+def _event_data(rows: Sequence[RecordRow]) -> str:
     named = [{"store": row.store, "key": row.key, "version": row.version} for row in rows]
     return json_text({"records": named})
 
 
-def _shown(ask: PutRecord | PutRecords, rows: list[RecordRow]) -> RecordVersion | Written:
-    shown = [stored.shown(row) for row in rows]
-    return shown[0] if isinstance(ask, PutRecord) else Written(records=shown)
+def _response(request: PutRecord | PutRecords, rows: list[RecordRow]) -> RecordVersion | Written:
+    shown = [versions.to_model(row) for row in rows]
+    return shown[0] if isinstance(request, PutRecord) else Written(records=shown)
 
 
-def _known(tx: Transaction, store: str, key: str, version: int | None) -> RecordRow:
+def _require_record(tx: Transaction, store: str, key: str, version: int | None) -> RecordRow:
     row: RecordRow | None
     if version is None:
         row = tx.one("record_latest", store=store, key=key)
     else:
         row = tx.one("record_version", store=store, key=key, version=version)
     if row is None:
-        raise NotFound("no such record" if version is None else "no such version of a record")
+        raise NotFound(f"the record{'' if version is None else ' version'} does not exist")
     return row
 
 
 def _page(
-    tx: Transaction, rows: str, sizes_of: str, limit: int, **of: object
+    tx: Transaction, rows: str, sizes_statement: str, limit: int, **params: object
 ) -> tuple[list[RecordRow], bool]:
-    """As many rows as fit on a page, and whether there are more. Sizes are read first, so that a page of
-    large values is never held whole.
+    """Return the rows that fit on a page, and whether more follow.
+
+    Sizes are read first, so that values that do not fit are never loaded.
     """
-    found = [row.value for row in tx.all(sizes_of, limit=limit + 1, **of)]
-    number = text_sizes.fitting(found[:limit], PAGE_BYTES_MAX)
-    return tx.all(rows, limit=number, **of), number < len(found)
+    sizes = [row.value for row in tx.all(sizes_statement, limit=limit + 1, **params)]
+    number = text_sizes.fitting(sizes[:limit], PAGE_BYTES_MAX)
+    return tx.all(rows, limit=number, **params), number < len(sizes)

@@ -1,4 +1,4 @@
-"""What statements about records and feeds answer with."""
+"""Database rows for records and feeds."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class RecordRow(Row, frozen=True):
 
 
 class RecordHeadRow(Row, frozen=True):
-    """The latest version of a record, by its number."""
+    """A record's latest version number."""
 
     store: str
     key: str
@@ -24,7 +24,7 @@ class RecordHeadRow(Row, frozen=True):
 
 
 class FeedRow(Row, frozen=True):
-    """A feed and the cursor of its last item."""
+    """A feed and the cursor of its latest item."""
 
     feed: int
     name: str

@@ -1,6 +1,6 @@
-"""Records inside a transaction: found, compared with what a writer expects, written.
+"""Helpers for tracking and writing record versions within a transaction.
 
-Why: docs/decisions/records-and-files.md#records-change-in-order
+See docs/decisions/records-and-files.md#records-change-in-order.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ Name = tuple[str, str]  # a record's store and key
 
 
 class Heads:
-    """The latest versions of some records, as they were read and as the writes decided so far make them."""
+    """The latest version numbers of some records, as stored (`read`) and with pending writes (`now`)."""
 
     def __init__(self, tx: Transaction, names: Sequence[Name]) -> None:
         self.read = _heads(tx, names)
@@ -30,16 +30,16 @@ class Heads:
 
 
 def refuse_reserved(store: str) -> None:
-    """Refuse a write to a store that only Tessera writes. (Contract §4.8.)"""
+    """Raise `Forbidden` if the record store is reserved for Tessera's own use."""
     if store == TOMBSTONES or (store.startswith(OUR_STORES) and store != REFLEXES):
-        raise Forbidden(f"the store {store} is written by Tessera alone: choose another name")
+        raise Forbidden(f"the record store {store} is reserved for Tessera: choose another name")
 
 
 def write(tx: Transaction, calls: Sequence[Sequence[RecordRow]], heads: Heads) -> None:
-    """Add the versions of some calls in order, and let the heads name the last of each record."""
+    """Insert the rows of several calls in order, index each record's last version, and update the heads."""
     tx.save_all("insert_record", [row for rows in calls for row in rows])
-    lasts = {(row.store, row.key): (row, len(rows)) for rows in calls for row in rows}
-    for row, together in lasts.values():
+    latest = {(row.store, row.key): (row, len(rows)) for rows in calls for row in rows}
+    for row, together in latest.values():
         index.keep_record(tx, row, together=together)
     for (store, key), version in heads.now.items():
         read = heads.read.get((store, key))
@@ -49,8 +49,8 @@ def write(tx: Transaction, calls: Sequence[Sequence[RecordRow]], heads: Heads) -
             tx.write("move_record_head", store=store, key=key, version=version, read_version=read)
 
 
-def shown(row: RecordRow) -> RecordVersion:
-    """A version as the wire has it."""
+def to_model(row: RecordRow) -> RecordVersion:
+    """Convert a record's row to its response model."""
     return RecordVersion(
         store=row.store,
         key=row.key,

@@ -1,4 +1,4 @@
-"""`tessera keys` and `tessera approvals`: who may do what. A secret is shown once, and never an argument."""
+"""The `tessera keys` and `tessera approvals` commands. A key's secret is never a command argument."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from tessera.cli.common import options
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
-# What `keys issue --json` shows of the grant a second time, beside the key, where scripts look for it.
-FLAT: Final = ("key_id", "name", "queues", "kinds", "effect_classes", "scopes", "expires_at")
+# Grant fields that `keys issue --json` repeats at the top level, where scripts expect them.
+TOP_LEVEL_FIELDS: Final = ("key_id", "name", "queues", "kinds", "effect_classes", "scopes", "expires_at")
 
 
 @click.group()
 def keys() -> None:
-    """Issue, list and revoke keys.
+    """Issue, list and revoke API keys.
 
     \b
     Example:
@@ -26,33 +26,33 @@ def keys() -> None:
 
 
 @keys.command()
-@click.option("--name", metavar="LABEL", help="What people call the key.")
+@click.option("--name", metavar="LABEL", help="A label for the key.")
 @options.grant
-@click.option("--approval", metavar="TOKEN", help="The single-use approval that `public` needs.")
+@click.option("--approval", metavar="TOKEN", help="The approval token required for `--effect public`.")
 @options.prints
 @options.makes_store
 def issue(store: Tessera, say: Any, **body: Any) -> None:
-    """Make a key and show its secret, this once.
+    """Create an API key and print its secret, which is shown only once.
 
     \b
     Example:
       tessera keys issue --name build-swarm --queue builds --effect read --effect write-internal
     """
     issued = store.issue_key(**options.given(**body))
-    grant = {name: getattr(issued.grant, name) for name in FLAT}
+    grant = {name: getattr(issued.grant, name) for name in TOP_LEVEL_FIELDS}
     say(issued, wire={"key": issued.key, "grant": issued.grant, **grant})
-    _warn_of_absent(store, issued.grant.queues)
-    click.echo("Keep the key now: only its hash is stored, and it is never shown again.", err=True)
+    _warn_about_unknown_queues(store, issued.grant.queues)
+    click.echo("Save this key now. Only its hash is stored, so it cannot be shown again.", err=True)
 
 
-def _warn_of_absent(store: Tessera, queues: list[str]) -> None:
-    """A key may come before its queue, but a name that no queue has is more often a slip."""
+def _warn_about_unknown_queues(store: Tessera, queues: list[str]) -> None:
+    """Warn about granted queues that do not exist. This is allowed, but is usually a typo."""
     from tessera.core.names import ALL
 
     known = {ALL, *(queue.name for queue in store.queues())}
     for name in queues:
         if name not in known:
-            click.echo(f"warning: there is no queue {name!r} yet; the key is issued all the same", err=True)
+            click.echo(f"warning: queue {name!r} does not exist yet; the key was issued anyway", err=True)
 
 
 @keys.command("list")
@@ -60,7 +60,7 @@ def _warn_of_absent(store: Tessera, queues: list[str]) -> None:
 @options.prints
 @options.takes_store
 def list_(store: Tessera, say: Any, **page: Any) -> None:
-    """List a page of the keys without their secrets, oldest first.
+    """List API keys, oldest first, without their secrets.
 
     \b
     Example:
@@ -74,7 +74,7 @@ def list_(store: Tessera, say: Any, **page: Any) -> None:
 @options.prints
 @options.takes_store
 def revoke(store: Tessera, say: Any, key_id: str) -> None:
-    """Let a key count no more, at once.
+    """Revoke an API key immediately.
 
     \b
     Example:
@@ -85,7 +85,7 @@ def revoke(store: Tessera, say: Any, key_id: str) -> None:
 
 @click.group()
 def approvals() -> None:
-    """Approve a key that may hold the `public` effect class.
+    """Approve API keys with the `public` effect class.
 
     \b
     Example:
@@ -98,9 +98,9 @@ def approvals() -> None:
 @options.prints
 @options.makes_store
 def issue_approval(store: Tessera, say: Any, **grant: Any) -> None:
-    """Approve one key of exactly this grant, within the hour.
+    """Approve one API key with exactly these permissions.
 
-    Prints a word that `keys issue --approval` takes once.
+    Prints a single-use token for `tessera keys issue --approval`. The token expires after one hour.
 
     \b
     Example:

@@ -1,4 +1,4 @@
-"""Views of keys and approvals."""
+"""Terminal output for API keys and approvals."""
 
 from __future__ import annotations
 
@@ -10,39 +10,39 @@ from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Shown, Text
 
 
-def grant(answer: models.KeyGrant) -> Shown:
-    """A table of one."""
-    return keys(models.Keys([answer], next=None))
+def grant(response: models.KeyGrant) -> Shown:
+    """Render one API key as a table."""
+    return keys(models.Keys([response], next=None))
 
 
-def keys(answer: models.Keys) -> Shown:
-    """A line for each key."""
+def keys(response: models.Keys) -> Shown:
+    """Render API keys as a table."""
     rows = (
         (
-            k.key_id,
-            "revoked" if k.revoked_at else "issued",
-            k.name,
-            ", ".join(k.queues),
-            ", ".join(k.kinds),
-            ", ".join(k.effect_classes),
-            ", ".join(k.scopes),
-            k.workspace_id,
-            text_layout.moment(k.expires_at),
+            key.key_id,
+            "revoked" if key.revoked_at else "issued",
+            key.name,
+            ", ".join(key.queues),
+            ", ".join(key.kinds),
+            ", ".join(key.effect_classes),
+            ", ".join(key.scopes),
+            key.workspace_id,
+            text_layout.moment(key.expires_at),
         )
-        for k in answer.keys
+        for key in response.keys
     )
     columns = "key, state, name, queues, kinds, effects, scopes, workspace, expires"
-    return text_layout.table(columns, rows, none="Nothing here. Make a key: tessera keys issue --name NAME")
+    return text_layout.table(columns, rows, none="No API keys. Create one: tessera keys issue --name NAME")
 
 
-def issued(answer: models.IssuedKey) -> Shown:
-    """The bare secret on a line of its own, then what it may do."""
-    return Group(Text(answer.key, "bold"), grant(answer.grant))
+def issued(response: models.IssuedKey) -> Shown:
+    """Render a new key's secret on its own line, followed by its permissions."""
+    return Group(Text(response.key, "bold"), grant(response.grant))
 
 
-def approval(answer: models.Approval) -> Shown:
-    """The bare word on a line of its own, then how long it is good."""
-    return Group(Text(answer.approval, "bold"), Text(f"Good for one key until {answer.expires_at}."))
+def approval(response: models.Approval) -> Shown:
+    """Render an approval token on its own line, followed by its expiry time."""
+    return Group(Text(response.approval, "bold"), Text(f"Valid for one key until {response.expires_at}."))
 
 
 VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {

@@ -1,4 +1,4 @@
-"""`tessera blobs`: bytes under their hash."""
+"""The `tessera blobs` commands."""
 
 from __future__ import annotations
 
@@ -6,8 +6,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
-from tessera.cli.common import byte_streams as files
-from tessera.cli.common import options
+from tessera.cli.common import byte_streams, options
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -17,7 +16,7 @@ sha256 = click.argument("sha256", metavar="SHA256")
 
 @click.group()
 def blobs() -> None:
-    """Store bytes under their hash, and read them back verified.
+    """Store and download files by their SHA-256 hash.
 
     \b
     Example:
@@ -26,40 +25,42 @@ def blobs() -> None:
 
 
 @blobs.command()
-@files.source
+@byte_streams.source
 @options.prints
 @options.makes_store
 def put(store: Tessera, say: Any, file: BinaryIO) -> None:
-    """Store a file's bytes, up to 16 MiB, and print their SHA-256. FILE may be - for standard input.
+    """Store a file of up to 16 MiB and print its SHA-256 hash.
+
+    Use - as FILE to read from standard input.
 
     \b
     Example:
       tessera blobs put report.pdf
       make-report | tessera blobs put -
     """
-    with files.counted(file, "storing") as source:
+    with byte_streams.counted(file, "storing") as source:
         stored = store.put_blob(source)
     say(store.blob_meta(stored))
 
 
 @blobs.command()
 @sha256
-@files.part
-@files.target
+@byte_streams.part
+@byte_streams.target
 @options.prints
 @options.takes_store
 def get(store: Tessera, say: Any, sha256: str, part: Any, target: str) -> None:
-    """Write a blob's bytes to a file or standard output, verified.
+    """Write a blob to a file or standard output.
 
-    All of them are verified first, also when some of them are asked for.
+    The whole blob is verified against its hash first, even with --range.
 
     \b
     Example:
       tessera blobs get 9f86d081… --output report.pdf
       tessera blobs get 9f86d081… --range 0-1023 | head
     """
-    files.refuse_mixing(target)
-    files.write(store.blob_content(sha256, *(part or ())), target, say)
+    byte_streams.refuse_mixing(target)
+    byte_streams.write(store.blob_content(sha256, *(part or ())), target, say)
 
 
 @blobs.command()
@@ -67,7 +68,7 @@ def get(store: Tessera, say: Any, sha256: str, part: Any, target: str) -> None:
 @options.prints
 @options.takes_store
 def show(store: Tessera, say: Any, sha256: str) -> None:
-    """Show whether the store has a blob, and its size.
+    """Check that a blob exists. With --json, also print its size.
 
     \b
     Example:

@@ -1,4 +1,4 @@
-"""`tessera feeds`: documents published to a feed, and followed by its cursor."""
+"""The `tessera feeds` commands."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ feed = click.argument("feed")
 
 @click.group()
 def feeds() -> None:
-    """Publish documents to feeds, and follow them.
+    """Publish and follow feeds of JSON documents.
 
     \b
     Example:
@@ -31,7 +31,7 @@ def feeds() -> None:
 @options.prints
 @options.takes_store
 def list_feeds(store: Tessera, say: Any, **page: Any) -> None:
-    """List a page of the feeds by name, with their last cursors.
+    """List feeds and their latest cursors.
 
     \b
     Example:
@@ -46,8 +46,9 @@ def list_feeds(store: Tessera, say: Any, **page: Any) -> None:
 @options.prints
 @options.makes_store
 def publish(store: Tessera, say: Any, feed: str, payload: Any) -> None:
-    """Append a document to a feed; the first one makes the feed. PAYLOAD is JSON, @FILE or - for standard
-    input.
+    """Append a document to a feed, creating the feed if needed.
+
+    PAYLOAD is JSON, @FILE, or - for standard input.
 
     \b
     Example:
@@ -64,15 +65,15 @@ def publish(store: Tessera, say: Any, feed: str, payload: Any) -> None:
     type=options.SECONDS,
     default=0.0,
     metavar="S",
-    help="Wait so many seconds for the first, at most 30.",
+    help="Wait up to this many seconds (at most 30) for the first item.",
 )
-@click.option("--follow", is_flag=True, help="Go on with what is published, until Ctrl-C.")
+@click.option("--follow", is_flag=True, help="Keep printing new items until Ctrl-C.")
 @options.prints
 @options.takes_store
 def poll(store: Tessera, say: Any, feed: str, after: int, limit: int, wait: float, follow: bool) -> None:
-    """Read the items of a feed after a cursor, or follow it.
+    """Read a feed's items after a cursor, or follow the feed.
 
-    Prints a page of them, or with --follow one line an item without end.
+    Prints one page of items. With --follow, prints each item on its own line as it arrives.
 
     \b
     Example:

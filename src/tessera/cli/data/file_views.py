@@ -1,4 +1,4 @@
-"""Views of blobs, buckets and objects."""
+"""Terminal output for blobs, buckets and objects."""
 
 from __future__ import annotations
 
@@ -10,59 +10,63 @@ from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Shown, Text
 
 
-def blob(answer: models.Blob) -> Shown:
-    """The bare hash, ready for a shell variable."""
-    return Text(answer.sha256)
+def blob(response: models.Blob) -> Shown:
+    """Render only a blob's hash, for use in shell scripts."""
+    return Text(response.sha256)
 
 
-def content(answer: models.Content) -> Shown:
-    """What was written."""
-    which = f"bytes {answer.first} to {answer.first + answer.length - 1} of" if answer.partial else "all of"
-    return Text(f"wrote {answer.length:,} bytes: {which} {answer.size:,}, verified against {answer.sha256}")
+def content(response: models.Content) -> Shown:
+    """Render a summary of a finished download."""
+    part = (
+        f" ({response.first} to {response.first + response.length - 1} of {response.size:,})"
+        if response.partial
+        else ""
+    )
+    return Text(f"wrote {response.length:,} bytes{part}, verified against {response.sha256}")
 
 
-def bucket(answer: models.BucketInfo) -> Shown:
-    """A table of one."""
-    return buckets(models.Buckets([answer], next=None))
+def bucket(response: models.BucketInfo) -> Shown:
+    """Render one bucket as a table."""
+    return buckets(models.Buckets([response], next=None))
 
 
-def buckets(answer: models.Buckets) -> Shown:
-    """A line for each bucket."""
+def buckets(response: models.Buckets) -> Shown:
+    """Render buckets as a table."""
     rows = (
-        (one.name, one.objects, f"{one.bytes:,}", text_layout.moment(one.created_at), one.description)
-        for one in answer.buckets
+        (info.name, info.objects, f"{info.bytes:,}", text_layout.moment(info.created_at), info.description)
+        for info in response.buckets
     )
     return text_layout.table("bucket, objects, bytes, created, description", rows, none="No buckets.")
 
 
-def version(answer: models.ObjectMeta) -> Shown:
-    """A table of one."""
-    return _versions([answer])
+def version(response: models.ObjectMeta) -> Shown:
+    """Render one object version as a table."""
+    return _versions([response])
 
 
-def objects(answer: models.Objects) -> Shown:
-    """A line for each object."""
-    return _versions(answer.objects)
+def objects(response: models.Objects) -> Shown:
+    """Render objects as a table."""
+    return _versions(response.objects)
 
 
-def versions(answer: models.Versions) -> Shown:
-    """A line for each version."""
-    return _versions(answer.versions)
+def versions(response: models.Versions) -> Shown:
+    """Render an object's versions as a table."""
+    return _versions(response.versions)
 
 
 def _versions(metas: Iterable[models.ObjectMeta]) -> Shown:
     rows = (
         (
-            one.key,
-            one.version,
-            f"{one.size:,}",
-            one.content_type,
-            text_layout.moment(one.created_at),
-            one.sha256,
+            meta.key,
+            meta.version,
+            f"{meta.size:,}",
+            meta.content_type,
+            text_layout.moment(meta.created_at),
+            meta.sha256,
         )
-        for one in metas
+        for meta in metas
     )
-    return text_layout.table("key, version, bytes, type, stored, sha256", rows, none="No such objects.")
+    return text_layout.table("key, version, bytes, type, stored, sha256", rows, none="No objects found.")
 
 
 VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {

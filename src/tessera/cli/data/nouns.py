@@ -1,4 +1,4 @@
-"""`tessera nouns`: records and objects found by their words, looked at, and read in parts."""
+"""The `tessera nouns` commands, which search and read records and objects."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ ref = click.argument("ref")
 home = click.option(
     "--home",
     type=click.Choice(["store", "bucket"]),
-    help="Which is meant, where a store and a bucket have the same name. Left out: the bucket first.",
+    help="Where to look if a record store and a bucket have the same name. Default: the bucket first.",
 )
 
 
 @click.group()
 def nouns() -> None:
-    """Find records and objects by their words, look at them, read parts of them.
+    """Search and read records and objects (together called nouns).
 
     \b
     Example:
@@ -33,16 +33,18 @@ def nouns() -> None:
 
 @nouns.command()
 @click.argument("query")
-@click.option("--among", metavar="STORE", help="Only records of this store.")
-@click.option("--bucket", metavar="BUCKET", help="Only objects of this bucket; with --among also these.")
-@click.option("--limit", type=int, default=10, show_default=True, help="How many, at most 100.")
+@click.option("--among", metavar="STORE", help="Search only this record store.")
+@click.option("--bucket", metavar="BUCKET", help="Search only this bucket. With --among, search both.")
+@click.option(
+    "--limit", type=int, default=10, show_default=True, help="Maximum number of results (up to 100)."
+)
 @options.prints
 @options.takes_store
 def search(store: Tessera, say: Any, query: str, among: str | None, bucket: str | None, limit: int) -> None:
-    """List what has the words of a query, the best first.
+    """Search the text of records and objects, best match first.
 
-    Each is told in at most 150 tokens. Every text is a query, in every language; nothing in it is an
-    operator. One that begins with a dash comes after `--`.
+    Each result is summarized in at most 150 tokens. QUERY is plain text in any language and has no operators.
+    If it starts with a dash, put `--` before it.
 
     \b
     Example:
@@ -60,7 +62,9 @@ def search(store: Tessera, say: Any, query: str, among: str | None, bucket: str 
 @options.prints
 @options.takes_store
 def show(store: Tessera, say: Any, ref: str, home: str | None) -> None:
-    """Show what is known of a noun, and its last versions. REF is STORE/KEY or BUCKET/KEY, as search tells.
+    """Show a record's or object's metadata and recent versions.
+
+    REF is STORE/KEY or BUCKET/KEY, as printed by `tessera nouns search`.
 
     \b
     Example:
@@ -71,17 +75,21 @@ def show(store: Tessera, say: Any, ref: str, home: str | None) -> None:
 
 @nouns.command()
 @ref
-@click.option("--first", type=int, default=0, metavar="N", help="The first byte, counted from 0.")
-@click.option("--length", type=int, default=4096, show_default=True, help="How many bytes, at most 65536.")
-@click.option("--version", type=int, metavar="N", help="An earlier version. Left out: the latest.")
+@click.option("--first", type=int, default=0, metavar="N", help="Byte offset to start at. Default: 0.")
+@click.option(
+    "--length", type=int, default=4096, show_default=True, help="Number of bytes to read (up to 65536)."
+)
+@click.option("--version", type=int, metavar="N", help="The version to read. Default: the latest.")
 @home
 @options.prints
 @options.takes_store
-def read(store: Tessera, say: Any, ref: str, first: int, length: int, **which: Any) -> None:
-    """Print some of a noun's text. REF is STORE/KEY or BUCKET/KEY, as search tells.
+def read(store: Tessera, say: Any, ref: str, first: int, length: int, **selector: Any) -> None:
+    """Print part of a record's or object's text.
+
+    REF is STORE/KEY or BUCKET/KEY, as printed by `tessera nouns search`.
 
     \b
     Example:
       tessera nouns read nouns/runbook.md --first 2000 --length 1000
     """
-    say(store.read_noun(ref, first, length, **which))
+    say(store.read_noun(ref, first, length, **selector))

@@ -1,4 +1,4 @@
-"""`tessera buckets` and `tessera objects`: bytes under a key, every version kept."""
+"""The `tessera buckets` and `tessera objects` commands."""
 
 from __future__ import annotations
 
@@ -6,20 +6,19 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
-from tessera.cli.common import byte_streams as files
-from tessera.cli.common import options
+from tessera.cli.common import byte_streams, options
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
 bucket = click.argument("bucket")
 key = click.argument("key")
-version = click.option("--version", type=int, metavar="N", help="An earlier version. Left out: the latest.")
+version = click.option("--version", type=int, metavar="N", help="The version to read. Default: the latest.")
 
 
 @click.group()
 def buckets() -> None:
-    """Make, describe and list buckets.
+    """Create and list buckets, which hold objects.
 
     \b
     Example:
@@ -29,11 +28,11 @@ def buckets() -> None:
 
 @buckets.command()
 @click.argument("name")
-@click.option("--description", metavar="TEXT", help="What is in it. Left out: it stays.")
+@click.option("--description", metavar="TEXT", help="A description of the bucket. Default: unchanged.")
 @options.prints
 @options.makes_store
 def define(store: Tessera, say: Any, name: str, description: str | None) -> None:
-    """Make a bucket, or give one that exists another description.
+    """Create a bucket or update its description.
 
     \b
     Example:
@@ -47,9 +46,9 @@ def define(store: Tessera, say: Any, name: str, description: str | None) -> None
 @options.prints
 @options.takes_store
 def list_buckets(store: Tessera, say: Any, **page: Any) -> None:
-    """List a page of the buckets by name, with what they hold.
+    """List buckets with their object counts and sizes.
 
-    Bytes are those of the objects' latest versions.
+    Sizes count only the latest version of each object.
 
     \b
     Example:
@@ -60,7 +59,7 @@ def list_buckets(store: Tessera, say: Any, **page: Any) -> None:
 
 @click.group()
 def objects() -> None:
-    """Keep files under a key of a bucket, every version of them.
+    """Store and download versioned files in buckets.
 
     \b
     Example:
@@ -72,22 +71,23 @@ def objects() -> None:
 @objects.command()
 @bucket
 @key
-@files.source
+@byte_streams.source
 @click.option(
     "--expected-version",
     type=int,
     metavar="N",
-    help="The version that this one follows. Left out: the key must not exist.",
+    help="The object's current version. Omit it to create a new object.",
 )
 @click.option(
-    "--content-type", metavar="TYPE", help="What the bytes are. Left out: application/octet-stream."
+    "--content-type", metavar="TYPE", help="The file's media type. Default: application/octet-stream."
 )
 @options.prints
 @options.makes_store
-def put(store: Tessera, say: Any, bucket: str, key: str, file: BinaryIO, **about: Any) -> None:
-    """Store a file as the next version of an object. FILE may be - for standard input.
+def put(store: Tessera, say: Any, bucket: str, key: str, file: BinaryIO, **fields: Any) -> None:
+    """Store a file as a new version of an object.
 
-    The bucket must exist. KEY begins with a letter or digit and has up to 256 of those and . _ : - (no /).
+    The bucket must exist. KEY has up to 256 letters, digits or . _ : - (no slashes) and starts with a letter
+    or digit. Use - as FILE to read from standard input.
 
     \b
     Example:
@@ -95,8 +95,8 @@ def put(store: Tessera, say: Any, bucket: str, key: str, file: BinaryIO, **about
       tessera objects put drafts plan.md plan.md
       tessera objects put drafts plan.md plan.md --expected-version 1 --content-type text/markdown
     """
-    with files.counted(file, "storing") as source:
-        stored = store.put_object(bucket, key, source, **options.given(**about))
+    with byte_streams.counted(file, "storing") as source:
+        stored = store.put_object(bucket, key, source, **options.given(**fields))
     say(stored)
 
 
@@ -104,23 +104,23 @@ def put(store: Tessera, say: Any, bucket: str, key: str, file: BinaryIO, **about
 @bucket
 @key
 @version
-@files.part
-@files.target
+@byte_streams.part
+@byte_streams.target
 @options.prints
 @options.takes_store
 def get(store: Tessera, say: Any, bucket: str, key: str, version: int | None, part: Any, target: str) -> None:
-    """Write an object's bytes to a file or standard output, verified.
+    """Write an object to a file or standard output.
 
-    All of them are verified first, also when some of them are asked for.
+    The whole object is verified against its hash first, even with --range.
 
     \b
     Example:
       tessera objects get drafts plan.md --output plan.md
       tessera objects get drafts plan.md --version 1 --range -200
     """
-    files.refuse_mixing(target)
+    byte_streams.refuse_mixing(target)
     start, stop = part or (None, None)
-    files.write(store.object_content(bucket, key, version, start=start, stop=stop), target, say)
+    byte_streams.write(store.object_content(bucket, key, version, start=start, stop=stop), target, say)
 
 
 @objects.command()
@@ -130,7 +130,7 @@ def get(store: Tessera, say: Any, bucket: str, key: str, version: int | None, pa
 @options.prints
 @options.takes_store
 def show(store: Tessera, say: Any, bucket: str, key: str, version: int | None) -> None:
-    """Show what a version of an object is: hash, size, type, time.
+    """Show an object's hash, size, media type and creation time.
 
     \b
     Example:
@@ -141,12 +141,12 @@ def show(store: Tessera, say: Any, bucket: str, key: str, version: int | None) -
 
 @objects.command("list")
 @bucket
-@click.option("--prefix", default="", help="Only keys that begin so, taken literally.")
+@click.option("--prefix", default="", help="Only keys that start with this text (no wildcards).")
 @options.paged("key", "KEY")
 @options.prints
 @options.takes_store
 def list_objects(store: Tessera, say: Any, bucket: str, prefix: str, limit: int, after: str | None) -> None:
-    """List a page of a bucket's objects by key, latest versions.
+    """List the latest version of each object in a bucket.
 
     \b
     Example:
@@ -162,7 +162,7 @@ def list_objects(store: Tessera, say: Any, bucket: str, prefix: str, limit: int,
 @options.prints
 @options.takes_store
 def history(store: Tessera, say: Any, bucket: str, key: str, limit: int, after: int) -> None:
-    """List a page of an object's versions, oldest first.
+    """List an object's versions, oldest first.
 
     \b
     Example:

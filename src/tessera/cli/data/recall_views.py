@@ -1,4 +1,4 @@
-"""Views of what was found and recalled."""
+"""Terminal output for search results and reflexes."""
 
 from __future__ import annotations
 
@@ -11,55 +11,62 @@ from tessera.cli.common.text_layout import Group, Shown, Text
 from tessera.core.safe_text import visible
 
 
-def nouns(answer: models.Nouns) -> Shown:
-    """A line for each that was found, and its summary under it."""
-    if not answer.nouns:
-        return Text("Nothing has these words.")
-    return Group(*(_scent(one) for one in answer.nouns))
+def nouns(response: models.Nouns) -> Shown:
+    """Render search results, each with its summary below it."""
+    if not response.nouns:
+        return Text("No matches.")
+    return Group(*(_search_result(result) for result in response.nouns))
 
 
-def noun(answer: models.Noun) -> Shown:
-    """Its facts, and a line for each of its last versions."""
+def noun(response: models.Noun) -> Shown:
+    """Render a record's or object's metadata and recent versions."""
     facts: dict[str, str | None] = {
-        "title": answer.title,
-        "home": "store" if answer.bucket is None else "bucket",
-        "type": answer.content_type,
-        "size": f"{answer.size:,} bytes",
-        "sha256": answer.sha256,
-        "version": str(answer.version),
-        "written": text_layout.moment(answer.created_at),
+        "title": response.title,
+        "home": "store" if response.bucket is None else "bucket",
+        "type": response.content_type,
+        "size": f"{response.size:,} bytes",
+        "sha256": response.sha256,
+        "version": str(response.version),
+        "written": text_layout.moment(response.created_at),
     }
-    rows = ((one.version, f"{one.size:,}", text_layout.moment(one.created_at)) for one in answer.versions)
+    rows = (
+        (version.version, f"{version.size:,}", text_layout.moment(version.created_at))
+        for version in response.versions
+    )
     return Group(
-        text_layout.Facts(answer.ref, facts, ""), text_layout.table("version, bytes, written", rows, none="")
+        text_layout.Facts(response.ref, facts, ""),
+        text_layout.table("version, bytes, written", rows, none=""),
     )
 
 
-def text(answer: models.NounText) -> Shown:
-    """The bare text."""
-    return Text(visible(answer.text))
+def text(response: models.NounText) -> Shown:
+    """Render only the text, with control characters escaped."""
+    return Text(visible(response.text))
 
 
-def recalled(answer: models.Recalled) -> Shown:
-    """Steps, then warnings, each with how alike it is."""
+def recalled(response: models.Recalled) -> Shown:
+    """Render matching reflexes and similar dead tasks, with their similarity scores."""
     steps = (
-        (one.key, "exact" if one.exact else f"{one.score:.2f}", text_layout.short(one.step))
-        for one in answer.matches
+        (match.key, "exact" if match.exact else f"{match.score:.2f}", text_layout.short(match.step))
+        for match in response.matches
     )
-    table = text_layout.table("reflex, alike, step", steps, none="Nothing was learned for that.")
-    if not answer.warnings:
+    table = text_layout.table("reflex, similarity, step", steps, none="No matching reflexes.")
+    if not response.warnings:
         return table
-    ends = ((one.task_id, f"{one.score:.2f}", one.kind, one.error) for one in answer.warnings)
-    warnings = text_layout.table("task, alike, kind, error", ends, none="")
-    return Group(table, Text("Given up before:", "bold"), warnings)
-
-
-def _scent(one: models.NounScent) -> Shown:
-    home = "store" if one.bucket is None else "bucket"
-    head = Text.assemble(
-        (one.ref, "bold"), (f"  {home}  {one.score:.2f}  {visible(one.title)}  ({one.size:,} bytes)", "")
+    dead_ends = (
+        (match.task_id, f"{match.score:.2f}", match.kind, match.error) for match in response.warnings
     )
-    return Group(head, Text("\n".join(f"    {line}" for line in visible(one.summary).splitlines())))
+    warnings = text_layout.table("task, similarity, kind, error", dead_ends, none="")
+    return Group(table, Text("Similar dead tasks:", "bold"), warnings)
+
+
+def _search_result(result: models.NounScent) -> Shown:
+    home = "store" if result.bucket is None else "bucket"
+    head = Text.assemble(
+        (result.ref, "bold"),
+        (f"  {home}  {result.score:.2f}  {visible(result.title)}  ({result.size:,} bytes)", ""),
+    )
+    return Group(head, Text("\n".join(f"    {line}" for line in visible(result.summary).splitlines())))
 
 
 VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {

@@ -1,4 +1,4 @@
-"""Views of records and feeds."""
+"""Terminal output for records and feeds."""
 
 from __future__ import annotations
 
@@ -11,67 +11,72 @@ from tessera.cli.common.text_layout import Shown, Text
 from tessera.core.canonical_json import strict_json
 
 
-def record(answer: models.RecordVersion) -> Shown:
-    """The bare value, ready for a pipe."""
-    return Text(strict_json(answer.value).decode())
+def record(response: models.RecordVersion) -> Shown:
+    """Render only a record's JSON value, for use in pipes."""
+    return Text(strict_json(response.value).decode())
 
 
-def written(answer: models.Written) -> Shown:
-    """A line for each version."""
-    return _versions(answer.records)
+def written(response: models.Written) -> Shown:
+    """Render newly written record versions as a table."""
+    return _versions(response.records)
 
 
-def records(answer: models.Records) -> Shown:
-    """A line for each record."""
-    return _versions(answer.records)
+def records(response: models.Records) -> Shown:
+    """Render records as a table."""
+    return _versions(response.records)
 
 
-def history(answer: models.History) -> Shown:
-    """A line for each version."""
-    return _versions(answer.versions)
+def history(response: models.History) -> Shown:
+    """Render a record's versions as a table."""
+    return _versions(response.versions)
 
 
-def stores(answer: models.Stores) -> Shown:
-    """A name a line."""
+def stores(response: models.Stores) -> Shown:
+    """Render record store names, one per line."""
     return Text(
-        "\n".join(answer.stores) or "Nothing here. Write a record: tessera records put STORE KEY VALUE"
+        "\n".join(response.stores) or "No record stores. Write a record: tessera records put STORE KEY VALUE"
     )
 
 
-def published(answer: models.Published) -> Shown:
-    """The bare cursor, ready for a shell variable."""
-    return Text(str(answer.cursor))
+def published(response: models.Published) -> Shown:
+    """Render only a published item's cursor, for use in shell scripts."""
+    return Text(str(response.cursor))
 
 
-def feeds(answer: models.Feeds) -> Shown:
-    """A line for each feed."""
-    rows = ((one.feed, one.head, text_layout.moment(one.updated_at)) for one in answer.feeds)
-    return text_layout.table("feed, head, published", rows, none="Nothing here.")
+def feeds(response: models.Feeds) -> Shown:
+    """Render feeds as a table."""
+    rows = ((feed.feed, feed.head, text_layout.moment(feed.updated_at)) for feed in response.feeds)
+    return text_layout.table("feed, head, published", rows, none="No feeds.")
 
 
-def item(answer: models.FeedItem) -> Shown:
-    """A line of a feed that is followed."""
-    return Text(
-        f"{answer.cursor}  {text_layout.moment(answer.published_at)}  {text_layout.short(answer.payload)}"
-    )
+def item(response: models.FeedItem) -> Shown:
+    """Render one feed item as a line, for `--follow`."""
+    published_at = text_layout.moment(response.published_at)
+    return Text(f"{response.cursor}  {published_at}  {text_layout.short(response.payload)}")
 
 
-def page(answer: models.FeedPage) -> Shown:
-    """A line for each item, and where to go on."""
+def page(response: models.FeedPage) -> Shown:
+    """Render a page of feed items as a table."""
     rows = (
-        (one.cursor, text_layout.moment(one.published_at), text_layout.short(one.payload))
-        for one in answer.items
+        (entry.cursor, text_layout.moment(entry.published_at), text_layout.short(entry.payload))
+        for entry in response.items
     )
-    none = f"Nothing after {answer.next}."
+    none = f"No items after cursor {response.next}."
     return text_layout.table("cursor, published, payload", rows, none=none)
 
 
 def _versions(versions: Iterable[models.RecordVersion]) -> Shown:
     rows = (
-        (one.store, one.key, one.version, text_layout.moment(one.created_at), text_layout.short(one.value))
-        for one in versions
+        (
+            record.store,
+            record.key,
+            record.version,
+            text_layout.moment(record.created_at),
+            text_layout.short(record.value),
+        )
+        for record in versions
     )
-    return text_layout.table("store, key, version, written, value", rows, none="No such records.")
+    return text_layout.table("store, key, version, written, value", rows, none="No records found.")
 
 
 VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {

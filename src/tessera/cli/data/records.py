@@ -1,4 +1,4 @@
-"""`tessera records`: documents under a key, changed by compare-and-set, every version kept."""
+"""The `tessera records` commands."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ key = click.argument("key")
 
 @click.group()
 def records() -> None:
-    """Keep JSON documents under a key of a store, every version of them.
+    """Store and read versioned JSON documents by key.
 
     \b
     Example:
@@ -35,12 +35,14 @@ def records() -> None:
     "--expected-version",
     type=int,
     metavar="N",
-    help="The version that this one follows. Left out: the key must not exist.",
+    help="The record's current version. Omit it to create a new record.",
 )
 @options.prints
 @options.makes_store
 def put(store: Tessera, say: Any, name: str, key: str, value: Any, expected_version: int | None) -> None:
-    """Write a record's next version. VALUE is JSON, @FILE or - for standard input.
+    """Create a record or write a new version of it.
+
+    VALUE is JSON, @FILE, or - for standard input.
 
     \b
     Example:
@@ -58,8 +60,10 @@ def put(store: Tessera, say: Any, name: str, key: str, value: Any, expected_vers
 @options.prints
 @options.makes_store
 def put_batch(store: Tessera, say: Any, writes: list[Any]) -> None:
-    """Write up to 100 records, all or none, across stores. FILE (or -) holds {"store", "key", "value",
-    "expected_version"}, one a line or in one array.
+    """Write up to 100 records atomically, in any record stores.
+
+    FILE (or - for standard input) contains JSON Lines or a JSON array. Each entry has "store", "key", "value"
+    and, to update a record, "expected_version".
 
     \b
     Example:
@@ -73,11 +77,11 @@ def put_batch(store: Tessera, say: Any, writes: list[Any]) -> None:
 @records.command()
 @store_name
 @key
-@click.option("--version", type=int, metavar="N", help="An earlier version. Left out: the latest.")
+@click.option("--version", type=int, metavar="N", help="The version to read. Default: the latest.")
 @options.prints
 @options.takes_store
 def get(store: Tessera, say: Any, name: str, key: str, version: int | None) -> None:
-    """Print a record's value; with --json the whole version.
+    """Print a record's value. With --json, include its metadata.
 
     \b
     Example:
@@ -94,7 +98,7 @@ def get(store: Tessera, say: Any, name: str, key: str, version: int | None) -> N
 @options.prints
 @options.takes_store
 def history(store: Tessera, say: Any, name: str, key: str, limit: int, after: int) -> None:
-    """List a page of a record's versions, oldest first.
+    """List a record's versions, oldest first.
 
     \b
     Example:
@@ -105,12 +109,12 @@ def history(store: Tessera, say: Any, name: str, key: str, limit: int, after: in
 
 @records.command("list")
 @store_name
-@click.option("--prefix", default="", help="Only keys that begin so, taken literally.")
+@click.option("--prefix", default="", help="Only keys that start with this text (no wildcards).")
 @options.paged("key", "KEY")
 @options.prints
 @options.takes_store
 def list_records(store: Tessera, say: Any, name: str, prefix: str, limit: int, after: str | None) -> None:
-    """List a page of a store's records by key, latest versions.
+    """List the latest version of each record in a record store.
 
     \b
     Example:
@@ -124,7 +128,7 @@ def list_records(store: Tessera, say: Any, name: str, prefix: str, limit: int, a
 @options.prints
 @options.takes_store
 def stores(store: Tessera, say: Any, **page: Any) -> None:
-    """List a page of the stores that hold a record, by name.
+    """List the record stores that contain records.
 
     \b
     Example:

@@ -1,4 +1,4 @@
-"""`tessera reflex`: steps that were learned, and what is known of something like it."""
+"""The `tessera reflex` commands."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 @click.group()
 def reflex() -> None:
-    """Learn a step for something, and recall it later.
+    """Save and look up reflexes: steps to take in a known situation.
 
     \b
     Example:
@@ -32,12 +32,14 @@ def reflex() -> None:
     "--expected-version",
     type=int,
     metavar="N",
-    help="The version that this one follows. Left out: the key must not exist.",
+    help="The reflex's current version. Omit it to create a new reflex.",
 )
 @options.prints
 @options.makes_store
 def learn(store: Tessera, say: Any, key: str, trigger: str, step: Any, expected_version: int | None) -> None:
-    """Keep what to do when something comes up again. STEP is JSON, @FILE or - for standard input.
+    """Save a step to take when a situation comes up again.
+
+    TRIGGER describes the situation. STEP is JSON, @FILE, or - for standard input.
 
     \b
     Example:
@@ -47,19 +49,25 @@ def learn(store: Tessera, say: Any, key: str, trigger: str, step: Any, expected_
     from tessera.recall.index_words import phrases
 
     if not phrases(trigger):
-        raise InvalidRequest("TRIGGER: no word is in it, so nothing could recall it")
+        raise InvalidRequest("TRIGGER: must contain at least one word, or no query could match it")
     say(store.put_record(REFLEXES, key, {"trigger": trigger, "step": step}, expected_version))
 
 
 @reflex.command()
 @click.argument("query")
-@click.option("--limit", type=int, default=10, show_default=True, help="How many of each, at most 100.")
+@click.option(
+    "--limit",
+    type=int,
+    default=10,
+    show_default=True,
+    help="Maximum number of reflexes, and of dead tasks (up to 100).",
+)
 @options.prints
 @options.takes_store
 def match(store: Tessera, say: Any, query: str, limit: int) -> None:
-    """Recall steps learned for something like it, and dead ends.
+    """Find reflexes and dead tasks that are similar to a query.
 
-    A dead end is a task like it that was given up.
+    Dead tasks are listed as a warning that similar work has failed before.
 
     \b
     Example:

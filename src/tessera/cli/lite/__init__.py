@@ -1,6 +1,4 @@
-"""`tessera lite`: workspaces, and claims that an ordered log decides. Each command's module is imported when
-it runs.
-"""
+"""The `tessera lite` commands for workspaces and verifiable claims. Subcommands are imported lazily."""
 
 from __future__ import annotations
 
@@ -12,36 +10,30 @@ from tessera.cli.command_table import Headings, Table
 
 COMMANDS: Final[Headings] = {
     "Commands": {
-        "workspace": ("lite.define", "Define, list and show workspaces."),
-        "role": ("lite.define", "Define the roles of a workspace."),
-        "queue": ("lite.define", "Give a queue to a workspace."),
-        "agent": ("lite.define", "Define the agents of a workspace."),
-        "task": ("lite.define", "Put a task on a workspace's queue."),
-        "claim-next": ("lite.claims", "Contend for the next task of a workspace's queue."),
-        "claim": ("lite.claims", "Contend for one task by its id, which another may win."),
-        "claims": ("lite.claims", "List a page of claims, oldest first."),
-        "verify": (
-            "lite.verify",
-            "Follow the topics of lite claims from their first rows, and compare every claim.",
-        ),
-        "export": ("lite.verify", "Print the rows of a role's topic."),
-        "verifier": (
-            "lite.verify",
-            "Print a program of one file that checks exported rows, needing nothing of Tessera.",
-        ),
-        "secret": ("lite.verify", "Print the secret that a workspace's ids are hidden under."),
-        "topic": (
-            "lite.verify",
-            "Make a topic on the Hedera network that the settings name, for a role to use.",
-        ),
-        "recover": ("lite.claims", "Finish the claims that somebody left between two steps."),
+        "workspace": ("lite.define", "Create, list and show workspaces."),
+        "role": ("lite.define", "Create and update a workspace's roles."),
+        "queue": ("lite.define", "Assign a queue to a workspace."),
+        "agent": ("lite.define", "Create and update a workspace's agents."),
+        "task": ("lite.define", "Add a task to a workspace's queue."),
+        "claim-next": ("lite.claims", "Claim the next task in a workspace's queue."),
+        "claim": ("lite.claims", "Try to claim a specific task."),
+        "claims": ("lite.claims", "List claims, oldest first."),
+        "verify": ("lite.verify", "Verify all claims against the ordered log."),
+        "export": ("lite.verify", "Export the messages in a role's topic as JSON Lines."),
+        "verifier": ("lite.verify", "Print a standalone script that verifies exported messages."),
+        "secret": ("lite.verify", "Print the secret that hides a workspace's ids in the log."),
+        "topic": ("lite.verify", "Create a topic on the configured Hedera network."),
+        "recover": ("lite.claims", "Finish claims that were interrupted."),
     },
 }
 
 
 @click.group(cls=Table, headings=COMMANDS)
 def lite() -> None:
-    """Give work to a workspace's agents, and prove who won it.
+    """Manage workspaces, whose task claims anyone can verify.
+
+    A workspace is a tenant with its own roles, agents and queues. Its agents claim tasks by appending a
+    message to an ordered log, and the first valid message wins.
 
     \b
     Example:

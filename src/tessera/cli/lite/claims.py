@@ -1,4 +1,4 @@
-"""Claims: contending, looking at what became of them, finishing what was left."""
+"""The `tessera lite` commands that make, list and recover claims."""
 
 from __future__ import annotations
 
@@ -12,100 +12,105 @@ if TYPE_CHECKING:
     from tessera import models
     from tessera.library import Tessera
 
-_ATTEMPT = [
-    click.option("--agent", "agent_id", required=True, metavar="AGENT", help="Who would work."),
+_CLAIM_OPTIONS = [
+    click.option(
+        "--agent", "agent_id", required=True, metavar="AGENT", help="The agent that claims the task."
+    ),
     click.option(
         "--idempotency-key",
         required=True,
         metavar="KEY",
-        help="Names this attempt: asking again under it gives the first answer.",
+        help="A unique key for this claim. Retrying with the same key returns the original response.",
     ),
     click.option(
         "--role",
         "role_ids",
         multiple=True,
         metavar="ROLE",
-        help="In this of its roles; may be repeated. Left out: in all.",
+        help="Claim only in this role. Can be repeated. Default: all of the agent's roles.",
     ),
     click.option(
         "--lease-seconds",
         type=options.WHOLE_SECONDS,
-        help="For how long, 1 to 3600. Left out: as the role says.",
+        help="Lease duration in seconds (1 to 3600). Default: the role's setting.",
     ),
 ]
 
 
-def _attempt(body: options.Body) -> options.Body:
-    for option in reversed(_ATTEMPT):
+def _claim_options(body: options.Body) -> options.Body:
+    for option in reversed(_CLAIM_OPTIONS):
         body = option(body)
     return body
 
 
 @click.command()
 @options.queue
-@_attempt
+@_claim_options
 @options.prints
 @options.takes_store
 def claim_next(store: Tessera, say: Any, queue: str, **attempt: Any) -> None:
-    """Contend for the next task of a workspace's queue, and show what was won with its proof.
+    """Claim the next task in a workspace's queue.
 
-    Exits 1 when policy rejects the claim; that there are no tasks is an answer like another.
+    Prints the task, its lease and the proof of the claim. Exits with status 1 if the claim is rejected, and
+    with status 0 if there are no tasks.
 
     \b
     Example:
       tessera lite claim-next drafts --agent agt_ann --idempotency-key first
     """
-    _answer(say, store.claim_next(queue, **options.given(**attempt)))
+    _print_claim(say, store.claim_next(queue, **options.given(**attempt)))
 
 
 @click.command()
 @options.task
-@_attempt
+@_claim_options
 @options.prints
 @options.takes_store
 def claim(store: Tessera, say: Any, task_id: str, **attempt: Any) -> None:
-    """Contend for one task by its id, which another may win. Exits 1 when policy rejects the claim.
+    """Try to claim a specific task.
+
+    Another agent may win the task first. Exits with status 1 if the claim is rejected.
 
     \b
     Example:
       tessera lite claim task_0198c2 --agent agt_ann --idempotency-key first
     """
-    _answer(say, store.claim_task(task_id, **options.given(**attempt)))
+    _print_claim(say, store.claim_task(task_id, **options.given(**attempt)))
 
 
-def _answer(say: Any, answer: models.ClaimAnswer) -> None:
-    say(answer)
-    if answer.status == "rejected":
+def _print_claim(say: Any, response: models.ClaimAnswer) -> None:
+    say(response)
+    if response.status == "rejected":
         raise click.exceptions.Exit(1)
 
 
 @click.command()
-@click.option("--workspace", "workspace_id", metavar="WS", help="Only this workspace's.")
-@click.option("--topic", "topic_id", metavar="TOPIC", help="Only those of this topic.")
+@click.option("--workspace", "workspace_id", metavar="WS", help="Only claims in this workspace.")
+@click.option("--topic", "topic_id", metavar="TOPIC", help="Only claims on this topic.")
+@click.option("--task", "task_id", metavar="TASK", help="Only claims for this task.")
 @click.option(
-    "--task", "task_id", metavar="TASK", help="Only those of this task: who won it, and where the proof is."
-)
-@click.option(
-    "--state", type=click.Choice(("reserved", "claimed", "missed", "void")), help="Only this state."
+    "--state", type=click.Choice(("reserved", "claimed", "missed", "void")), help="Only claims in this state."
 )
 @options.paged("claim", "ID")
 @options.prints
 @options.takes_store
-def claims(store: Tessera, say: Any, **which: Any) -> None:
-    """List a page of claims, oldest first.
+def claims(store: Tessera, say: Any, **filters: Any) -> None:
+    """List claims, oldest first.
 
     \b
     Example:
       tessera lite claims --workspace ws_acme --state claimed
     """
-    say(store.claims(**which))
+    say(store.claims(**filters))
 
 
 @click.command()
 @options.prints
 @options.takes_store
 def recover(store: Tessera, say: Any) -> None:
-    """Finish the claims that somebody left between two steps, as a running service does by itself.
+    """Finish claims that were interrupted.
+
+    A running service does this automatically.
 
     \b
     Example:

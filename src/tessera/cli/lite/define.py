@@ -1,5 +1,7 @@
-"""What a workspace is made of. All of it is for admin keys and the store's owner. Defining again changes what
-is given, but for tasks: one that is there stays what it is.
+"""The `tessera lite` commands that set up workspaces, roles, queues, agents and tasks.
+
+Changes require an admin key or the store's owner. Defining an item again updates the given fields, except
+that an existing task is never changed.
 """
 
 from __future__ import annotations
@@ -13,14 +15,14 @@ from tessera.cli.common import options
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
-WORKSPACE = click.option("--workspace", "workspace_id", required=True, metavar="WS", help="The workspace.")
-NAME = click.option("--name", required=True, metavar="LABEL", help="What people call it.")
-CAPABILITIES = "What it is able to do; may be repeated. Left out: what it was."
+WORKSPACE = click.option("--workspace", "workspace_id", required=True, metavar="WS", help="The workspace id.")
+NAME = click.option("--name", required=True, metavar="LABEL", help="The display name.")
+CAPABILITIES = "A capability of the agent. Can be repeated. Default: unchanged."
 
 
 @click.group()
 def workspace() -> None:
-    """Define, list and show workspaces.
+    """Create, list and show workspaces.
 
     \b
     Example:
@@ -34,7 +36,7 @@ def workspace() -> None:
 @options.prints
 @options.makes_store
 def define_workspace(store: Tessera, say: Any, workspace_id: str, name: str) -> None:
-    """Make a workspace, or give it another name. WS begins with ws_.
+    """Create or rename a workspace. WS must start with ws_.
 
     \b
     Example:
@@ -48,7 +50,7 @@ def define_workspace(store: Tessera, say: Any, workspace_id: str, name: str) -> 
 @options.prints
 @options.takes_store
 def list_(store: Tessera, say: Any, **page: Any) -> None:
-    """List a page of the workspaces that exist for the key.
+    """List the workspaces that you can access.
 
     \b
     Example:
@@ -73,7 +75,7 @@ def show(store: Tessera, say: Any, workspace_id: str) -> None:
 
 @click.group()
 def role() -> None:
-    """Define the roles of a workspace.
+    """Create and update a workspace's roles.
 
     \b
     Example:
@@ -89,24 +91,26 @@ def role() -> None:
     "--topic",
     "topic_id",
     metavar="TOPIC",
-    help="Its topic on a network. Left out: one of the store's own log.",
+    help="The role's Hedera topic. Default: a new topic in the store's local log.",
 )
 @click.option(
     "--lease-seconds",
     type=options.WHOLE_SECONDS,
-    help="The lease of a claim that asks for none. Left out: as before, at first the queue's.",
+    help="Lease duration for claims that specify none. Default: unchanged, initially the queue's.",
 )
 @click.option(
     "--account",
     "accounts",
     multiple=True,
     metavar="ACCOUNT",
-    help="An account whose messages count; may be repeated. At first: our own.",
+    help="An account allowed to post claims. Can be repeated. Default: unchanged, initially the store's.",
 )
 @options.prints
 @options.takes_store
 def define_role(store: Tessera, say: Any, workspace_id: str, role_id: str, name: str, **given: Any) -> None:
-    """Make a role, or change what is given of it; its topic stays. ROLE begins with role_.
+    """Create or update a role. ROLE must start with role_.
+
+    A role's topic cannot be changed later.
 
     \b
     Example:
@@ -117,7 +121,7 @@ def define_role(store: Tessera, say: Any, workspace_id: str, role_id: str, name:
 
 @click.group()
 def queue() -> None:
-    """Give a queue to a workspace.
+    """Assign a queue to a workspace.
 
     \b
     Example:
@@ -131,7 +135,9 @@ def queue() -> None:
 @options.prints
 @options.takes_store
 def assign(store: Tessera, say: Any, workspace_id: str, queue: str) -> None:
-    """Give a queue that has had no task to a workspace, for good.
+    """Permanently assign a queue to a workspace.
+
+    The queue must never have contained a task.
 
     \b
     Example:
@@ -143,7 +149,7 @@ def assign(store: Tessera, say: Any, workspace_id: str, queue: str) -> None:
 
 @click.group()
 def agent() -> None:
-    """Define the agents of a workspace.
+    """Create and update a workspace's agents.
 
     \b
     Example:
@@ -159,16 +165,18 @@ def agent() -> None:
     "role_ids",
     multiple=True,
     metavar="ROLE",
-    help="A role it has; may be repeated. Left out: those it had.",
+    help="A role of the agent. Can be repeated. Default: unchanged.",
 )
 @click.option("--capability", "capabilities", multiple=True, metavar="NAME", help=CAPABILITIES)
 @click.option(
-    "--active/--inactive", default=None, help="Whether it may claim. Left out: as before, at first it may."
+    "--active/--inactive",
+    default=None,
+    help="Only active agents can claim tasks. Default: unchanged, initially active.",
 )
 @options.prints
 @options.takes_store
 def define_agent(store: Tessera, say: Any, workspace_id: str, agent_id: str, **given: Any) -> None:
-    """Make an agent, or change what is given of it. AGENT begins with agt_.
+    """Create or update an agent. AGENT must start with agt_.
 
     \b
     Example:
@@ -179,7 +187,7 @@ def define_agent(store: Tessera, say: Any, workspace_id: str, agent_id: str, **g
 
 @click.group()
 def task() -> None:
-    """Put a task on a workspace's queue.
+    """Add a task to a workspace's queue.
 
     \b
     Example:
@@ -190,24 +198,30 @@ def task() -> None:
 @task.command("define")
 @options.queue
 @WORKSPACE
-@click.option("--title", required=True, help="What it is called.")
-@click.option("--brief", required=True, metavar="TEXT", help="What is to be done.")
-@click.option("--input", type=options.DOCUMENT, help="What it starts from: JSON, @FILE or -.")
-@click.option("--role", "required_role_id", required=True, metavar="ROLE", help="Who may do it.")
+@click.option("--title", required=True, help="The task's title.")
+@click.option("--brief", required=True, metavar="TEXT", help="Instructions for the agent.")
+@click.option("--input", type=options.DOCUMENT, help="Input data: JSON, @FILE, or - for standard input.")
+@click.option(
+    "--role", "required_role_id", required=True, metavar="ROLE", help="The role required to claim the task."
+)
 @click.option(
     "--capability",
     "required_capabilities",
     multiple=True,
     metavar="NAME",
-    help="What that takes; may be repeated.",
+    help="A capability required to claim the task. Can be repeated.",
 )
-@click.option("--priority", type=int, help="High goes first, -1000 to 1000. Left out: 0.")
-@click.option("--depends-on", multiple=True, metavar="ID", help="Wait for this task; may be repeated.")
-@click.option("--task-id", metavar="ID", help="The task's id; one that the queue has changes nothing.")
+@click.option("--priority", type=int, help="From -1000 to 1000; higher runs first. Default: 0.")
+@click.option(
+    "--depends-on", multiple=True, metavar="ID", help="A task that must finish first. Can be repeated."
+)
+@click.option(
+    "--task-id", metavar="ID", help="The task's id. If the queue already has this task, nothing changes."
+)
 @options.prints
 @options.takes_store
 def define_task(store: Tessera, say: Any, queue: str, **spec: Any) -> None:
-    """Put a task on a workspace's queue and print its id.
+    """Add a task to a workspace's queue and print its id.
 
     \b
     Example:

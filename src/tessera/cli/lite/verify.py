@@ -1,4 +1,4 @@
-"""What proves claims: topics verified, their rows exported, and what a third party checks them with."""
+"""The `tessera lite` commands that verify claims and export the log for third-party audits."""
 
 from __future__ import annotations
 
@@ -15,18 +15,23 @@ if TYPE_CHECKING:
 
 
 @click.command()
-@click.option("--topic", "topic_id", metavar="TOPIC", help="Only this topic. Left out: every role's.")
 @click.option(
-    "--mirror", metavar="URL", help="Read a network's rows from this mirror node. Left out: the log's own."
+    "--topic", "topic_id", metavar="TOPIC", help="Verify only this topic. Default: the topics of all roles."
+)
+@click.option(
+    "--mirror",
+    metavar="URL",
+    help="The mirror node to read Hedera topics from. Default: the configured mirror.",
 )
 @options.prints
 @options.takes_store
 def verify(store: Tessera, say: Any, topic_id: str | None, mirror: str | None) -> None:
-    """Follow the topics of lite claims from their first rows, and compare every claim.
+    """Verify all claims against the ordered log.
 
-    Running hashes and winners are computed anew from the rows alone. Topics of the store's own log are read
-    there, the others on the network that TESSERA_LITE_LOG names. Exits 1 when something is wrong, and names
-    the first of it, or when a topic could not be read.
+    Replays each topic from its first message, recomputes the running hashes and winners, and compares them
+    with the stored claims. Local topics are read from the store, and others from the network selected by
+    TESSERA_LITE_LOG. Prints the first problem in each topic. Exits with status 1 if there is a problem or a
+    topic cannot be read.
 
     \b
     Example:
@@ -41,14 +46,19 @@ def verify(store: Tessera, say: Any, topic_id: str | None, mirror: str | None) -
 
 @click.command()
 @click.argument("role_id", metavar="ROLE")
-@click.option("--workspace", "workspace_id", metavar="WS", help="Whose role, if several have one of that id.")
-@click.option("--after", type=int, default=0, show_default=True, help="Only rows after this number.")
-@click.option("--claims", is_flag=True, help="The store's claims on the topic instead, all of them.")
+@click.option(
+    "--workspace", "workspace_id", metavar="WS", help="The role's workspace, if the role id is ambiguous."
+)
+@click.option(
+    "--after", type=int, default=0, show_default=True, help="Only messages after this sequence number."
+)
+@click.option("--claims", is_flag=True, help="Export all stored claims on the topic instead of its messages.")
 @options.takes_store
 def export(store: Tessera, role_id: str, workspace_id: str | None, after: int, claims: bool) -> None:
-    """Print the rows of a role's topic, one JSON object a line, as a mirror node shows them.
+    """Export the messages in a role's topic as JSON Lines.
 
-    `tessera lite verifier` prints the program that checks them, and compares them with --claims.
+    The format is that of a Hedera mirror node. `tessera lite verifier` prints a script that verifies the
+    messages and compares them with the output of --claims.
 
     \b
     Example:
@@ -66,7 +76,7 @@ def export(store: Tessera, role_id: str, workspace_id: str | None, after: int, c
 
 
 def _export_claims(store: Tessera, topic_id: str) -> None:
-    """Every claim whose messages go to a topic, as the wire has them."""
+    """Print every claim on a topic as JSON Lines."""
     import msgspec
 
     after: str | None = None
@@ -84,9 +94,10 @@ def _export_claims(store: Tessera, topic_id: str) -> None:
 @options.prints
 @options.takes_store
 def secret(store: Tessera, say: Any, workspace_id: str) -> None:
-    """Print the secret that a workspace's ids are hidden under in the log, in hex.
+    """Print the secret that hides a workspace's ids in the log.
 
-    With it the log's commitments can be tied to ids: give it to an auditor, and to nobody else.
+    The secret is printed in hex. Anyone who has it can link the hashes in the log to ids, so share it only
+    with auditors.
 
     \b
     Example:
@@ -100,7 +111,9 @@ def secret(store: Tessera, say: Any, workspace_id: str) -> None:
 @click.command()
 @click.argument("language", type=click.Choice(("python", "javascript")))
 def verifier(language: str) -> None:
-    """Print a program of one file that checks exported rows, needing nothing of Tessera.
+    """Print a standalone script that verifies exported messages.
+
+    The script runs without Tessera.
 
     \b
     Example:
@@ -116,9 +129,9 @@ def verifier(language: str) -> None:
 @options.prints
 @options.takes_store
 def topic(store: Tessera, say: Any) -> None:
-    """Make a topic on the Hedera network that the settings name, for a role to use.
+    """Create a topic on the configured Hedera network.
 
-    Only the holder of the submit key can write to it.
+    Pass its id to `tessera lite role define --topic`. Only the holder of the submit key can write to it.
 
     \b
     Example:

@@ -1,4 +1,4 @@
-"""Views of workspaces and their claims."""
+"""Terminal output for workspaces and lite claims."""
 
 from __future__ import annotations
 
@@ -10,143 +10,153 @@ from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Shown, Text
 from tessera.core.safe_text import visible
 
-NO_WORKSPACES = "Nothing here. Make a workspace: tessera lite workspace define WS --name LABEL"
+NO_WORKSPACES = "No workspaces. Create one: tessera lite workspace define WS --name LABEL"
 
 
-def workspace(answer: models.Workspace) -> Shown:
-    """A table of one."""
-    return workspaces(models.Workspaces([answer], next=None))
+def workspace(response: models.Workspace) -> Shown:
+    """Render one workspace as a table."""
+    return workspaces(models.Workspaces([response], next=None))
 
 
-def workspaces(answer: models.Workspaces) -> Shown:
-    """A line for each workspace."""
-    rows = ((one.workspace_id, one.name, text_layout.moment(one.created_at)) for one in answer.workspaces)
+def workspaces(response: models.Workspaces) -> Shown:
+    """Render workspaces as a table."""
+    rows = (
+        (entry.workspace_id, entry.name, text_layout.moment(entry.created_at))
+        for entry in response.workspaces
+    )
     return text_layout.table("workspace, name, created", rows, none=NO_WORKSPACES)
 
 
-def workspace_view(answer: models.WorkspaceView) -> Shown:
-    """A workspace, then its roles, its queues and its agents."""
+def workspace_view(response: models.WorkspaceView) -> Shown:
+    """Render a workspace with its roles, queues and agents."""
     return Group(
-        workspace(models.Workspace(answer.workspace_id, answer.name, answer.created_at)),
-        _roles(answer.roles),
-        text_layout.table("queue", ((name,) for name in answer.queues), none="No queues."),
-        _agents(answer.agents),
+        workspace(models.Workspace(response.workspace_id, response.name, response.created_at)),
+        _roles(response.roles),
+        text_layout.table("queue", ((name,) for name in response.queues), none="No queues."),
+        _agents(response.agents),
     )
 
 
-def role(answer: models.Role) -> Shown:
-    """A table of one."""
-    return _roles([answer])
+def role(response: models.Role) -> Shown:
+    """Render one role as a table."""
+    return _roles([response])
 
 
-def queue(answer: models.WorkspaceQueue) -> Shown:
-    """A table of one."""
-    return text_layout.table("queue, workspace", [(answer.queue_id, answer.workspace_id)], none="")
+def queue(response: models.WorkspaceQueue) -> Shown:
+    """Render a queue's assignment to a workspace as a table."""
+    return text_layout.table("queue, workspace", [(response.queue_id, response.workspace_id)], none="")
 
 
-def agent(answer: models.Agent) -> Shown:
-    """A table of one."""
-    return _agents([answer])
+def agent(response: models.Agent) -> Shown:
+    """Render one agent as a table."""
+    return _agents([response])
 
 
-def claimed(answer: models.Claimed) -> Shown:
-    """The lease and the proof, with what its holder needs to go on."""
+def claimed(response: models.Claimed) -> Shown:
+    """Render a claimed task with its lease, its proof and the command to submit its result."""
     facts: dict[str, str | None] = {
-        "title": answer.title,
-        "brief": answer.brief,
-        "input": text_layout.pretty(answer.input),
-        "lease": f"token {answer.fencing_token}, until {answer.lease_expires_at}",
-        "claim": answer.claim_id,
-        "proof": f"{answer.proof.status}: {_place(answer.proof)}, {answer.proof.running_hash}",
-        "next": f"tessera submit {answer.task_id} {answer.fencing_token} OUTPUT --idempotency-key KEY",
+        "title": response.title,
+        "brief": response.brief,
+        "input": text_layout.pretty(response.input),
+        "lease": f"token {response.fencing_token}, until {response.lease_expires_at}",
+        "claim": response.claim_id,
+        "proof": f"{response.proof.status}: {_log_position(response.proof)}, {response.proof.running_hash}",
+        "next": f"tessera submit {response.task_id} {response.fencing_token} OUTPUT --idempotency-key KEY",
     }
-    return text_layout.Facts(f"{answer.task_id}: claimed", facts, "leased")
+    return text_layout.Facts(f"{response.task_id}: claimed", facts, "leased")
 
 
-def no_tasks(answer: models.NoTasks) -> Shown:
-    """When to come back."""
-    return Text(f"No tasks for {answer.agent_id} in {answer.queue_id}. {_again(answer.retry_after_seconds)}")
+def no_tasks(response: models.NoTasks) -> Shown:
+    """Report that no task is available, and when to retry."""
+    hint = _retry_hint(response.retry_after_seconds)
+    return Text(f"No tasks for {response.agent_id} in {response.queue_id}. {hint}")
 
 
-def missed(answer: models.Missed) -> Shown:
-    """When to come back."""
-    return Text(f"{answer.task_id} is not to be had. {_again(answer.retry_after_seconds)}")
+def missed(response: models.Missed) -> Shown:
+    """Report that the requested task could not be claimed, and when to retry."""
+    return Text(f"{response.task_id} is not available. {_retry_hint(response.retry_after_seconds)}")
 
 
-def rejected(answer: models.Rejected) -> Shown:
-    """Why, and whether another attempt may fare better."""
-    again = (
-        "Another attempt may fare better." if answer.retryable else "Another attempt will not fare better."
-    )
-    return Text(f"Rejected: {answer.reason}. {again}")
+def rejected(response: models.Rejected) -> Shown:
+    """Report why a claim was rejected, and whether a retry could succeed."""
+    advice = "A retry may succeed." if response.retryable else "Retrying will not help."
+    return Text(f"Rejected: {response.reason}. {advice}")
 
 
-def claims(answer: models.Claims) -> Shown:
-    """A line for each claim."""
+def claims(response: models.Claims) -> Shown:
+    """Render claims as a table."""
     rows = (
         (
-            one.claim_id,
-            one.state,
-            one.task_id,
-            one.fencing_token,
-            one.agent_id,
-            one.role_id,
-            one.queue_id,
-            _place(one.proof),
-            one.proof and one.proof.status,
-            text_layout.moment(one.reserved_at),
+            claim.claim_id,
+            claim.state,
+            claim.task_id,
+            claim.fencing_token,
+            claim.agent_id,
+            claim.role_id,
+            claim.queue_id,
+            _log_position(claim.proof),
+            claim.proof and claim.proof.status,
+            text_layout.moment(claim.reserved_at),
         )
-        for one in answer.claims
+        for claim in response.claims
     )
-    columns = "claim, state, task, token, agent, role, queue, in the log, proof, reserved"
-    return text_layout.table(columns, rows, none="No such claims.")
+    columns = "claim, state, task, token, agent, role, queue, log position, proof, reserved"
+    return text_layout.table(columns, rows, none="No claims found.")
 
 
-def recovered(answer: models.Recovered) -> Shown:
-    """What became of how many."""
-    ended = f"{answer.claimed} claimed, {answer.missed} missed, {answer.void} void"
-    return Text(f"{ended}; {answer.verified} proofs verified")
+def recovered(response: models.Recovered) -> Shown:
+    """Render the number of recovered claims by outcome."""
+    ended = f"{response.claimed} claimed, {response.missed} missed, {response.void} void"
+    return Text(f"{ended}; {response.verified} proofs verified")
 
 
-def topics_verified(answer: models.TopicsVerified) -> Shown:
-    """A line a topic, then the first thing that is wrong in each."""
+def topics_verified(response: models.TopicsVerified) -> Shown:
+    """Render a verdict for each topic, followed by the first problem in each."""
     rows = (
         (
-            one.topic_id,
-            one.workspace_id,
-            one.role_id,
-            one.rows,
-            one.contests,
-            one.claims,
-            one.unseen,
-            "not read" if one.unread else "holds" if one.finding is None else "BROKEN",
+            topic.topic_id,
+            topic.workspace_id,
+            topic.role_id,
+            topic.rows,
+            topic.contests,
+            topic.claims,
+            topic.unseen,
+            "not read" if topic.unread else "valid" if topic.finding is None else "BROKEN",
         )
-        for one in answer.topics
+        for topic in response.topics
     )
     columns = "topic, workspace, role, rows, contests, claims, unseen, verdict"
-    table = text_layout.table(columns, rows, none="No roles, so no topics.")
-    if answer.ok:
-        return Group(table, Text("Everything follows from the log.", "green"))
-    wrong = [Text(visible(f"{one.topic_id}: {one.finding}")) for one in answer.topics if one.finding]
-    if wrong:
-        wrong = [Text("The log and the claims do NOT agree:", "bold red"), *wrong]
-    unread = [Text(visible(f"{one.topic_id}: not read: {one.unread}")) for one in answer.topics if one.unread]
-    return Group(table, *wrong, *unread)
+    table = text_layout.table(columns, rows, none="No topics to verify, because no roles are defined.")
+    if response.ok:
+        return Group(table, Text("All claims match the log.", "green"))
+    problems = [
+        Text(visible(f"{topic.topic_id}: {topic.finding}")) for topic in response.topics if topic.finding
+    ]
+    if problems:
+        problems = [Text("The log and the claims do NOT agree:", "bold red"), *problems]
+    unread = [
+        Text(visible(f"{topic.topic_id}: not read: {topic.unread}"))
+        for topic in response.topics
+        if topic.unread
+    ]
+    return Group(table, *problems, *unread)
 
 
-def secret(answer: models.WorkspaceSecret) -> Shown:
-    """Nothing but the secret, so that it can go into a file."""
-    return Text(answer.secret)
+def secret(response: models.WorkspaceSecret) -> Shown:
+    """Render only the secret, so that the output can be redirected to a file."""
+    return Text(response.secret)
 
 
-def made_topic(answer: models.MadeTopic) -> Shown:
-    """Its id, and what it is for."""
-    return Text(f"{answer.topic_id} is made: tessera lite role define … --topic {answer.topic_id}")
+def made_topic(response: models.MadeTopic) -> Shown:
+    """Render a new topic's id and the command that uses it."""
+    topic_id = response.topic_id
+    return Text(f"Created topic {topic_id}. To use it: tessera lite role define … --topic {topic_id}")
 
 
 def _roles(roles: list[models.Role]) -> Shown:
     rows = (
-        (one.role_id, one.name, one.topic_id, one.lease_seconds, "\n".join(one.accounts)) for one in roles
+        (role.role_id, role.name, role.topic_id, role.lease_seconds, "\n".join(role.accounts))
+        for role in roles
     )
     return text_layout.table("role, name, topic, lease (s), accounts", rows, none="No roles.")
 
@@ -154,22 +164,22 @@ def _roles(roles: list[models.Role]) -> Shown:
 def _agents(agents: list[models.Agent]) -> Shown:
     rows = (
         (
-            one.agent_id,
-            "active" if one.active else "inactive",
-            "\n".join(one.role_ids),
-            "\n".join(one.capabilities),
+            agent.agent_id,
+            "active" if agent.active else "inactive",
+            "\n".join(agent.role_ids),
+            "\n".join(agent.capabilities),
         )
-        for one in agents
+        for agent in agents
     )
     return text_layout.table("agent, state, roles, capabilities", rows, none="No agents.")
 
 
-def _place(proof: models.Proof | None) -> str | None:
+def _log_position(proof: models.Proof | None) -> str | None:
     return None if proof is None else f"{proof.topic_id} #{proof.sequence_number}"
 
 
-def _again(seconds: int) -> str:
-    return f"Come back in {seconds} s."
+def _retry_hint(seconds: int) -> str:
+    return f"Try again in {seconds} s."
 
 
 VIEWS: Final[dict[type[models.Model], Callable[..., Shown]]] = {

@@ -1,18 +1,19 @@
-// Check an exported topic of lite claims: its order, its running hashes, and who won.
+// Verify an exported topic of lite claims: its order, its running hashes and its winners.
 //
 //     node verify_topic.mjs ROWS [--last-hash HASH] [--payer ACCOUNT]... [--claims CLAIMS] [--secret SECRET]
 //
-// ROWS    a file of the topic's rows from the first one on, as a mirror node shows them: one JSON object a line,
-//         or JSON with a list of "messages".
-// HASH    a running hash that was kept, as a row has it: it must be there, else rows are gone from the end.
-// ACCOUNT an account whose messages count; left out, every account's do.
-// CLAIMS  a file of all the topic's claims, as `tessera lite export ROLE --claims` has them: each is compared.
-// SECRET  a file with the workspace's secret in hex: then what each commitment of CLAIMS stands for is checked.
+// ROWS    A file with all of the topic's messages in a mirror node's format, either as JSON Lines or as JSON
+//         with a "messages" list.
+// HASH    A running hash that you saved earlier. If no row has it, rows are missing from the end.
+// ACCOUNT An account whose messages are valid. Default: all accounts.
+// CLAIMS  A file from `tessera lite export ROLE --claims`. Each claim is compared with its message.
+// SECRET  A file with the workspace's secret in hex, to check the ids in CLAIMS against the messages.
 //
-// Needs nothing but Node 20. Exit code 0: all holds; 1: the line that begins with FAILED says what does not;
-// 2: there is nothing to check, and the line that begins with error says why.
-// A running hash is SHA-384 over what Java's ObjectOutputStream writes of the previous hash, nine numbers and
-// the message's own SHA-384. A claim wins if it is the first valid one of its contest: a task and a token.
+// Requires only Node 20. Exits with 0 if the topic is valid, 1 if it is not (see the line starting with
+// FAILED), and 2 if the input is unusable (see the line starting with error).
+//
+// A running hash is the SHA-384 of the previous hash, ten numbers and the message's own SHA-384, as serialized
+// by Java's ObjectOutputStream. The first valid claim for a task and fencing token (a contest) wins.
 
 import { createHash, createHmac } from "node:crypto";
 import { readFileSync } from "node:fs";
@@ -21,10 +22,10 @@ import { parseArgs } from "node:util";
 const HEAD = Buffer.from("aced0005757200025b42acf317f8060854e0020000787000000030", "hex");
 const TAIL = Buffer.from("7571007e000000000030", "hex");
 const SECOND_NS = 1_000_000_000n;
-const LATE_NS = 180n * SECOND_NS; // a claim that came later than this after it was made has lost
+const LATE_NS = 180n * SECOND_NS; // a claim that takes longer to reach the log cannot win
 const COMMITMENT = /^[0-9a-f]{64}$/;
 const NUMBER = null;
-const FIELDS = { // a claim's message: these fields, in this order, in these forms, and nothing else
+const FIELDS = { // the exact fields of a claim message, in order, with their formats
   type: /^lite_claim_v1$/,
   version: NUMBER,
   claim_id: /^clm_[0-9a-f]{8,40}$/,
@@ -38,12 +39,12 @@ const FIELDS = { // a claim's message: these fields, in this order, in these for
   idempotency_sha256: COMMITMENT,
   created_at: /^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}\.[0-9]{6}Z$/,
 };
-const NAMED = { // a field of the message: the field of a claim that it is the commitment to
+const NAMED = { // each hashed message field, and the claim field that it is a hash of
   workspace: "workspace_id", queue: "queue_id", role: "role_id", task: "task_id",
   agent: "agent_id", idempotency_sha256: "idempotency_sha256",
 };
 
-const NEEDED = { // what each document has, by the name that a list of them goes under
+const NEEDED = { // the required fields of each type of input
   messages: ["consensus_timestamp", "message", "payer_account_id", "running_hash", "running_hash_version",
     "sequence_number", "topic_id"],
   claims: ["claim_id", ...Object.values(NAMED), "fencing_token", "lease_seconds", "state", "topic_id", "proof"],
@@ -53,24 +54,24 @@ const USAGE = "usage: node verify_topic.mjs ROWS [--last-hash HASH] [--payer ACC
 
 class Failed extends Error {}
 
-// A file that is to be checked is none, or is something else.
+// An input file or option is missing or invalid.
 class Unreadable extends Error {}
 
 const sha384 = (...parts) => parts.reduce((hash, part) => hash.update(part), createHash("sha384")).digest();
 
-// A topic's or account's three numbers.
+// Parse a topic or account id into its three numbers.
 function entity(text) {
   if (!/^(0|[1-9][0-9]{0,17})(\.(0|[1-9][0-9]{0,17})){2}$/.test(text)) throw new RangeError(text);
   return text.split(".").map(BigInt);
 }
 
-// A consensus time: seconds, a dot, nine digits.
+// Parse a consensus time (seconds, a dot, nine digits) into nanoseconds.
 function nanoseconds(stamp) {
   if (!/^[0-9]+\.[0-9]{9}$/.test(stamp)) throw new RangeError(stamp);
   return BigInt(stamp.replace(".", ""));
 }
 
-// The running hash after a row.
+// Compute the running hash after a row.
 function runningHash(previous, row, message) {
   const time = nanoseconds(row.consensus_timestamp);
   const numbers = Buffer.alloc(76);
@@ -81,20 +82,20 @@ function runningHash(previous, row, message) {
   return sha384(HEAD, previous, Buffer.from([0x77, 0x4c]), numbers, TAIL, sha384(message));
 }
 
-// Bytes from base64 in its one right form.
+// Decode base64, accepting only its canonical form.
 function decoded(text) {
   const bytes = Buffer.from(text, "base64");
   if (bytes.toString("base64") !== text) throw new RangeError(text);
   return bytes;
 }
 
-// The rows with their messages as bytes, if each follows from the one before it.
+// Verify the hash chain, and return each row with its decoded message.
 function checked(rows) {
   let [previous, last] = [Buffer.alloc(48), 0n];
   return rows.map((row, place) => {
     const number = place + 1;
     if (row.sequence_number !== number) {
-      throw new Failed(`row ${number}: row ${row.sequence_number} stands in its place`);
+      throw new Failed(`row ${number}: found row ${row.sequence_number} instead`);
     }
     let message, digest, time;
     try {
@@ -103,27 +104,27 @@ function checked(rows) {
       time = nanoseconds(row.consensus_timestamp);
     } catch (error) {
       if (!(error instanceof RangeError || error instanceof TypeError)) throw error;
-      throw new Failed(`row ${number}: no row of a topic`);
+      throw new Failed(`row ${number}: malformed`);
     }
-    if (row.topic_id !== rows[0].topic_id) throw new Failed(`row ${number}: of another topic`);
+    if (row.topic_id !== rows[0].topic_id) throw new Failed(`row ${number}: belongs to another topic`);
     if (row.running_hash_version !== 3 || digest.toString("base64") !== row.running_hash) {
-      throw new Failed(`row ${number}: its running hash is not that of its content and the row before it`);
+      throw new Failed(`row ${number}: its running hash does not match its content and the previous row`);
     }
-    if (time <= last) throw new Failed(`row ${number}: no later than the row before it`);
+    if (time <= last) throw new Failed(`row ${number}: not later than the previous row`);
     [previous, last] = [digest, time];
     return { row, message };
   });
 }
 
-// When a claim was made; NaN for no such day.
-function madeNs(stamp) {
+// Parse a claim's creation time into nanoseconds, or return null if the date is invalid.
+function createdNs(stamp) {
   const date = new Date(`${stamp.slice(0, 19)}Z`);
   const exists = !Number.isNaN(date.getTime()) && date.toISOString().slice(0, 19) === stamp.slice(0, 19);
   if (!exists || stamp.startsWith("0000")) return null;
   return BigInt(date.getTime()) * 1_000_000n + BigInt(stamp.slice(20, 26)) * 1_000n;
 }
 
-// The claim that a row makes, or null.
+// Return the claim in a row, or null if it is invalid or arrived too late.
 function claimOf({ row, message }) {
   if (message.length > 1024 || (row.chunk_info != null && row.chunk_info.total !== 1)) return null;
   const text = message.toString("utf8");
@@ -139,18 +140,18 @@ function claimOf({ row, message }) {
     ? Number.isSafeInteger(claim[name]) && claim[name] >= 1
     : typeof claim[name] === "string" && FIELDS[name].test(claim[name]));
   if (!fits || claim.version !== 1 || JSON.stringify(claim) !== text) return null;
-  const made = madeNs(claim.created_at);
+  const made = createdNs(claim.created_at);
   return made === null || nanoseconds(row.consensus_timestamp) - made > LATE_NS ? null : claim;
 }
 
-// What a claim contends for.
+// Return the key of a claim's contest: its task and fencing token.
 const contest = (claim) => `${claim.task} ${claim.fencing_token}`;
 
-// A claim of the store with what the rows say of it.
+// Compare a stored claim with the log, and throw Failed if they disagree.
 function compare(claim, found, won, secret) {
   const [name, proof] = [`claim ${claim.claim_id}`, claim.proof];
   if (proof === null) {
-    if (["claimed", "missed"].includes(claim.state)) throw new Failed(`${name}: ${claim.state}, and without a proof`);
+    if (["claimed", "missed"].includes(claim.state)) throw new Failed(`${name}: ${claim.state}, but has no proof`);
     return;
   }
   const number = proof.sequence_number;
@@ -158,51 +159,51 @@ function compare(claim, found, won, secret) {
   const { row, message } = found[number - 1];
   for (const field of ["topic_id", "running_hash", "consensus_timestamp"]) {
     if (proof[field] !== null && proof[field] !== row[field]) {
-      throw new Failed(`${name}: another ${field} than row ${number}`);
+      throw new Failed(`${name}: its ${field} differs from row ${number}`);
     }
   }
-  const said = claimOf(found[number - 1]);
-  if (said === null && claim.state !== "claimed" && message.includes(`"${claim.claim_id}"`)) return; // it came late
-  if (said?.claim_id !== claim.claim_id) {
-    throw new Failed(`${name}: row ${number} is not its message, or is no valid one`);
+  const logged = claimOf(found[number - 1]);
+  if (logged === null && claim.state !== "claimed" && message.includes(`"${claim.claim_id}"`)) return; // arrived too late
+  if (logged?.claim_id !== claim.claim_id) {
+    throw new Failed(`${name}: row ${number} is not its message, or is not a valid claim`);
   }
-  if (said.fencing_token !== claim.fencing_token || said.lease_seconds !== claim.lease_seconds) {
-    throw new Failed(`${name}: another token or lease than row ${number}`);
+  if (logged.fencing_token !== claim.fencing_token || logged.lease_seconds !== claim.lease_seconds) {
+    throw new Failed(`${name}: its token or lease differs from row ${number}`);
   }
-  const wins = won.get(contest(said))?.claim.claim_id === claim.claim_id;
+  const wins = won.get(contest(logged))?.claim.claim_id === claim.claim_id;
   if (wins !== (claim.state === "claimed") && claim.state !== "void") {
-    throw new Failed(`${name}: ${claim.state}, but by the rows it ${wins ? "won" : "lost"}`);
+    throw new Failed(`${name}: ${claim.state}, but the log shows that it ${wins ? "won" : "lost"}`);
   }
   for (const [field, named] of secret === null ? [] : Object.entries(NAMED)) {
     const content = `lite_claim_v1\0${field.split("_")[0]}\0${claim[named]}`;
-    if (createHmac("sha256", secret).update(content).digest("hex") !== said[field]) {
+    if (createHmac("sha256", secret).update(content).digest("hex") !== logged[field]) {
       throw new Failed(`${name}: its ${named} is not the one in row ${number}`);
     }
   }
 }
 
-// The row that has a hash which was kept.
-function place(found, kept) {
-  if (!/^[A-Za-z0-9+/]{64}$/.test(kept)) {
-    throw new Unreadable("--last-hash: a running hash is 64 characters of base64, as a row has it");
+// Return the number of the row that has a saved running hash.
+function findHash(found, saved) {
+  if (!/^[A-Za-z0-9+/]{64}$/.test(saved)) {
+    throw new Unreadable("--last-hash: a running hash is 64 characters of base64");
   }
-  const at = found.findIndex(({ row }) => row.running_hash === kept);
+  const at = found.findIndex(({ row }) => row.running_hash === saved);
   if (at >= 0) return at + 1;
-  throw new Failed(`row ${found.length + 1}: the kept hash is of none so far: rows are missing at the end`);
+  throw new Failed(`row ${found.length + 1}: no row has the saved hash: rows are missing at the end`);
 }
 
-// The line about who won a contest.
-function winner(row, said, claim) {
-  const [name, token] = [`row ${row.sequence_number}: ${said.claim_id}`, said.fencing_token];
-  if (claim === undefined) return `${name} won task ${said.task} under token ${token}`;
+// Format the output line for a contest's winner.
+function winner(row, logged, claim) {
+  const [name, token] = [`row ${row.sequence_number}: ${logged.claim_id}`, logged.fencing_token];
+  if (claim === undefined) return `${name} won task ${logged.task} under token ${token}`;
   if (claim.proof === null && claim.state !== "void") {
-    throw new Failed(`${name} won, but it is ${claim.state}, and without a proof`);
+    throw new Failed(`${name} won, but it is ${claim.state} and has no proof`);
   }
   const free = claim.state === "void" ? ", void: it got no lease" : "";
   return `${name} won task ${claim.task_id} under token ${token} for ${claim.agent_id}${free}`;
 }
 
-// The objects in a file, one at least: one a line, or a list under a name in one or more objects.
+// Read at least one object from JSON Lines, or from JSON documents that list them under `name`.
 function documents(path, name) {
   const text = content(path);
   let whole;
@@ -212,21 +213,21 @@ function documents(path, name) {
     try {
       whole = text.split("\n").filter((line) => line.trim()).map((line) => JSON.parse(line));
     } catch {
-      throw new Unreadable(`${path}: no JSON, whole or line by line`);
+      throw new Unreadable(`${path}: not valid JSON or JSON Lines`);
     }
   }
-  const isObject = (one) => typeof one === "object" && one !== null && !Array.isArray(one);
+  const isObject = (item) => typeof item === "object" && item !== null && !Array.isArray(item);
   const found = whole.flatMap((document) => (isObject(document) && name in document ? document[name] : [document]));
-  if (found.length === 0) throw new Unreadable(`${path}: it has no ${name}, so there is nothing to check`);
+  if (found.length === 0) throw new Unreadable(`${path}: contains no ${name}, so there is nothing to check`);
   for (const needed of NEEDED[name]) {
-    if (!found.every((one) => isObject(one) && needed in one)) {
-      throw new Unreadable(`${path}: not every one of its ${name} has its ${needed}`);
+    if (!found.every((item) => isObject(item) && needed in item)) {
+      throw new Unreadable(`${path}: one of its ${name} is missing ${needed}`);
     }
   }
   return found;
 }
 
-// The text of a file.
+// Read a file as UTF-8, or as the UTF-16 that PowerShell's `>` writes.
 function content(path) {
   try {
     const read = readFileSync(path);
@@ -234,61 +235,61 @@ function content(path) {
     const encoding = { fffe: "utf-16le", feff: "utf-16be" }[mark] ?? "utf-8";
     return new TextDecoder(encoding, { fatal: true }).decode(read);
   } catch (failure) {
-    throw new Unreadable(`${path}: ${failure.code === "ENOENT" ? "No such file or directory" : "no text"}`);
+    throw new Unreadable(`${path}: ${failure.code === "ENOENT" ? "No such file or directory" : "not a text file"}`);
   }
 }
 
-// The secret that a file holds in hex.
+// Read a hex secret from a file.
 function secretIn(path) {
   const text = content(path).trim();
-  if (!/^([0-9a-f]{2})+$/.test(text)) throw new Unreadable(`${path}: a secret is hex digits and nothing else`);
+  if (!/^([0-9a-f]{2})+$/.test(text)) throw new Unreadable(`${path}: the secret must contain only hex digits`);
   return Buffer.from(text, "hex");
 }
 
-// What the command line asks for.
-function asked(options) {
+// Parse the command line.
+function parseArguments(options) {
   try {
     const { values, positionals } = parseArgs({ options, allowPositionals: true });
     if (positionals.length === 1) return { values, positionals };
   } catch {
-    // an option that there is not
+    // unknown option
   }
   throw new Unreadable(USAGE);
 }
 
 function main() {
-  const { values, positionals } = asked({
+  const { values, positionals } = parseArguments({
     "last-hash": { type: "string" }, payer: { type: "string", multiple: true, default: [] },
     claims: { type: "string" }, secret: { type: "string" },
   });
   if (values.secret !== undefined && values.claims === undefined) {
-    throw new Unreadable("--secret: whose ids it hides is in the claims: give --claims too");
+    throw new Unreadable("--secret requires --claims");
   }
-  const say = (line) => process.stdout.write(`${line}\n`);
+  const print = (line) => process.stdout.write(`${line}\n`);
   const found = checked(documents(positionals[0], "messages"));
-  say(`${found.length} rows, each following from the one before it`);
-  say(`last running hash ${found.at(-1).row.running_hash}`);
-  const kept = values["last-hash"];
-  if (kept !== undefined) say(`row ${place(found, kept)} has the kept hash`);
+  print(`${found.length} rows, hash chain intact`);
+  print(`last running hash ${found.at(-1).row.running_hash}`);
+  const saved = values["last-hash"];
+  if (saved !== undefined) print(`row ${findHash(found, saved)} has the saved hash`);
   const idle = values.payer.find((payer) => found.every(({ row }) => row.payer_account_id !== payer));
-  if (idle !== undefined) throw new Unreadable(`--payer ${idle}: it paid for none of the rows`);
+  if (idle !== undefined) throw new Unreadable(`--payer ${idle}: this account paid for none of the rows`);
   const counts = ({ row }) => values.payer.length === 0 || values.payer.includes(row.payer_account_id);
-  const read = found.filter(counts).map((one) => ({ row: one.row, claim: claimOf(one) }));
-  const said = read.filter(({ claim }) => claim !== null);
-  const won = new Map(); // the winner of each contest, in the topic's order
-  for (const one of said) if (!won.has(contest(one.claim))) won.set(contest(one.claim), one);
+  const read = found.filter(counts).map((item) => ({ row: item.row, claim: claimOf(item) }));
+  const logged = read.filter(({ claim }) => claim !== null);
+  const won = new Map(); // the winner of each contest, in topic order
+  for (const item of logged) if (!won.has(contest(item.claim))) won.set(contest(item.claim), item);
   const listed = values.claims !== undefined ? documents(values.claims, "claims") : [];
   const ours = listed.filter((claim) => claim.topic_id === found[0].row.topic_id);
   if (listed.length > 0 && ours.length === 0) {
-    throw new Unreadable(`${values.claims}: none of its claims is of the topic of the rows`);
+    throw new Unreadable(`${values.claims}: none of its claims belongs to this topic`);
   }
   const claims = new Map(ours.map((claim) => [claim.claim_id, claim]));
   const secret = values.secret !== undefined ? secretIn(values.secret) : null;
   for (const claim of claims.values()) compare(claim, found, won, secret);
-  const lone = claims.size > 0 && said.find(({ claim }) => !claims.has(claim.claim_id));
+  const lone = claims.size > 0 && logged.find(({ claim }) => !claims.has(claim.claim_id));
   if (lone) throw new Failed(`row ${lone.row.sequence_number}: ${lone.claim.claim_id} is not among the claims`);
-  for (const { row, claim } of won.values()) say(winner(row, claim, claims.get(claim.claim_id)));
-  say(`${won.size} contests, ${claims.size} claims compared, ids ${secret === null ? "not " : ""}checked`);
+  for (const { row, claim } of won.values()) print(winner(row, claim, claims.get(claim.claim_id)));
+  print(`${won.size} contests, ${claims.size} claims compared, ids ${secret === null ? "not " : ""}checked`);
 }
 
 try {
