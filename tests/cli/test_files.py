@@ -32,7 +32,7 @@ def test_put_and_get_a_blob(cli, store, file, tmp_path) -> None:
     out = tmp_path / "out.bin"
     said = cli("blobs", "get", SHA256, "--output", str(out))
     assert out.read_bytes() == DATA
-    assert said.stdout.startswith("wrote 1,280,000 bytes: all of 1,280,000, verified against " + SHA256)
+    assert said.stdout.startswith("wrote 1,280,000 bytes, verified against " + SHA256)
     facts = cli.json("blobs", "get", SHA256, "-o", str(out), "--range", "1-2")
     assert out.read_bytes() == DATA[1:3]
     assert (facts["first"], facts["length"], facts["size"], facts["partial"]) == (1, 2, len(DATA), True)
@@ -165,7 +165,7 @@ def test_list_pages(cli, store) -> None:
     rest = cli.json("objects", "list", "nouns", "--prefix", "a_", "--after", "a_b")
     assert ([one["key"] for one in rest["objects"]], rest["next"]) == (["a_c"], None)
     assert cli("objects", "list", "nouns", "--limit", "1").stderr == "More: --after a_b\n"
-    assert cli("objects", "list", "kits").stdout == "No such objects.\n"
+    assert cli("objects", "list", "kits").stdout == "No objects found.\n"
 
 
 @pytest.mark.parametrize("on_terminal", [False, True])

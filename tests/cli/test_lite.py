@@ -60,7 +60,7 @@ def test_definitions_say_what_there_is_now(cli, defined) -> None:
 def test_an_empty_store_says_how_to_begin(cli) -> None:
     """Without workspaces the lists say so."""
     assert "tessera lite workspace define" in cli("lite", "workspace", "list").stdout
-    assert cli("lite", "claims").stdout.strip() == "No such claims."
+    assert cli("lite", "claims").stdout.strip() == "No claims found."
 
 
 def test_a_claim_is_won_and_listed(cli, defined) -> None:
@@ -81,16 +81,16 @@ def test_a_claim_is_won_and_listed(cli, defined) -> None:
     assert (claim["claim_id"], claim["lease_seconds"]) == (answer["claim_id"], 9)
     listed = cli("lite", "claims", "--topic", claim["topic_id"], "--limit", "1").stdout
     assert all(word in listed for word in (claim["claim_id"], "claimed", "verified"))
-    assert "task_1 is not to be had" in cli("lite", "claim", "task_1", *CLAIM, "two").stdout
+    assert "task_1 is not available" in cli("lite", "claim", "task_1", *CLAIM, "two").stdout
 
 
 def test_answers_without_a_task(cli, defined) -> None:
     """No tasks and a rejection are answers, told in words; only the latter exits 1."""
-    assert "No tasks for agt_ann in drafts. Come back in 30 s." in cli(
+    assert "No tasks for agt_ann in drafts. Try again in 30 s." in cli(
         "lite", "claim-next", "drafts", *CLAIM, "once"
     ).stdout.replace("\n", " ")
     said = cli("lite", "claim-next", "no", *CLAIM, "once", code=1).stdout
-    assert "Rejected: queue_not_found. Another attempt will not fare better." in said
+    assert "Rejected: queue_not_found. Retrying will not help." in said
     assert cli.json("lite", "claim-next", "no", *CLAIM, "once", code=1)["reason"] == "queue_not_found"
     cli(*TASK)
     cli("lite", "agent", "define", "agt_ann", "--workspace", "ws_a", "--inactive")

@@ -30,7 +30,7 @@ def test_verify(cli: Any, topic: str) -> None:
     """A topic that holds exits 0, with a line a topic; a topic that is no role's is refused."""
     shown = cli("lite", "verify").stdout
 
-    assert shown.splitlines()[-1] == "Everything follows from the log."
+    assert shown.splitlines()[-1] == "All claims match the log."
     assert topic in shown
     answer = cli.json("lite", "verify", "--topic", topic)
     assert (answer["ok"], answer["topics"][0]["claims"]) == (True, 3)
@@ -38,7 +38,7 @@ def test_verify(cli: Any, topic: str) -> None:
     cli.env["TESSERA_LITE_LOG"] = "hedera"
     cli("lite", "role", "define", "role_far", "--workspace", "ws_a", "--name", "F", "--topic", "0.0.77")
     cli.env["TESSERA_LITE_LOG"] = "local"
-    assert "0.0.77: not read: its rows lie on a network" in cli("lite", "verify", code=1).stdout
+    assert "0.0.77: not read: the topic is on a network" in cli("lite", "verify", code=1).stdout
     assert "unavailable" in cli("lite", "verify", "--mirror", "http://127.0.0.1:1", code=1).stderr
 
 
@@ -49,7 +49,7 @@ def test_verify_finds(cli: Any, topic: str, url: str) -> None:
     shown = cli("lite", "verify", code=1).stdout
 
     assert "NOT agree" in shown
-    assert f"{topic}: row 2 its running hash" in shown
+    assert f"{topic}: row 2 has a running hash that does not match" in shown
     assert "row 2" in cli.json("lite", "verify", code=1)["topics"][0]["finding"]
 
 
@@ -73,7 +73,7 @@ def test_a_third_party_checks_it(
         return ran.returncode, ran.stdout.splitlines()
 
     code, lines = said()
-    assert (code, lines[0]) == (0, "3 rows, each following from the one before it")
+    assert (code, lines[0]) == (0, "3 rows, hash chain intact")
     assert [line.partition(" won ")[2] for line in lines[2:5]] == [
         f"task t_{number} under token 1 for agt_ann" for number in range(3)
     ]
@@ -83,7 +83,7 @@ def test_a_third_party_checks_it(
     row = json.loads(rows[1])
     row["message"] = json.loads(rows[0])["message"]
     (tmp_path / "rows").write_text("\n".join([rows[0], json.dumps(row), rows[2]]))
-    assert said() == (1, ["FAILED row 2: its running hash is not that of its content and the row before it"])
+    assert said() == (1, ["FAILED row 2: its running hash does not match its content and the previous row"])
 
 
 def test_export_goes_on(cli: Any, topic: str) -> None:
@@ -112,4 +112,4 @@ def test_export_is_whole(cli: Any, topic: str, store: Tessera, monkeypatch: pyte
 
 def test_topic_needs_a_network(cli: Any) -> None:
     """The store's own log makes its topics by itself."""
-    assert "own log" in cli("lite", "topic", code=1).stderr
+    assert "local log" in cli("lite", "topic", code=1).stderr

@@ -11,7 +11,7 @@ def test_search_show_and_read(cli, store) -> None:
     assert said.splitlines()[0] == "nouns/k.md  bucket  1.00  Signing keys  (36 bytes)"
     assert "    Rotate them monthly." in said
     assert "facts/k" in said
-    assert "Nothing has these words." in cli("nouns", "search", "zebra").stdout
+    assert "No matches." in cli("nouns", "search", "zebra").stdout
     only = cli.json("nouns", "search", "keys", "--among", "facts", "--limit", "5")["nouns"]
     assert [one["ref"] for one in only] == ["facts/k"]
     assert cli.json("nouns", "search", "keys", "--bucket", "nouns")["nouns"][0]["bucket"] == "nouns"
@@ -40,7 +40,7 @@ def test_what_is_found_cannot_drive_a_terminal(cli, store) -> None:
 
 def test_learn_and_match(cli, store) -> None:
     """A step that was learned is recalled, exactly or nearly; a dead end is told under it."""
-    assert "Nothing was learned" in cli("reflex", "match", "rotate keys").stdout
+    assert "No matching reflexes" in cli("reflex", "match", "rotate keys").stdout
     cli("reflex", "learn", "rotate", "rotate the signing keys", '{"run": "make rotate"}')
     said = cli("reflex", "match", "Rotate the signing keys").stdout
     assert "exact" in said
@@ -49,7 +49,7 @@ def test_learn_and_match(cli, store) -> None:
     store.enqueue(queue="q", kind="rotate", brief={})
     store.submit(store.claim("q", "w").task_id, 1, None, "i", ok=False, error="no such key")
     said = cli("reflex", "match", "rotate").stdout
-    assert "Given up before:" in said
+    assert "Similar dead tasks:" in said
     assert "no such key" in said
     assert cli.json("reflex", "match", "rotate", "--limit", "1")["warnings"][0]["score"] == 1
     cli("reflex", "learn", "rotate", "rotate", "2", "--expected-version", "1")

@@ -29,7 +29,7 @@ def test_put_and_get(cli, store) -> None:
 
 def test_lists(cli, store) -> None:
     """Lists and histories show a line for each version, and how to go on."""
-    assert "No such records" in cli("records", "list", "s").stdout
+    assert "No records found" in cli("records", "list", "s").stdout
     assert "Write a record" in cli("records", "stores").stdout
     for n in range(3):
         store.put_record("s", f"k{n}", {"n": n})
@@ -56,14 +56,14 @@ def test_a_batch(cli, store, tmp_path) -> None:
 
 def test_feeds(cli, store) -> None:
     """A publication prints its cursor; a poll shows what follows a cursor, or that there is nothing."""
-    assert "Nothing here" in cli("feeds", "list").stdout
+    assert "No feeds" in cli("feeds", "list").stdout
     assert cli("feeds", "publish", "f", '{"a": 1}').stdout == "1\n"
     assert cli("feeds", "publish", "f", "2").stdout == "2\n"
 
     assert '{"a":1}' in cli("feeds", "poll", "f").stdout
     page = cli.json("feeds", "poll", "f", "--after", "1")
     assert ([one["payload"] for one in page["items"]], page["next"]) == ([2], 2)
-    assert cli("feeds", "poll", "f", "--after", "2").stdout == "Nothing after 2.\n"
+    assert cli("feeds", "poll", "f", "--after", "2").stdout == "No items after cursor 2.\n"
     assert cli.json("feeds", "list")["feeds"][0]["head"] == 2
 
 

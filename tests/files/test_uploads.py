@@ -101,7 +101,7 @@ def test_a_put_that_comes_back_after_the_sweep(harness: StoreHarness, ended: boo
     harness.world.pass_seconds(UPLOAD_SECONDS)
     harness.store.reap()
 
-    with pytest.raises(TesseraError, match="send the bytes again") as caught:
+    with pytest.raises(TesseraError, match="send the content again") as caught:
         list(put)
     assert (caught.value.code, caught.value.definite) == ("unavailable", True)
     assert dump(harness.path)["blobs"] == []
@@ -115,7 +115,7 @@ def test_a_sweep_that_was_cut_off_lets_nobody_publish(harness: StoreHarness) -> 
     harness.world.pass_seconds(UPLOAD_SECONDS)
     harness.store._door._engine.submit(lambda tx, runtime: sweep(tx, runtime)).result()
     assert left(harness) == (1, 4)
-    with pytest.raises(TesseraError, match="send the bytes again"):
+    with pytest.raises(TesseraError, match="send the content again"):
         list(put)
     harness.store.reap()
     assert left(harness) == (0, 0)

@@ -53,7 +53,7 @@ def test_a_flipped_bit_is_named(place: int, field: str, bit: int) -> None:
         ({"payer_account_id": "0.0.1003"}, "running hash"),
         ({"payer_account_id": "me"}, "entity"),
         ({"consensus_timestamp": "soon"}, "consensus time"),
-        ({"consensus_timestamp": TOPIC_OF_NINE[3].consensus_timestamp}, "no later"),
+        ({"consensus_timestamp": TOPIC_OF_NINE[3].consensus_timestamp}, "not later"),
         (
             {"consensus_timestamp": timestamp(nanoseconds(TOPIC_OF_NINE[4].consensus_timestamp) + 1)},
             "running hash",
@@ -74,16 +74,16 @@ def test_whatever_is_changed_is_named(fields: dict[str, object], says: str) -> N
 @pytest.mark.parametrize(
     ("change", "number", "says"),
     [
-        (lambda t: t[1:], 1, "is missing: row 2"),
-        (lambda t: t[:4] + t[5:], 5, "is missing: row 6"),
-        (lambda t: [*t[:4], t[5], t[4], *t[6:]], 5, "has changed places with row 6"),
-        (lambda t: [t[1], t[0], *t[2:]], 1, "has changed places with row 2"),
-        (lambda t: t[:5] + t[4:], 5, "stands where row 6 belongs"),
-        (lambda t: [*t[:4], changed(t[4], sequence_number=50), *t[5:]], 5, "is missing: row 50"),
+        (lambda t: t[1:], 1, "is missing: found row 2"),
+        (lambda t: t[:4] + t[5:], 5, "is missing: found row 6"),
+        (lambda t: [*t[:4], t[5], t[4], *t[6:]], 5, "is swapped with row 6"),
+        (lambda t: [t[1], t[0], *t[2:]], 1, "is swapped with row 2"),
+        (lambda t: t[:5] + t[4:], 5, "appears where row 6 was expected"),
+        (lambda t: [*t[:4], changed(t[4], sequence_number=50), *t[5:]], 5, "is missing: found row 50"),
     ],
 )
 def test_missing_and_swapped_rows_are_named(change: Callable[[Rows], Rows], number: int, says: str) -> None:
-    """A row that is not there, stands twice or has changed places with another is named."""
+    """A row that is not there, stands twice or is swapped with another is named."""
     found = broken(change(TOPIC_OF_NINE))
 
     assert found is not None

@@ -151,7 +151,7 @@ def test_settings_that_lack_something(tmp_path: Path, monkeypatch: pytest.Monkey
     """A store opens whatever the settings of a network are; a claim refuses those that lack something, and a
     topic is made on a network alone.
     """
-    with tessera.open(str(tmp_path / "store.db")) as store, pytest.raises(InvalidRequest, match="own log"):
+    with tessera.open(str(tmp_path / "store.db")) as store, pytest.raises(InvalidRequest, match="local log"):
         store.make_topic()
     monkeypatch.setenv("TESSERA_LITE_LOG", "hedera")
     with tessera.open(str(tmp_path / "store.db")) as store:

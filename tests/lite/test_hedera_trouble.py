@@ -176,7 +176,7 @@ def test_another_message_in_its_place(network: Network, log: HederaLog) -> None:
         return ours(topic_id, b"another", *more)
 
     network.put = theirs
-    with pytest.raises(Unavailable, match="another message") as refused:
+    with pytest.raises(Unavailable, match="a different message") as refused:
         done(log.append(topic, message()))
     network.put = ours
 
@@ -189,7 +189,7 @@ def test_a_mirror_that_does_not_go_on(network: Network, log: HederaLog) -> None:
     for n in range(3):
         network.put(topic, b"%d" % n)
     network.stuck = True
-    with pytest.raises(Unavailable, match="does not go on"):
+    with pytest.raises(Unavailable, match="does not advance"):
         done(log.read(topic, 5))
 
 

@@ -225,7 +225,7 @@ def test_a_role_that_trusts_others_alone(store: Tessera) -> None:
     """
     furnish(store, accounts=["0.0.7"])
     task_id = put(store)
-    with pytest.raises(Unavailable, match="not the one that this store pays with"):
+    with pytest.raises(Unavailable, match="do not include this store's payer account"):
         store.claim_next("drafts", "agt_ann", "once")
     assert messages(store) == []
     assert store.task(task_id).state == "ready"

@@ -101,7 +101,7 @@ def test_they_find_the_winners(verifier: str, tmp_path: Path) -> None:
 
     assert code == 0
     assert text.splitlines() == [
-        f"{len(LONG)} rows, each following from the one before it",
+        f"{len(LONG)} rows, hash chain intact",
         f"last running hash {b64encode(LONG[-1].running_hash).decode()}",
         *(
             f"row {one.sequence_number}: {one.claim.claim_id} won task {one.claim.task} under token "
@@ -122,7 +122,7 @@ def test_rows_are_read_as_windows_saves_them(verifier: str, encoding: str, tmp_p
     ran = subprocess.run([*COMMANDS[verifier], str(path)], capture_output=True, text=True, timeout=60)
 
     assert (ran.returncode, ran.stderr) == (0, "")
-    assert ran.stdout.startswith(f"{len(LONG)} rows, each following from the one before it")
+    assert ran.stdout.startswith(f"{len(LONG)} rows, hash chain intact")
 
 
 @pytest.mark.parametrize("verifier", COMMANDS)
@@ -191,19 +191,19 @@ def test_claims_are_compared(verifier: str, tmp_path: Path) -> None:
     assert verdict(listed[:2]) == "FAILED row 3: clm_00000003 is not among the claims"
     assert verdict([listed[0], listed[2]]) == "FAILED row 2: clm_00000002 is not among the claims"
     for place, fields, why in (
-        (0, {"state": "missed"}, "missed, but by the rows it won"),
-        (0, {"state": "reserved"}, "reserved, but by the rows it won"),
-        (0, {"proof": None}, "claimed, and without a proof"),
-        (1, {"proof": None}, "missed, and without a proof"),
+        (0, {"state": "missed"}, "missed, but the log shows that it won"),
+        (0, {"state": "reserved"}, "reserved, but the log shows that it won"),
+        (0, {"proof": None}, "claimed, but has no proof"),
+        (1, {"proof": None}, "missed, but has no proof"),
         (0, {"proof": {**listed[0]["proof"], "sequence_number": 0}}, "row 0 is missing"),
         (1, {"proof": listed[0]["proof"]}, "row 1 is not its message"),
-        (1, {"state": "claimed"}, "claimed, but by the rows it lost"),
+        (1, {"state": "claimed"}, "claimed, but the log shows that it lost"),
         (0, {"agent_id": "agt_9"}, "its agent_id is not the one in row 1"),
         (2, {"task_id": "t_9"}, "its task_id is not the one in row 3"),
         (0, {"idempotency_sha256": "twice"}, "its idempotency_sha256 is not the one in row 1"),
-        (0, {"fencing_token": 7}, "another token or lease than row 1"),
+        (0, {"fencing_token": 7}, "its token or lease differs from row 1"),
         (0, {"proof": {**listed[0]["proof"], "sequence_number": 9}}, "row 9 is missing"),
-        (0, {"proof": {**listed[0]["proof"], "running_hash": "AA=="}}, "another running_hash than row 1"),
+        (0, {"proof": {**listed[0]["proof"], "running_hash": "AA=="}}, "its running_hash differs from row 1"),
         (0, {"proof": {**listed[0]["proof"], **listed[2]["proof"]}}, "row 3 is not its message"),
     ):
         wrong = list(listed)
@@ -247,11 +247,11 @@ def test_a_kept_hash_must_be_there(verifier: str, tmp_path: Path) -> None:
     kept = text.removeprefix("last running hash ")
 
     code, longer = said(verifier, tmp_path, LONG, "--last-hash", kept)
-    assert (code, longer.splitlines()[2]) == (0, "row 9 has the kept hash")
+    assert (code, longer.splitlines()[2]) == (0, "row 9 has the saved hash")
     code, shorter = said(verifier, tmp_path, LONG[:8], "--last-hash", kept)
     assert (code, shorter.splitlines()[-1]) == (
         1,
-        "FAILED row 9: the kept hash is of none so far: rows are missing at the end",
+        "FAILED row 9: no row has the saved hash: rows are missing at the end",
     )
 
 
@@ -260,21 +260,24 @@ def test_a_kept_hash_must_be_there(verifier: str, tmp_path: Path) -> None:
     ("files", "why"),
     [
         (["none"], "none: No such file or directory"),
-        (["words"], "words: no JSON, whole or line by line"),
-        (["bytes"], "bytes: no text"),
-        (["list"], "list: not every one of its messages has its consensus_timestamp"),
-        (["claims"], "claims: not every one of its messages has its consensus_timestamp"),
-        (["rows", "--claims", "rows"], "rows: not every one of its claims has its claim_id"),
-        (["rows", "--claims", "one claim", "--secret", "rows"], "rows: a secret is hex digits"),
-        (["rows", "--claims", "no claims", "--secret", "secret"], "no claims: it has no claims"),
-        (["rows", "--claims", "nothing"], "nothing: it has no claims"),
-        (["rows", "--claims", "far claim"], "far claim: none of its claims is of the topic"),
-        (["nothing"], "nothing: it has no messages"),
-        (["rows", "--payer", "0.0.7"], "--payer 0.0.7: it paid for none of the rows"),
-        (["rows", "--payer", ""], "--payer : it paid for none of the rows"),
+        (["words"], "words: not valid JSON or JSON Lines"),
+        (["bytes"], "bytes: not a text file"),
+        (["list"], "list: one of its messages is missing consensus_timestamp"),
+        (["claims"], "claims: one of its messages is missing consensus_timestamp"),
+        (["rows", "--claims", "rows"], "rows: one of its claims is missing claim_id"),
+        (
+            ["rows", "--claims", "one claim", "--secret", "rows"],
+            "rows: the secret must contain only hex digits",
+        ),
+        (["rows", "--claims", "no claims", "--secret", "secret"], "no claims: contains no claims"),
+        (["rows", "--claims", "nothing"], "nothing: contains no claims"),
+        (["rows", "--claims", "far claim"], "far claim: none of its claims belongs to this topic"),
+        (["nothing"], "nothing: contains no messages"),
+        (["rows", "--payer", "0.0.7"], "--payer 0.0.7: this account paid for none of the rows"),
+        (["rows", "--payer", ""], "--payer : this account paid for none of the rows"),
         (["rows", "--claims", ""], "error: "),
         (["rows", "--last-hash", "AA=="], "--last-hash: a running hash is 64 characters"),
-        (["rows", "--secret", "words"], "--secret: whose ids it hides is in the claims: give --claims too"),
+        (["rows", "--secret", "words"], "--secret requires --claims"),
         ([], "usage:"),
         (["rows", "--nothing"], "usage:"),
     ],

@@ -88,11 +88,11 @@ ROW = "update topic_messages set {} where topic = $topic and sequence_number = {
 @pytest.mark.parametrize(
     ("changes", "says"),
     [
-        ((ROW.format(FLIPPED, 2),), "row 2 its running hash"),
-        ((ROW.format("running_hash = zeroblob(48)", 3),), "row 3 its running hash"),
-        ((ROW.format("payer = '0.0.7'", 4),), "row 4 its running hash"),
-        ((ROW.format("consensus_ns = consensus_ns + 1", 5),), "row 5 its running hash"),
-        ((ROW.format("consensus_ns = 1", 5),), "row 5 no later"),
+        ((ROW.format(FLIPPED, 2),), "row 2 has a running hash that does not match"),
+        ((ROW.format("running_hash = zeroblob(48)", 3),), "row 3 has a running hash that does not match"),
+        ((ROW.format("payer = '0.0.7'", 4),), "row 4 has a running hash that does not match"),
+        ((ROW.format("consensus_ns = consensus_ns + 1", 5),), "row 5 has a running hash that does not match"),
+        ((ROW.format("consensus_ns = 1", 5),), "row 5 is not later"),
         (("delete from topic_messages where topic = $topic and sequence_number = 3",), "row 3 is missing"),
         (("delete from topic_messages where topic = $topic and sequence_number = 6",), "row 6 is missing"),
         (
@@ -119,20 +119,20 @@ CLAIM = "update claims set {} where sequence_number = {} and workspace_id = 'ws_
 @pytest.mark.parametrize(
     ("change", "says"),
     [
-        (CLAIM.format("agent_id = 'agt_bob'", 1), "its agent is not that of row 1"),
-        (CLAIM.format("fencing_token = 9", 2), "its fencing_token is not that of row 2"),
-        (CLAIM.format("lease_seconds = 9", 2), "its lease_seconds is not that of row 2"),
-        (CLAIM.format("reserved_at = reserved_at + 1", 2), "its created_at is not that of row 2"),
-        (CLAIM.format("idempotency_sha256 = 'x'", 2), "its idempotency_sha256 is not that of row 2"),
-        (CLAIM.format("serial = serial + 1", 3), "its task is not that of row 3"),
-        (CLAIM.format("state = 2", 3), "missed, but by row 3 it won"),
-        ("update claims set state = 1 where state = 2", "another claim won before row"),
-        (CLAIM.format("running_hash = 'x'", 4), "another running hash than row 4"),
-        (CLAIM.format("consensus_timestamp = '1.000000000'", 4), "another consensus time than row 4"),
-        (f"delete from claims {FOURTH}", "the store does not have it"),
-        (CLAIM.format("sequence_number = 1", 2), "name one row, 1"),
+        (CLAIM.format("agent_id = 'agt_bob'", 1), "its agent differs from row 1"),
+        (CLAIM.format("fencing_token = 9", 2), "its fencing_token differs from row 2"),
+        (CLAIM.format("lease_seconds = 9", 2), "its lease_seconds differs from row 2"),
+        (CLAIM.format("reserved_at = reserved_at + 1", 2), "its created_at differs from row 2"),
+        (CLAIM.format("idempotency_sha256 = 'x'", 2), "its idempotency_sha256 differs from row 2"),
+        (CLAIM.format("serial = serial + 1", 3), "its task differs from row 3"),
+        (CLAIM.format("state = 2", 3), "missed, but won in row 3"),
+        ("update claims set state = 1 where state = 2", "another claim won its contest before row"),
+        (CLAIM.format("running_hash = 'x'", 4), "running hash differs from row 4"),
+        (CLAIM.format("consensus_timestamp = '1.000000000'", 4), "consensus time differs from row 4"),
+        (f"delete from claims {FOURTH}", "is not in the store"),
+        (CLAIM.format("sequence_number = 1", 2), "both refer to row 1"),
         (CLAIM.format("sequence_number = 7", 6), "row 7 is missing"),
-        ("update workspaces set secret = printf('%064d', 0)", "its workspace is not that of row 1"),
+        ("update workspaces set secret = printf('%064d', 0)", "its workspace differs from row 1"),
     ],
 )  # fmt: skip
 def test_a_changed_claim_is_named(town: Tessera, change: str, says: str) -> None:
@@ -153,10 +153,13 @@ GONE = "claims where topic_id = (select topic_id from topics where topic = $topi
     [
         ((f"delete from {GONE} and sequence_number = 6", f"delete from {LAST}"), "row 6 is missing"),
         ((f"delete from {GONE}", "delete from topic_messages where topic = $topic"), "row 1 is missing"),
-        (("update topics set sequence_number = 5 where topic = $topic",), "row 6 stands after the last"),
+        (
+            ("update topics set sequence_number = 5 where topic = $topic",),
+            "row 6 is beyond the topic's recorded end",
+        ),
         (
             ("update topics set running_hash = zeroblob(48) where topic = $topic",),
-            "row 6 has another running",
+            "row 6 has a running hash that differs",
         ),
     ],
     ids=["last", "all", "head", "hash"],

@@ -17,7 +17,7 @@ from tessera.recall.similarity import SIMILARITY_MIN, best_score
 
 def asked(query: str) -> list[str]:
     """What the index is asked for."""
-    return [f"{one.asked}{'*' if one.begins else ''}" for one in index_words.phrases(query)]
+    return [f"{one.term}{'*' if one.is_prefix else ''}" for one in index_words.phrases(query)]
 
 
 @pytest.mark.parametrize(
@@ -47,14 +47,14 @@ def test_what_will_do() -> None:
     also into its words, but for single letters; a word stays whole.
     """
     loose = index_words.loosened(index_words.phrases("red 東京都 都"))
-    assert [(one.asked, one.begins) for one in loose] == [
+    assert [(one.term, one.is_prefix) for one in loose] == [
         ("red", False),
         ("東京", False),
         ("京都", False),
         ("都", True),
     ]
     loose = index_words.loosened(index_words.phrases("src/queue.py:12 (keys a-b title:keys"))
-    assert [one.asked for one in loose] == [
+    assert [one.term for one in loose] == [
         "src/queue.py:12",
         "src",
         "queue",

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from tessera.core.limits import NOUN_TEXT_BYTES_MAX, TITLE_BYTES_MAX
 from tessera.recall import plain_text
-from tessera.recall.plain_text import Told
+from tessera.recall.plain_text import ExtractedText
 
 MARKDOWN = b"""\
 ---
@@ -39,7 +39,7 @@ make rotate
 """
 
 
-def of_bytes(data: bytes, content_type: str = "application/octet-stream", key: str = "k") -> Told:
+def of_bytes(data: bytes, content_type: str = "application/octet-stream", key: str = "k") -> ExtractedText:
     """The whole of a small file."""
     return plain_text.of_bytes(data, True, content_type, key)
 
@@ -47,18 +47,20 @@ def of_bytes(data: bytes, content_type: str = "application/octet-stream", key: s
 def test_markdown() -> None:
     """Marks, rules, links and pictures go, what they mark stays; front matter comes last."""
     told = of_bytes(MARKDOWN, "text/markdown; charset=utf-8")
-    assert told == Told(
+    assert told == ExtractedText(
         "rotate-keys",
         "badge\nRotating the signing keys\nDo this every month.\nstop signer\nmake new keys\n| step | who |\n"
         "| one | ann |\nmake rotate\nname: rotate-keys\nowner: ops",
     )
-    assert of_bytes(b"intro\n\n## Second\nrest", key="a.md") == Told("Second", "intro\nrest")
+    assert of_bytes(b"intro\n\n## Second\nrest", key="a.md") == ExtractedText("Second", "intro\nrest")
     assert of_bytes(b"no heading\nrest", key="a.md").title == "no heading"
 
 
 def test_text() -> None:
     """The first line that says something is the title; lines that only draw are passed over."""
-    assert of_bytes(b"\n=====\n Report  of May \n-----\n\nall\twell\n") == Told("Report of May", "all well")
+    assert of_bytes(b"\n=====\n Report  of May \n-----\n\nall\twell\n") == ExtractedText(
+        "Report of May", "all well"
+    )
 
 
 def test_a_title_that_is_too_long_stays_in_the_text() -> None:
@@ -83,14 +85,14 @@ def test_a_title_that_is_too_long_stays_in_the_text() -> None:
 )
 def test_json(value: Any, title: str, text: str) -> None:
     """A line for every value under its name; the title is what is called one, else the key."""
-    assert plain_text.of_value(value, "k") == Told(title, text)
+    assert plain_text.of_value(value, "k") == ExtractedText(title, text)
 
 
 def test_json_in_a_file() -> None:
     """JSON is known by its type, its name or its look; what is broken or cut off is read as text."""
     whole = b'{"title":"T","text":"found"}'
     for how in ({"content_type": "application/json"}, {"key": "a.json"}, {}):
-        assert of_bytes(whole, **how) == Told("T", "text: found")
+        assert of_bytes(whole, **how) == ExtractedText("T", "text: found")
     assert "found" in of_bytes(whole[:-1]).title
     assert "found" in plain_text.of_bytes(whole, False, "application/json", "k").title
     assert of_bytes(b"[" * 10_000, "application/json").title
@@ -126,7 +128,7 @@ def test_a_declared_character_set_is_believed(charset: str, codec: str) -> None:
     """Text in another character set than UTF-8 is told if its type declares the set, by its key if not."""
     data = "署名鍵\n毎月更新する".encode(codec)
     told = of_bytes(data, f"text/plain; charset={charset}")
-    assert told == Told("署名鍵", "毎月更新する")
+    assert told == ExtractedText("署名鍵", "毎月更新する")
     assert of_bytes(data, "text/plain", "k").title == "k"
 
 
@@ -139,7 +141,7 @@ def test_what_is_no_character_set_is_passed_over(charset: str) -> None:
 def test_what_cannot_be_seen_is_not_told() -> None:
     """Control and direction characters leave no trace in title or lines."""
     told = of_bytes("a\x1b[2Jb\u202ec\ud7ff\u2066d\nx\u0085y\x7fz".encode())
-    assert told == Told("ab c\ud7ff d", "x\ny z")
+    assert told == ExtractedText("ab c\ud7ff d", "x\ny z")
 
 
 @given(st.binary(max_size=400) | st.text(max_size=200).map(lambda text: text.encode(errors="ignore")))
@@ -179,6 +181,6 @@ def test_front_matter_is_found_whatever_ends_its_lines() -> None:
 
 def test_nothing_unseen_is_taken_for_printable() -> None:
     """A line that is printable is spared the pattern, so the pattern may find nothing in one."""
-    unseen = [char for char in map(chr, range(0x110000)) if plain_text._UNSEEN.match(char)]
+    unseen = [char for char in map(chr, range(0x110000)) if plain_text._INVISIBLE.match(char)]
     assert "\ufffd" in unseen
     assert {plain_text.line(f"a{char}é") for char in unseen} == {"a é"}  # ESC b would be a whole sequence

@@ -11,6 +11,7 @@ from tessera.core.models import After, Answer, Key, Limit, Model, Name, Prefix, 
 
 Sha256 = Annotated[str, Meta(pattern=names.SHA256_PATTERN)]
 MediaType = Annotated[str, Meta(pattern=names.MEDIA_TYPE_PATTERN)]
+OCTETS = names.OCTETS
 
 
 class PutBlob(Model, frozen=True):
@@ -96,7 +97,7 @@ class PutObject(Model, frozen=True):
     bucket: Name
     key: Key
     expected_version: Version | None = None
-    content_type: MediaType = names.OCTETS
+    content_type: MediaType = OCTETS
 
 
 class ObjectRef(Model, frozen=True):

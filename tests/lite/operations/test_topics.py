@@ -47,7 +47,7 @@ def test_whose_topic(harness: StoreHarness) -> None:
     refused(harness, "not_found", key.topic_messages, ROLE, "ws_b")
     refused(harness, "not_found", harness.key().topic_messages, ROLE)
     refused(harness, "not_found", admin.topic_messages, "role_none")
-    assert "say whose" in refused(harness, "invalid_request", admin.topic_messages, ROLE).detail
+    assert "workspace_id: required" in refused(harness, "invalid_request", admin.topic_messages, ROLE).detail
     refused(harness, "invalid_request", admin.topic_messages, ROLE, "ws_a", limit=1_001)
 
 
