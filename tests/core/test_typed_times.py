@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from datetime import datetime
+from datetime import datetime, timedelta
 
 import pytest
 
@@ -72,6 +72,9 @@ def test_an_instant_is_read_as_it_is_typed(monkeypatch: pytest.MonkeyPatch) -> N
         time.tzset()
     assert list(read.values()) == [0, 0, 15.5 * 3_600_000, 3_600_000]
     assert milliseconds_since_1970("2h", NOW) == NOW - 7_200_000
+    for word, days in (("today", 0), ("Yesterday", 1)):
+        day = datetime.fromtimestamp(NOW / 1_000).astimezone().date() - timedelta(days)
+        assert milliseconds_since_1970(word, NOW) == milliseconds_since_1970(str(day), NOW)
     assert milliseconds_since_1970("1798000000", NOW) == milliseconds_since_1970("1798000000000", NOW)
     for doubtful in ("01/02/2024", "24.12.2026", "soon", "2026-13-01"):
         with pytest.raises(ValueError, match="not an instant: a date"):

@@ -7,7 +7,7 @@ they guess what `01/02/2024` means and take a third of a second to import.
 from __future__ import annotations
 
 import re
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Final
 
 _UNITS: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3_600.0, "d": 86_400.0, "w": 604_800.0}
@@ -25,6 +25,7 @@ _COMPACT_DATE: Final = re.compile("(?:19|20)[0-9]{6}")  # as a Unix time, this w
 _COMPACT_TIME: Final = re.compile(  # such as 202612241030: a date, an hour, and optional minutes and seconds
     "(?:19|20)[0-9]{2}(?:0[1-9]|1[0-2])(?:0[1-9]|[12][0-9]|3[01])(?:[01][0-9]|2[0-3])(?:[0-5][0-9]){0,2}"
 )
+_DAYS_AGO: Final = {"today": 0, "yesterday": 1}
 _YEAR_MS: Final = 365 * 86_400_000
 _YEAR_10000_MS: Final = 253_402_300_800_000
 # Smaller numbers are read as seconds, because as milliseconds they would fall before 1973.
@@ -59,6 +60,9 @@ def milliseconds_since_1970(text: str, now_ms: int, *, any_integer: bool = False
     text = text.strip()
     if _NUMBER.fullmatch(text) and not _COMPACT_DATE.fullmatch(text):
         return _unix_time(text, now_ms, any_integer=any_integer)
+    if (days := _DAYS_AGO.get(text.lower())) is not None:
+        day = datetime.fromtimestamp(now_ms / 1_000).astimezone().date() - timedelta(days)
+        text = day.isoformat()
     try:
         return int(datetime.fromisoformat(text).astimezone().timestamp() * 1_000)
     except (ValueError, OverflowError, OSError):
