@@ -56,8 +56,8 @@ PASTED = [
     (
         "docs/guides/recall.md",
         "",
-        ["nouns/keys.md", "Given up before:"],
-        ["nouns/keys.md", "Given up before:"],
+        ["nouns/keys.md", "Similar dead tasks:"],
+        ["nouns/keys.md", "Similar dead tasks:"],
     ),
     (
         "docs/guides/observability.md",
