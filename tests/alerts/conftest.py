@@ -1,4 +1,4 @@
-"""A receiver of webhooks, and files with rules that lead to it."""
+"""Fixtures for the alert tests."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.alerts.receiver import Receiver
 
 @pytest.fixture
 def receiver() -> Iterator[Receiver]:
-    """A receiver that takes everything."""
+    """A webhook receiver that accepts every message."""
     receiver = Receiver()
     yield receiver
     receiver.close()

@@ -22,7 +22,7 @@ class _Session(StreamRequestHandler):
 
 
 class MailServer(TCPServer):
-    """Listens from its creation until `close`."""
+    """An SMTP server that listens from creation until `close`."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _Session)

@@ -15,7 +15,7 @@ from tessera.testing import World
 
 
 class ManualNotifier:
-    """Sends a store's alerts by the rules in a file. Backoff follows `world`; signatures use real time."""
+    """A notifier that a test drives. Backoff follows the `world` clock, and signatures use real time."""
 
     def __init__(self, store: Tessera, rules_file: str, world: World) -> None:
         self._engine = store._door._engine
@@ -28,26 +28,26 @@ class ManualNotifier:
         self._runner.run(self._poll())
 
     def close(self) -> None:
-        """Close the channels and give up the role of sending."""
+        """Close the channels and give up the sender role."""
         with self._runner:
-            self._runner.run(self._notifier._end(self))
+            self._runner.run(self._notifier._shut_down(self))
 
     async def read(self, *args: Any) -> Any:
-        """The engine's `read`, for the notifier."""
+        """Run a read-only operation for the notifier."""
         return self._engine.read(*args)
 
     async def submit(self, *args: Any) -> Any:
-        """The engine's `submit`, for the notifier."""
+        """Run a write operation for the notifier."""
         return self._engine.submit(*args).result()
 
     async def _poll(self) -> None:
-        await self._notifier._round(self, asyncio.Event())
-        while sending := [task for channel in self._notifier._channels for task in channel.under_way]:
+        await self._notifier._poll(self, asyncio.Event())
+        while sending := [task for channel in self._notifier._channels for task in channel.in_flight]:
             await asyncio.wait(sending)
 
 
 def park_with(store: Tessera, questions: Sequence[str]) -> list[str]:
-    """Park one new task of the queue `q` for each question. Returns the task ids."""
+    """Park one new task in queue `q` for each question, and return the task ids."""
     task_ids = []
     for question in questions:
         task_ids.append(store.enqueue_batch([dict(queue="q", kind="k", brief={})])[0])
@@ -57,7 +57,7 @@ def park_with(store: Tessera, questions: Sequence[str]) -> list[str]:
 
 
 def fail_with(store: Tessera, errors: Sequence[str]) -> list[str]:
-    """Fail one new task of the queue `q` with each error. Returns the task ids."""
+    """Fail one new task in queue `q` with each error, and return the task ids."""
     task_ids = []
     for start in range(0, len(errors), 100):
         batch = errors[start : start + 100]

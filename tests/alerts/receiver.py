@@ -1,4 +1,4 @@
-"""A real receiver of webhooks on loopback: it checks each signature by itself, and answers as it is told."""
+"""A webhook receiver on loopback that verifies signatures independently and returns a configurable status."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ SECRET = f"whsec_{base64.b64encode(KEY).decode()}"
 
 
 @dataclass(frozen=True)
-class Got:
-    """A message that came, and when."""
+class Received:
+    """A received message and its arrival time."""
 
     id: str
     type: str
@@ -33,18 +33,18 @@ class _Server(ThreadingHTTPServer):
 
 
 class Receiver:
-    """Listens from its making to `close`; one on the same port may follow."""
+    """A webhook server that listens from creation until `close`. Its port can then be reused."""
 
     def __init__(self, port: int = 0, status: int = 204, slow_seconds: float = 0) -> None:
-        self.got: list[Got] = []
-        self.people: list[str] = []  # what came to /people, which is not signed
+        self.got: list[Received] = []
+        self.people: list[str] = []  # unsigned request bodies posted to /people
         self.unsigned: list[bytes] = []  # the bodies of other requests without a signature
         self.status = status
         self.signatures: list[str] = []  # of the last message
         self.slow_seconds = slow_seconds
-        self.headers: dict[str, str] = {}  # of its answers
-        self.refused: list[float] = []  # when a message was answered with another status
-        self._came = threading.Condition()
+        self.headers: dict[str, str] = {}  # response headers
+        self.refused: list[float] = []  # times at which messages were rejected
+        self._arrived = threading.Condition()
         receiver = self
 
         class Handler(BaseHTTPRequestHandler):
@@ -55,7 +55,7 @@ class Receiver:
                 elif self.path.partition("?")[0] != "/hook":
                     receiver.unsigned.append(body)
                 else:
-                    receiver._take(dict(self.headers.items()), body)
+                    receiver._record(dict(self.headers.items()), body)
                 time.sleep(receiver.slow_seconds)
                 self.send_response(receiver.status)
                 for name, value in receiver.headers.items():
@@ -64,7 +64,7 @@ class Receiver:
                 self.end_headers()
 
             def log_message(self, *args: Any) -> None:
-                """Nobody reads it."""
+                """Suppress request logging."""
 
         self._server = _Server(("127.0.0.1", port), Handler)
         self._server.daemon_threads = True
@@ -73,23 +73,23 @@ class Receiver:
         threading.Thread(target=self._server.serve_forever, args=(0.02,), daemon=True).start()
 
     def close(self) -> None:
-        """Listen no more."""
+        """Stop listening."""
         self._server.shutdown()
         self._server.server_close()
 
-    def wait(self, fits: Callable[[Got], bool], seconds: float = 15) -> Got:
-        """The first message that fits, once it is there."""
-        with self._came:
-            assert self._came.wait_for(lambda: any(map(fits, self.got)), seconds), self.got
-            return next(filter(fits, self.got))
+    def wait(self, matches: Callable[[Received], bool], seconds: float = 15) -> Received:
+        """Wait for a message that matches, and return the first one."""
+        with self._arrived:
+            assert self._arrived.wait_for(lambda: any(map(matches, self.got)), seconds), self.got
+            return next(filter(matches, self.got))
 
     def wait_for_refusals(self, number: int, seconds: float = 15) -> list[float]:
-        """When so many messages were refused, once they were."""
-        with self._came:
-            assert self._came.wait_for(lambda: len(self.refused) >= number, seconds)
+        """Wait until `number` messages have been rejected, and return the rejection times."""
+        with self._arrived:
+            assert self._arrived.wait_for(lambda: len(self.refused) >= number, seconds)
             return self.refused
 
-    def _take(self, headers: dict[str, str], body: bytes) -> None:
+    def _record(self, headers: dict[str, str], body: bytes) -> None:
         sent = {name.lower(): value for name, value in headers.items()}
         signed = f"{sent['webhook-id']}.{sent['webhook-timestamp']}.".encode() + body
         proof = base64.b64encode(hmac.new(KEY, signed, hashlib.sha256).digest()).decode()
@@ -97,9 +97,11 @@ class Receiver:
         assert f"v1,{proof}" in self.signatures
         assert abs(time.time() - int(sent["webhook-timestamp"])) < 60
         message = json.loads(body)
-        with self._came:
+        with self._arrived:
             if 200 <= self.status < 300:
-                self.got.append(Got(sent["webhook-id"], message["type"], message["data"], time.monotonic()))
+                self.got.append(
+                    Received(sent["webhook-id"], message["type"], message["data"], time.monotonic())
+                )
             else:
                 self.refused.append(time.monotonic())
-            self._came.notify_all()
+            self._arrived.notify_all()

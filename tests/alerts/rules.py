@@ -1,4 +1,4 @@
-"""Files with rules, and one look by rules that tell of everything, for tests without a service."""
+"""Helpers that write rules files and run one alert poll without a service."""
 
 from __future__ import annotations
 
@@ -22,19 +22,19 @@ EVERYTHING = Rules(
 
 
 def channel(name: str, url: str) -> str:
-    """A channel of a file that leads to a webhook."""
+    """Return the TOML for a webhook channel."""
     return f'[channels.{name}]\nwebhook = "{url}"\nsecret = "{SECRET}"\n'
 
 
-def written(folder: Path, text: str, **receivers: Receiver) -> str:
-    """A file with channels to some receivers, and below them the text of its rules."""
-    file = folder / "alerts.toml"
+def written(directory: Path, text: str, **receivers: Receiver) -> str:
+    """Write a rules file with a channel for each receiver, followed by `text`. Return its path."""
+    file = directory / "alerts.toml"
     file.write_text("".join(channel(name, one.url) for name, one in receivers.items()) + text)
     return str(file)
 
 
 def look_once(store: Tessera, runtime: Runtime) -> list[AlertRow]:
-    """Do once what a service does again and again, up to the moment when its messages leave: about these."""
+    """Run one alert poll up to the start of delivery, and return the alerts that would be sent."""
     engine, me = store._door._engine, name_of_this_node(runtime)
     assert engine.submit(node_role.take_role, me).result()
     assert engine.submit(

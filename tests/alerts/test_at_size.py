@@ -25,7 +25,7 @@ ARRAY_WRITES = {
 
 
 class CountingTransaction:
-    """Counts the statements that a transaction sends to a remote database."""
+    """A transaction wrapper that counts the statements a remote database would receive."""
 
     def __init__(self, tx: Any) -> None:
         self._tx = tx
@@ -41,7 +41,7 @@ class CountingTransaction:
 
 
 class Sender:
-    """Runs the transactions of a node that sends alerts to one channel in bundles."""
+    """A node that runs the transactions for sending batches of alerts to one channel."""
 
     def __init__(self, store: Tessera) -> None:
         self._engine = store._door._engine
@@ -50,7 +50,7 @@ class Sender:
         assert self._write(node_role.take_role, self._me)
 
     def deliver(self) -> list[stored_alerts.Sent]:
-        """Store what is new, and record the delivery of everything that is due."""
+        """Save new alerts, and record the delivery of everything that is due."""
         while True:
             found: Found = self._engine.read(detect, EVERYTHING, self._known, False)
             assert self._write(stored_alerts.store_found, self._me, found)
@@ -103,7 +103,7 @@ def test_alerts_open_and_close_together(store: Tessera, request: pytest.FixtureR
         parked = park_with(store, ["which one?"] * min(count, 300 if is_local else 9))
         total = len(dead) + len(parked)
 
-        assert [one.is_end for one in sender.deliver()] == [False] * total
+        assert [one.is_closing for one in sender.deliver()] == [False] * total
         assert [len(one.sent) for one in store.alerts(limit=1_000).alerts] == [1] * min(total, 1_000)
         dead += fail_with(store, errors[:9])
         assert sender.deliver() == []
@@ -111,5 +111,5 @@ def test_alerts_open_and_close_together(store: Tessera, request: pytest.FixtureR
 
         store.dismiss_tasks(dead)
         store.cancel_tasks(parked, "not needed")
-        assert [one.is_end for one in sender.deliver()] == [True] * total
+        assert [one.is_closing for one in sender.deliver()] == [True] * total
         assert (sender.deliver(), store.alerts().alerts) == ([], [])

@@ -1,4 +1,4 @@
-"""`tessera alerts`: the rules as they are understood, a trial message, and what is open."""
+"""The `tessera alerts` commands."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.alerts.rules import look_once, written
 
 
 def test_a_service_without_rules_loads_nothing_for_them() -> None:
-    """What a service loads holds no channel and no HTTP client for one."""
+    """Importing the service does not import the notifier or Apprise."""
     code = (
         "import sys, tessera.app, tessera.service.lifecycle\n"
         "assert not {'apprise', 'tessera.alerts.quiet_hours', 'tessera.alerts.notifier'} & set(sys.modules)"
@@ -28,16 +28,17 @@ def test_a_service_without_rules_loads_nothing_for_them() -> None:
 
 
 def run(*words: str, code: int = 0, **env: str) -> Result:
-    """A command that ends with this exit code."""
+    """Run an `alerts` command and check its exit code."""
     result = CliRunner().invoke(main, ["alerts", *words], env={"COLUMNS": "100", **env}, prog_name="tessera")
     assert result.exit_code == code, result.output
     return result
 
 
 @pytest.mark.filterwarnings("ignore:'imghdr' is deprecated:DeprecationWarning")  # by Apprise, on Python 3.11
-def test_a_trial_reaches_programs_and_people(tmp_path: Path, receiver: Receiver, monkeypatch: Any) -> None:
-    """A trial message is signed for a webhook, and is one of Apprise's for people. A channel that does not
-    take it is told with the reason, and the command fails. Neither addresses nor secrets are printed.
+def test_a_test_message_reaches_each_channel(tmp_path: Path, receiver: Receiver, monkeypatch: Any) -> None:
+    """A test message reaches webhooks and Apprise channels.
+
+    A failed delivery is reported with its reason and fails the command. URLs and secrets are never printed.
     """
     monkeypatch.setenv("NO_PROXY", "127.0.0.1")
     away, broken = Receiver(), Receiver(status=500)
@@ -56,21 +57,21 @@ def test_a_trial_reaches_programs_and_people(tmp_path: Path, receiver: Receiver,
         ("people", True),
     ]
     assert receiver.got[0].type == "alert.test"
-    assert "Alerts reach you here" in receiver.people[0]
-    assert "nobody listens there" in shown.stdout
-    assert "the answer was 500" in shown.stdout
+    assert "This channel receives alerts" in receiver.people[0]
+    assert "could not connect" in shown.stdout
+    assert "the receiver returned 500" in shown.stdout
     assert "1d" in rules.stdout
-    for said in (shown, rules):
-        assert "/hook" not in said.output
-        assert "whsec_" not in said.output
-    assert "it has desk, away, broken, people" in run(
+    for result in (shown, rules):
+        assert "/hook" not in result.output
+        assert "whsec_" not in result.output
+    assert "available: desk, away, broken, people" in run(
         "test", "desc", "--alerts", file, code=2
     ).stderr.replace("\n", " ")
 
 
-def test_what_is_open_is_listed_and_dismissed(tmp_path: Path) -> None:
-    """The list shows what people are told of, and says if no service does; a dismissed alert leaves it, and
-    its question stays.
+def test_open_alerts_are_listed_and_dismissed(tmp_path: Path) -> None:
+    """The list shows open alerts and warns if no service sends them. Dismissing one leaves its question
+    open.
     """
     url = str(tmp_path / "store.db")
     with tessera.open(url) as store:
@@ -82,9 +83,9 @@ def test_what_is_open_is_listed_and_dismissed(tmp_path: Path) -> None:
     listed = run("list", TESSERA_STORE=url)
     run("dismiss", alert.alert_id, TESSERA_STORE=url)
     with tessera.open(url) as store:
-        assert look_once(store, real_runtime())  # its end
+        assert look_once(store, real_runtime())  # the closing message
         assert store.alerts().alerts == []
         assert [question.question for question in store.questions(open=True).questions] == ["which one?"]
 
-    assert "q: a question about a" in listed.stdout
-    assert "start one with tessera serve --alerts FILE" in listed.stderr
+    assert "q: question about task a" in listed.stdout
+    assert "Start one with `tessera serve --alerts FILE" in listed.stderr

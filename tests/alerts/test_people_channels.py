@@ -56,12 +56,12 @@ def chat() -> Iterator[Receiver]:
 
 
 def posts(chat: Receiver, field: str) -> list[str]:
-    """One field of each JSON document that the server received."""
+    """Return one field of each JSON document that the server received."""
     return [json.loads(body)[field] for body in chat.unsigned]
 
 
 def code_blocks(post: str) -> str:
-    """The text of a post's code blocks as CommonMark reads them, without zero-width spaces."""
+    """Return the text of a post's code blocks as CommonMark parses them, without zero-width spaces."""
     blocks = (token.content.removesuffix("\n") for token in MarkdownIt().parse(post) if token.type == "fence")
     return "".join(blocks).replace("\u200b", "")
 

@@ -1,4 +1,4 @@
-"""A file with rules says what is meant, or which line is wrong and what to write instead."""
+"""Parsing of the rules file, and its error messages."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tessera.core.timestamps import instant_us
 from tests.alerts.receiver import SECRET
 
 GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "alerts.md"
-GOOD = f"""# who is told
+GOOD = f"""# alert rules
 time_zone = "Europe/Berlin"
 quiet = "22:00-07:00"
 
@@ -33,49 +33,49 @@ queues = [
 tell = ["desk"]
 repeat = "30m"
 """
-WRONG = [
+MISTAKES = [
     ('when = "question"', 'when = "qestion"', 10, "Not one of question, dead, stalled"),
     ("when =", "wen =", 10, "did you mean 'when'?"),
-    ('tell = ["desk"]', 'tell = ["desc"]', 15, "'desc' is no channel of this file: desk is"),
+    ('tell = ["desk"]', 'tell = ["desc"]', 15, "channel 'desc' is not defined: did you mean 'desk'?"),
     ('tell = ["desk"]\n', "", 9, "Field 'tell' is missing"),
-    ("[[rules]]", "[rules]", 9, "write [[rules]]"),
+    ("[[rules]]", "[rules]", 9, "start each rule with [[rules]]"),
     ("[[rules]]", "[[rule]]", 9, "did you mean 'rules'?"),
-    ("[channels.desk]", "[channels]", 6, "write [channels.NAME]"),
-    ("30m", "half an hour", 16, "write seconds, or units such as 90s, 5m, 1h30m, 2d, or never"),
-    ("22:00-07:00", "10pm-7am", 3, "write from when to when, such as 22:00-07:00"),
+    ("[channels.desk]", "[channels]", 6, "start each channel with [channels.NAME]"),
+    ("30m", "half an hour", 16, "use seconds, or units such as 90s, 5m, 1h30m, 2d, or never"),
+    ("22:00-07:00", "10pm-7am", 3, "expected a time range, such as 22:00-07:00"),
     ("Europe/Berlin", "Berlin", 2, "such as Europe/Berlin or UTC"),
-    ('time_zone = "Europe/Berlin"\n', "", 2, 'Write time_zone = "Europe/Berlin" on top'),
-    (f'secret = "{SECRET}"\n', "", 5, "a webhook is signed: add a secret. Make one with echo"),
-    (SECRET, "hidden", 7, "Make one with echo"),
-    ("https://example", "example", 6, "write https://HOST/PATH"),
-    ("webhook =", "apprise =", 7, "a secret belongs to a webhook"),
-    ('"30m"', "30m", 16, "A text stands in quotes"),
+    ('time_zone = "Europe/Berlin"\n', "", 2, 'add one at the top, such as time_zone = "UTC"'),
+    (f'secret = "{SECRET}"\n', "", 5, "a webhook needs a `secret`. Generate one with echo"),
+    (SECRET, "hidden", 7, "Generate one with echo"),
+    ("https://example", "example", 6, "expected https://HOST/PATH"),
+    ("webhook =", "apprise =", 7, "`secret` only applies to webhooks"),
+    ('"30m"', "30m", 16, "Strings must be in quotes"),
 ]
 
 
-def read(folder: Path, text: str) -> str:
-    """What is said of a file with this text."""
-    file = folder / "alerts.toml"
+def read(directory: Path, text: str) -> str:
+    """Return the error message for a rules file with this text."""
+    file = directory / "alerts.toml"
     file.write_text(text)
-    with pytest.raises(InvalidRequest) as refusal:
+    with pytest.raises(InvalidRequest) as raised:
         read_rules(str(file))
-    return str(refusal.value)
+    return str(raised.value)
 
 
-@pytest.mark.parametrize(("there", "instead", "line", "says"), WRONG, ids=[one[1] for one in WRONG])
-def test_a_wrong_line_is_named(tmp_path: Path, there: str, instead: str, line: int, says: str) -> None:
-    """Each slip is told with its line and what to write; no secret and no address is repeated."""
-    said = read(tmp_path, GOOD.replace(there, instead, 1))
+@pytest.mark.parametrize(("old", "new", "line", "expected"), MISTAKES, ids=[one[1] for one in MISTAKES])
+def test_a_wrong_line_is_named(tmp_path: Path, old: str, new: str, line: int, expected: str) -> None:
+    """Each error gives the line number and a fix, and contains no secret or URL."""
+    message = read(tmp_path, GOOD.replace(old, new, 1))
 
-    assert f"line {line}" in said
-    assert says in said
-    assert "hidden" not in said
+    assert f"line {line}" in message
+    assert expected in message
+    assert "hidden" not in message
 
 
 def test_the_file_of_the_guide_is_good(tmp_path: Path) -> None:
-    """What the guide gives to start from is taken once it has a secret."""
+    """The guide's example file is valid once it has a secret."""
     (block,) = re.findall(r"```toml\n(.*?)```", GUIDE.read_text(encoding="utf-8"), re.DOTALL)
-    assert "Make one with" in read(tmp_path, block)
+    assert "Generate one with" in read(tmp_path, block)
     (tmp_path / "alerts.toml").write_text(block.replace("whsec_…", SECRET), encoding="utf-8")
     rules = read_rules(str(tmp_path / "alerts.toml"))
 
@@ -87,9 +87,9 @@ def test_the_file_of_the_guide_is_good(tmp_path: Path) -> None:
 
 
 def test_a_file_without_rules_or_without_a_file(tmp_path: Path) -> None:
-    """A file that tells nobody of anything is refused, and so is one that is not there."""
-    assert "there is no rule: write [[rules]]" in read(tmp_path, "")
-    with pytest.raises(InvalidRequest, match="cannot be read: No such file"):
+    """A file without rules is rejected, and so is a missing file."""
+    assert "no rules are defined: add a [[rules]] table" in read(tmp_path, "")
+    with pytest.raises(InvalidRequest, match=r"cannot read .*: No such file"):
         read_rules(str(tmp_path / "none.toml"))
 
 
@@ -98,9 +98,9 @@ def test_a_file_without_rules_or_without_a_file(tmp_path: Path) -> None:
     ("2026-07-02T05:00:00Z", False), ("2026-12-01T20:30:00Z", False), ("2026-12-01T21:00:00Z", True),
     ("2026-12-02T05:59:59Z", True), ("2026-12-02T06:00:00Z", False),
 ])  # fmt: skip
-def test_quiet_hours_are_those_of_the_clock_on_the_wall(tmp_path: Path, instant: str, quiet: bool) -> None:
-    """In quiet hours nothing is due, neither a question nor its end; right after them it is. They follow
-    summer time.
+def test_quiet_hours_follow_local_time(tmp_path: Path, instant: str, quiet: bool) -> None:
+    """No message is due during quiet hours, not even a closing one. Quiet hours follow daylight saving
+    time.
     """
     (tmp_path / "alerts.toml").write_text(GOOD)
     rules, now = read_rules(str(tmp_path / "alerts.toml")), instant_us(instant)
@@ -116,4 +116,4 @@ def test_quiet_hours_are_those_of_the_clock_on_the_wall(tmp_path: Path, instant:
     found = due_by_channel(rules, alerts, messages, now)
 
     assert found == {"desk": [] if quiet else alerts}
-    assert daily_hours("22:00-07:00", time_zone("Europe/Berlin")).hold(now) == quiet
+    assert daily_hours("22:00-07:00", time_zone("Europe/Berlin")).contains(now) == quiet

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tessera.alerts.webhook_channel import ANSWER_SECONDS_MAX
+from tessera.alerts.webhook_channel import TIMEOUT_SECONDS
 from tessera.library import Tessera
 from tessera.testing import World
 from tests.alerts.polling import ManualNotifier, park_with
@@ -21,7 +21,7 @@ from tests.alerts.rules import written
 
 @pytest.fixture
 def notifier(store: Tessera, world: World, tmp_path: Path, receiver: Receiver) -> Iterator[ManualNotifier]:
-    """Sends the questions of the queue `q` to the receiver."""
+    """A notifier that sends the questions of queue `q` to the receiver."""
     store.define_queue("q")
     file = written(tmp_path, '[[rules]]\nwhen = "question"\ntell = ["desk"]\n', desk=receiver)
     with closing(ManualNotifier(store, file, world)) as notifier:
@@ -35,7 +35,7 @@ def test_410_disables_the_channel(
     receiver: Receiver,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    """Nothing is retried, later alerts are not sent, and the log says so once."""
+    """After a 410 nothing is retried or sent, and one error is logged."""
     receiver.status = 410
     for _ in range(3):
         park_with(store, ["which one?"])
@@ -87,7 +87,7 @@ def test_each_secret_signs_the_message(
 
 def test_the_timeout_is_in_the_recommended_range() -> None:
     """Standard Webhooks recommends 15 to 30 seconds."""
-    assert 15 <= ANSWER_SECONDS_MAX <= 30
+    assert 15 <= TIMEOUT_SECONDS <= 30
 
 
 def test_one_poll_delivers_every_due_alert(

@@ -1,4 +1,4 @@
-"""`verify`, `backup`, `restore`, `doctor` on the command line."""
+"""The maintenance commands: `verify`, `backup`, `restore`, `doctor`, `new-epoch`, `export` and `import`."""
 
 from __future__ import annotations
 
@@ -14,36 +14,37 @@ import pytest
 import tessera
 
 
-def spoil(url: str, what: str) -> None:
-    """Change the store behind its back, from another process."""
+def corrupt(url: str, what: str) -> None:
+    """Corrupt the store by running SQL in another process."""
     code = "import apsw, sys; apsw.Connection(sys.argv[1]).execute(sys.argv[2])"
     subprocess.run([sys.executable, "-c", code, url, what], check=True)
 
 
 def test_verify(cli, enqueue) -> None:
-    """A sound store exits 0, with a line for each check."""
+    """A healthy store exits 0 and prints a line for each check."""
     enqueue()
 
-    assert cli("verify").stdout.splitlines()[-1] == "The store is sound."
-    assert "briefs      1          0" in cli("verify").stdout
+    assert cli("verify").stdout.splitlines()[-1] == "The store passed all checks."
+    assert "briefs      1        0" in cli("verify").stdout
     answer = cli.json("verify")
     assert (answer["ok"], answer["findings"]) == (True, [])
 
 
 def test_verify_finds(cli, url, enqueue) -> None:
-    """An unsound one exits 1 and names the first of what is wrong, in words and in JSON."""
+    """A corrupt store exits 1 and reports its findings, as text with a next step and as JSON."""
     task_id = enqueue()
-    spoil(url, "update briefs set sha256 = 'x'")
+    corrupt(url, "update briefs set sha256 = 'x'")
 
     shown = cli("verify", code=1).stdout
-    assert "The store is NOT sound:" in shown
-    assert f"briefs: task {task_id} keeps x of its brief" in shown
+    assert "The store FAILED verification:" in shown
+    assert f"briefs: task {task_id} has stored brief hash x" in shown
+    assert shown.endswith("then restore an earlier backup.\n")
     (finding,) = cli.json("verify", code=1)["findings"]
     assert (finding["check"], finding["thing"]) == ("briefs", f"task {task_id}")
 
 
 def test_verify_makes_no_store(cli, tmp_path) -> None:
-    """Verifying or backing up what is not there is refused and makes nothing."""
+    """Verifying or backing up a missing store fails and does not create it."""
     path = str(tmp_path / "no.db")
     for words in (["verify"], ["backup", "b.db"]):
         assert "not_found: there is no store at" in cli(*words, "--store", path, code=1).stderr
@@ -51,7 +52,7 @@ def test_verify_makes_no_store(cli, tmp_path) -> None:
 
 
 def test_a_bar_on_a_terminal(url, store, enqueue) -> None:
-    """On a terminal a bar shows on standard error how far it is; in a pipe nothing does."""
+    """A progress bar appears on standard error only if that is a terminal."""
     enqueue()
     command = [sys.executable, "-m", "tessera.cli.main", "verify", "--store", url]
     ours, theirs = pty.openpty()
@@ -73,21 +74,21 @@ def test_a_bar_on_a_terminal(url, store, enqueue) -> None:
     piped = subprocess.run(command, capture_output=True, check=True)
 
     assert process.returncode == 0
-    assert b"removed" in shown  # the last check, which the end always shows
-    assert b"The store is sound." in out
+    assert b"removed" in shown  # the last check is always in the final frame
+    assert b"The store passed all checks." in out
     assert piped.stderr == b""
 
 
 def test_backup_and_restore(cli, url, store, enqueue, tmp_path) -> None:
-    """A backup tells how far it goes; a restore to a new place tells what was done and what to look after."""
+    """A backup reports its last event. A restore reports what it changed and what to check."""
     task_id = enqueue()
     lease = store.claim("q", "w")
     file, place = str(tmp_path / "b.db"), str(tmp_path / "new.db")
-    assert "bytes, verified, up to event 3 of" in cli("backup", file).stdout
+    assert "bytes, verified, up to event 3 at" in cli("backup", file).stdout
     shown = cli("restore", file, "--store", place).stdout
 
-    assert "Leases ended: 1." in shown
-    assert "tokens handed out before are refused" in shown
+    assert "Leases released: 1." in shown
+    assert "Earlier tokens are rejected" in shown
     assert "tessera keys list" in shown
     with tessera.open(place) as restored:
         assert restored.claim("q", "w").fencing_token > lease.fencing_token
@@ -96,8 +97,9 @@ def test_backup_and_restore(cli, url, store, enqueue, tmp_path) -> None:
 
 
 def test_force(cli, store, enqueue, tmp_path) -> None:
-    """What exists is replaced only with `--force`, in JSON as in words; a store in use never. What the
-    replaced store had revoked stays revoked, so nobody is sent to look it over.
+    """Only `--force` replaces an existing file, and never a store in use.
+
+    The replaced store's revocations carry over, so the output does not ask the user to check the API keys.
     """
     enqueue()
     file, place = str(tmp_path / "b.db"), str(tmp_path / "new.db")
@@ -112,42 +114,42 @@ def test_force(cli, store, enqueue, tmp_path) -> None:
 
 
 def test_unsound(cli, url, enqueue, tmp_path) -> None:
-    """What is not sound is copied and restored only with `--unsound`, and the answer says so."""
+    """A corrupt store is backed up or restored only with `--unsound`, and the output says so."""
     enqueue()
-    spoil(url, "update counts set dead = 1")
+    corrupt(url, "update counts set dead = 1")
     file, place = str(tmp_path / "b.db"), str(tmp_path / "new.db")
-    assert "counts 1 dead" in cli("backup", file, code=1).stderr
-    assert "NOT sound" in cli("backup", file, "--unsound").stdout
-    assert "counts 1 dead" in cli("restore", file, "--store", place, code=1).stderr
-    assert "is restored from" in cli("restore", file, "--unsound", "--store", place).stdout
-    spoil(url, "update counts set dead = 0")
+    assert "stored count of 1 dead" in cli("backup", file, code=1).stderr
+    assert "FAILED verification" in cli("backup", file, "--unsound").stdout
+    assert "stored count of 1 dead" in cli("restore", file, "--store", place, code=1).stderr
+    assert "Restored " in cli("restore", file, "--unsound", "--store", place).stdout
+    corrupt(url, "update counts set dead = 0")
 
 
 def test_restore_over_a_damaged_store(cli, store, tmp_path) -> None:
-    """A damaged file is put aside, and the answer says where."""
+    """A damaged store is moved aside, and the output gives its new path."""
     file, place = str(tmp_path / "b.db"), tmp_path / "new.db"
     cli("backup", file)
     place.write_bytes(b"\x5a" * 9_000)
 
     shown = cli("restore", file, "--force", "--store", str(place)).stdout
-    assert f"is now {place}.damaged-1." in shown
+    assert f"was moved to {place}.damaged-1." in shown
 
 
 def test_doctor(cli, url, store, enqueue) -> None:
-    """A store that is well exits 0, one that needs somebody exits 1 and says what to do."""
+    """A healthy store exits 0. A problem exits 1 and comes with a suggested fix."""
     enqueue()
-    assert cli("doctor").stdout.endswith("Nothing needs you to act.\n")
+    assert cli("doctor").stdout.endswith("No action is needed.\n")
     assert cli.json("doctor")["ok"]
 
     shown = cli("doctor", "--store", f"{url}.no", code=1).stdout
     assert f"act  file: there is no store at {url}.no" in shown
     assert "      -> " in shown
-    assert shown.endswith("Something needs you to act.\n")
+    assert shown.endswith("Action is needed: see the lines marked `act`.\n")
 
 
 @pytest.mark.parametrize("command", ["verify", "backup b.db", "doctor"])
-def test_a_damaged_store_is_told_by_all(tmp_path, cli, command) -> None:
-    """On a file that is no database every command says so and exits 1."""
+def test_every_command_reports_a_damaged_store(tmp_path, cli, command) -> None:
+    """Every command reports a file that is not a database, and exits 1."""
     path = tmp_path / "text.db"
     path.write_text("a shopping list " * 1_000)
     result = cli(*command.split(), "--store", str(path), code=1)
@@ -158,37 +160,39 @@ def test_a_damaged_store_is_told_by_all(tmp_path, cli, command) -> None:
 
 
 def test_a_backup_is_a_file(cli, enqueue, tmp_path) -> None:
-    """A device or pipe is not replaced by a backup, whatever is forced."""
+    """A backup never replaces a device or a pipe, even with `--force`."""
     enqueue()
     os.mkfifo(tmp_path / "pipe")
     for name in (str(tmp_path / "pipe"), "/dev/null"):
         refused = cli("backup", name, "--force", code=1)
-        assert f"{name} is a device, a pipe or a socket: name a file" in refused.stderr
+        assert f"{name} is a device, a pipe or a socket: specify a regular file" in refused.stderr
     assert Path("/dev/null").is_char_device()
     assert (tmp_path / "pipe").is_fifo()
 
 
 def test_a_new_epoch_asks_at_a_terminal(store, enqueue, tmp_path) -> None:
-    """At a terminal a new epoch begins only if it is said so; a no changes nothing."""
+    """On a terminal, a new epoch needs confirmation. Declining changes nothing."""
     enqueue()
     lease, url = store.claim("q", "w"), str(tmp_path / "copy.db")
     store.backup(url)
-    for said, code in ((b"n\n", 1), (b"y\n", 0)):
+    for reply, code in ((b"n\n", 1), (b"y\n", 0)):
         ours, theirs = pty.openpty()
         command = [sys.executable, "-m", "tessera.cli.main", "new-epoch", "--store", url]
-        with subprocess.Popen(command, stdin=theirs, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as asked:
-            os.write(ours, said)
-            _, words = asked.communicate()
+        with subprocess.Popen(
+            command, stdin=theirs, stdout=subprocess.PIPE, stderr=subprocess.PIPE
+        ) as process:
+            os.write(ours, reply)
+            _, words = process.communicate()
         os.close(ours)
         os.close(theirs)
-        assert b"End the store's leases" in words
-        assert asked.returncode == code
+        assert b"Release all leases" in words
+        assert process.returncode == code
         with tessera.open(url) as again:
             assert (again.task(lease.task_id).state == "ready") == (code == 0)
 
 
 def test_an_export_that_fails_leaves_the_one_before(cli, store, enqueue) -> None:
-    """A key that may not read records is refused before the first line."""
+    """A failed export keeps the previous file. A missing scope is detected before the first line."""
     enqueue()
     cli("export", "--output", "all.jsonl")
     before = Path("all.jsonl").read_bytes()
@@ -213,10 +217,10 @@ def test_an_export_lists_what_no_export_contains(cli, store, enqueue) -> None:
 
 
 def test_whatever_is_left_out_gives_exit_code_1(cli, store, enqueue, tmp_path) -> None:
-    """The export is still written, and its import fails as well, so that a pipeline does."""
+    """The export is still written, and importing it also exits 1, so that a pipeline fails."""
     enqueue()
     store.define_workspace("ws_acme", "Acme")
-    assert "left out: workspaces: " in cli("export", code=1).stderr
+    assert "skipped: workspaces: " in cli("export", code=1).stderr
     store.define_role("ws_acme", "role_a", "A")
     store.define_queue("theirs")
     store.assign_queue("ws_acme", "theirs")
@@ -224,8 +228,8 @@ def test_whatever_is_left_out_gives_exit_code_1(cli, store, enqueue, tmp_path) -
         workspace_id="ws_acme", queue_id="theirs", title="T", brief="B", required_role_id="role_a"
     )
     other = ("--store", str(tmp_path / "other.db"))
-    assert "left out: queue theirs: its tasks (1)" in cli("export", "--output", "all.jsonl", code=1).stderr
-    assert "left out: queue theirs" in cli("import", "all.jsonl", *other, code=1).stdout
+    assert "skipped: queue theirs: its tasks (1)" in cli("export", "--output", "all.jsonl", code=1).stderr
+    assert "skipped: queue theirs" in cli("import", "all.jsonl", *other, code=1).stdout
     assert '"imported":0,"known":1' in cli("import", "all.jsonl", "--json", *other, code=1).stdout
     cli("export", "q")
 
@@ -233,7 +237,7 @@ def test_whatever_is_left_out_gives_exit_code_1(cli, store, enqueue, tmp_path) -
 @pytest.mark.parametrize(
     ("old", "new", "message"),
     [
-        ('"format":2', '"format":"2"', 'line 1: this export has format "2", this version reads 1 to 2'),
+        ('"format":2', '"format":"2"', 'line 1: this export has format "2", but this version reads 1 to 2'),
         ('"format":2', '"format":3', "upgrade Tessera"),
         ('"weight":1', '"weight":"x"', "line 3: weight:"),
         ('"weight":1', '"colour":1', "line 3: Unknown field 'colour'"),
@@ -249,7 +253,7 @@ def test_whatever_is_left_out_gives_exit_code_1(cli, store, enqueue, tmp_path) -
     ids=lambda value: value[:24],
 )
 def test_an_invalid_line_is_named(cli, enqueue, tmp_path, old: str, new: str, message: str) -> None:
-    """Blank lines count, as they do in an editor."""
+    """Line numbers include blank lines, as in an editor."""
     enqueue(brief={})
     Path("edited.jsonl").write_text(cli("export").stdout.replace(old, new).replace("\n", "\n\n"))
     error = cli("import", "edited.jsonl", "--store", str(tmp_path / "other.db"), code=1).stderr
@@ -272,11 +276,11 @@ def test_an_export_that_another_program_has_saved(
 
 
 def test_export_and_import(cli, store, enqueue, tmp_path) -> None:
-    """What one command writes the other one reads, from a file; a line that is no JSON is named."""
+    """`import` reads what `export` writes, and reports the number of a line that is not valid JSON."""
     task_id = enqueue(brief={"n": 1})
     cli("export", "q", "--output", "q.jsonl")
     other = ("--store", str(tmp_path / "other.db"))
-    assert cli("import", "q.jsonl", *other).stdout == "1 imported, 0 were there already.\n"
+    assert cli("import", "q.jsonl", *other).stdout == "1 imported, 0 already present.\n"
     assert cli.json("tasks", "show", task_id, *other)["brief"] == {"n": 1}
     assert cli.json("import", "q.jsonl", *other)["known"] == 1
     Path("broken.jsonl").write_text("{}}")

@@ -1,4 +1,4 @@
-"""set_retention, retention, expired, remove_expired, removed_task: what goes, and what stays of it."""
+"""The retention operations: what they remove, what they keep, and the proofs of removed tasks."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ COMMANDS = {
 
 
 def done(harness: StoreHarness, queue: str = "q", **fields: object) -> str:
-    """A new task that is done."""
+    """Create and complete a task, and return its id."""
     lease = harness.leased(queue, **fields)
     harness.ok(lease, {"of": lease.task_id})
     return lease.task_id
 
 
-def test_nothing_goes_without_a_term(harness: StoreHarness) -> None:
-    """A store keeps all it has until somebody says otherwise; a term that is taken back keeps it again."""
+def test_nothing_is_removed_without_a_period(harness: StoreHarness) -> None:
+    """Nothing is removed without a retention period, or after the period is unset."""
     for _ in range(3):
         done(harness)
     harness.world.pass_seconds(4_000 * DAY)
@@ -56,9 +56,7 @@ def test_nothing_goes_without_a_term(harness: StoreHarness) -> None:
 
 
 def test_the_reaper_removes_a_little_at_a_time(harness: StoreHarness) -> None:
-    """What is older than its term goes with the reaper, in pages, and the rest stays until its day has come.
-    A queue with a term of its own does not follow the one for all.
-    """
+    """The reaper removes expired tasks page by page. A queue's own period overrides the default."""
     harness.queue("kept")
     harness.store.set_retention("tasks", "*", 30)
     harness.store.set_retention("tasks", "kept", 365)
@@ -70,14 +68,14 @@ def test_the_reaper_removes_a_little_at_a_time(harness: StoreHarness) -> None:
     harness.store.reap()
     assert harness.counts().done == 251
     harness.world.pass_seconds(DAY)
-    assert harness.store.reap() == 0  # what is removed does not count as settled
+    assert harness.store.reap() == 0  # removals do not count as reaped
     assert (harness.counts().done, harness.state(young), harness.state(kept)) == (1, "done", "done")
     (every, own) = harness.store.retention().terms
     assert (every.removed, own.removed) == (len(old), 0)
     assert harness.store.verify().findings == []
 
 
-def test_everything_that_names_a_task_goes_with_it(harness: StoreHarness) -> None:
+def test_every_table_that_refers_to_tasks_is_cleared(harness: StoreHarness) -> None:
     """Each table that refers to tasks has a statement that deletes its rows."""
     file = apsw.Connection(":memory:")
     file.execute(schema(migrations()))
@@ -89,16 +87,16 @@ def test_everything_that_names_a_task_goes_with_it(harness: StoreHarness) -> Non
         if row[2] == "tasks"
     }
     text = (VERIFIERS.parent / "statements.sql").read_text()
-    # A task that a workspace's claim proves is never removed; a live lease belongs to none that has ended.
+    # Tasks with workspace claims are never removed, and finished tasks have no leases.
     missing = {name for name in refer - {"tasks", "claims", "leases"} if f"delete from {name} " not in text}
     assert missing == set(), "tests and docs/decisions/retention.md say what goes with a task"
 
 
 @pytest.fixture(scope="module")
 def proved(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with the proof of a task that was removed among 600, the root, and its results from before."""
-    folder = tmp_path_factory.mktemp("proved")
-    harness = StoreHarness.at(folder / "s.db")
+    """A directory with the proof and saved results of one of 600 tasks, and the signed root."""
+    directory = tmp_path_factory.mktemp("proved")
+    harness = StoreHarness.at(directory / "s.db")
     store = harness.store
     for first in range(0, 600, 100):
         store.enqueue_batch(
@@ -114,52 +112,51 @@ def proved(tmp_path_factory: pytest.TempPathFactory) -> Path:
                 for one in leases
             ]
         )
-    (folder / "results.json").write_bytes(msgspec.json.encode(store.results("t300")))
+    (directory / "results.json").write_bytes(msgspec.json.encode(store.results("t300")))
     store.set_retention("tasks", "q", 0)
     store.remove_expired()
-    (folder / "proof.json").write_bytes(msgspec.json.encode(store.removed_task("t300")))
-    (folder / "root.txt").write_text(store.retention().signed_root or "")
+    (directory / "proof.json").write_bytes(msgspec.json.encode(store.removed_task("t300")))
+    (directory / "root.txt").write_text(store.retention().signed_root or "")
     store.close()
-    return folder
+    return directory
 
 
 @pytest.mark.parametrize("language", COMMANDS)
 def test_a_proof_is_checked_without_tessera(proved: Path, language: str) -> None:
-    """One file in each language follows the proof, checks the signature, and computes kept results again; it
-    finds whatever was changed.
-    """
+    """Each standalone verifier checks the proof, the signature and saved results, and detects tampering."""
     proof, root, results = (proved / name for name in ("proof.json", "root.txt", "results.json"))
 
-    def said(*words: str | Path) -> tuple[int, str]:
+    def run_verifier(*words: str | Path) -> tuple[int, str]:
         ran = subprocess.run(
             [*COMMANDS[language], *words], capture_output=True, text=True, timeout=60, check=False
         )
         return ran.returncode, ran.stdout + ran.stderr
 
-    code, lines = said(proof, "--root", root, "--result", results)
+    code, lines = run_verifier(proof, "--root", root, "--result", results)
     assert (code, lines.count("\n")) == (0, 3), lines
     changed = proved / f"changed-{language}"
-    for path, old, new, code, says in (
+    for path, old, new, code, expected in (
         (proof, '"state":"done"', '"state":"dead"', 1, "FAILED leaf 300"),
-        (proof, '"size":', '"size":1', 1, "FAILED the root is of"),
+        (proof, '"size":', '"size":1', 1, "FAILED the root has"),
         (proof, '"receipts":', '"others":', 2, "error:"),
     ):
         changed.write_text(path.read_text().replace(old, new, 1))
-        assert (said(changed)[0], said(changed)[1].startswith(says)) == (code, True)
+        assert (run_verifier(changed)[0], run_verifier(changed)[1].startswith(expected)) == (code, True)
     changed.write_text(results.read_text().replace("1.5", "1.25"))
-    assert said(proof, "--result", changed) == (
+    assert run_verifier(proof, "--result", changed) == (
         1,
-        said(proof)[1].splitlines()[0] + "\nFAILED the result of t300 under token 1 has no receipt here\n",
+        run_verifier(proof)[1].splitlines()[0]
+        + "\nFAILED the result of t300 with token 1 matches no receipt\n",
     )
     changed.write_text(root.read_text().replace("\n599\n", "\n598\n"))
-    assert said(proof, "--root", changed) == (1, "FAILED the root is not signed with this key\n")
-    # A variable that was not set is no key, and not the one in the proof.
-    assert said(proof, "--key", "") == (1, "FAILED the root is not signed with this key\n")
+    assert run_verifier(proof, "--root", changed) == (1, "FAILED the root is not signed with this key\n")
+    # An empty --key, such as an unset variable, must not fall back to the key in the proof.
+    assert run_verifier(proof, "--key", "") == (1, "FAILED the root is not signed with this key\n")
 
 
 def test_verify_compares_kept_roots(proved: Path) -> None:
-    """A root that was kept is compared with the tree as it was then, also when it has grown since. One leaf
-    that is changed is found, and a root of somebody else's is refused.
+    """A saved root still verifies after the tree grows. A changed leaf is found, and a forged root
+    rejected.
     """
     harness = StoreHarness.at(proved / "s.db")
     kept = (proved / "root.txt").read_text()
@@ -176,9 +173,9 @@ def test_verify_compares_kept_roots(proved: Path) -> None:
     raw.close()
 
 
-def test_a_death_anywhere_leaves_no_half(tmp_path: Path) -> None:
-    """What lies on the disk at each crash point of retention is a sound store, in which the removal goes on
-    to the same end.
+def test_removal_survives_a_crash_at_any_point(tmp_path: Path) -> None:
+    """After a crash at any retention crash point, the store verifies and removal ends with the same
+    result.
     """
     points = points_of_retention()
     assert len(points) == 16
@@ -201,7 +198,7 @@ def test_a_death_anywhere_leaves_no_half(tmp_path: Path) -> None:
         store.enqueue(queue="q", kind="k", brief={}, task_id=task_id)
         assert store.claim("q", "w")
         store.submit(task_id, 1, {}, f"own-{task_id}")
-    for what, name in SORTS:
+    for what, name in TARGETS:
         store.set_retention(what, name, 0)
     store.remove_expired()
     ends = _ending(store)
@@ -209,32 +206,32 @@ def test_a_death_anywhere_leaves_no_half(tmp_path: Path) -> None:
     for point in points:
         with tessera.open(str(left / point), runtime=World().runtime()) as again:
             assert again.verify().findings == [], point
-            for what, name in SORTS:
+            for what, name in TARGETS:
                 again.set_retention(what, name, 0)
             again.remove_expired()
             assert (again.verify().findings, _ending(again)) == ([], ends), point
 
 
-SORTS = (
+TARGETS = (
     ("outputs", "q"), ("tasks", "q"), ("events", "q"), ("items", "f"), ("records", "facts"),
     ("objects", "nouns"),
 )  # fmt: skip
 
 
 def points_of_retention() -> set[str]:
-    """The crash points of the feature."""
+    """Return the crash points in the retention package."""
     return named_in(VERIFIERS.parent)
 
 
 def _ending(store: Tessera) -> object:
-    """What removal leads to."""
+    """Return the data that remains after removal."""
     versions = store.record_history("facts", "k").versions, store.object_history("nouns", "k").versions
     kept = [line.leaf for line in store.removed_task("a").receipts]
     return versions, store.poll_feed("f").items, kept, store.results("b")[0].output, store.counts().queues
 
 
 def test_refusals(harness: StoreHarness) -> None:
-    """Terms are for admins, and for names that there are: one that is misspelt would keep everything."""
+    """Retention periods need an admin key and an existing name, because a typo would keep everything."""
     store, keyed = harness.store, harness.key(queues=["other"])
     harness.queue("other")
 

@@ -1,4 +1,4 @@
-"""A process that works on a store until its standard input ends, and says what it was answered.
+"""A process that completes tasks until its standard input closes, and prints each task's id.
 
 python busy.py STORE NAME
 """
@@ -12,7 +12,7 @@ import tessera
 
 
 def main(path: str, name: str) -> None:
-    """Enqueue, claim, hand in; a line for each receipt."""
+    """Enqueue, claim and submit tasks in a loop."""
     with tessera.open(path) as store:
         number = 0
         while not select.select([sys.stdin], [], [], 0)[0]:

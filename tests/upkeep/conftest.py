@@ -1,4 +1,4 @@
-"""A town's file, with the store closed or open."""
+"""The sample store that the maintenance tests use."""
 
 from __future__ import annotations
 
@@ -9,36 +9,36 @@ import pytest
 
 import tessera
 from tessera.testing import World
-from tests.upkeep import town
+from tests.upkeep import sample_data
 
 
-class Town:
-    """A store's path, its world, and what was handed out in it."""
+class SampleStore:
+    """A store filled with sample data, its clock, and the lease, API key and approval it issued."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
         self.world = World()
-        self.path = str(folder / "store.db")
+        self.path = str(directory / "store.db")
         with self.open() as store:
-            self.given: dict[str, Any] = town.build(store, self.world)
+            self.issued: dict[str, Any] = sample_data.build(store, self.world)
 
     def open(self, path: str | None = None) -> tessera.Tessera:
-        """The store, or another file, on the town's clock."""
+        """Open the store, or another one, on the sample's clock."""
         return tessera.open(path or self.path, runtime=self.world.runtime())
 
-    def restore(self, file: str, path: str | None = None, **how: Any) -> tessera.models.Restored:
-        """Restore on the town's clock."""
-        return tessera.restore(file, path or self.path, runtime=self.world.runtime(), **how)
+    def restore(self, file: str, path: str | None = None, **options: Any) -> tessera.models.Restored:
+        """Restore a backup on the sample's clock."""
+        return tessera.restore(file, path or self.path, runtime=self.world.runtime(), **options)
 
-    def backup(self, name: str = "backup.db", **how: Any) -> str:
-        """A backup of the store; its path."""
-        file = str(self.folder / name)
+    def backup(self, name: str = "backup.db", **options: Any) -> str:
+        """Back up the store and return the backup's path."""
+        file = str(self.directory / name)
         with self.open() as store:
-            store.backup(file, **how)
+            store.backup(file, **options)
         return file
 
 
 @pytest.fixture
-def here(tmp_path: Path) -> Town:
-    """A town of its own."""
-    return Town(tmp_path)
+def sample(tmp_path: Path) -> SampleStore:
+    """A new sample store."""
+    return SampleStore(tmp_path)

@@ -41,7 +41,7 @@ OMITTED = {
     ],
 }  # fmt: skip
 
-_LOCAL = {"revision", "result", "job", "note", "question", "edit"}  # numbers that mean nothing elsewhere
+_LOCAL = {"revision", "result", "job", "note", "question", "edit"}  # row numbers, which differ between stores
 _NAMES = {
     "serial": "select serial, task_id from tasks",
     "queue": "select queue, name from queues",
@@ -81,7 +81,7 @@ def tables_of(path: Path) -> dict[str, list[dict[str, Any]]]:
 
 @dataclass
 class Scenario:
-    """Fills a store. No task is left leased, so that a copy can be equal in every row."""
+    """A builder that fills a store. It leaves no task leased, so that a copy can be equal in every row."""
 
     store: Tessera
     world: World
@@ -111,7 +111,7 @@ class Scenario:
         return lease
 
     def submit(self, lease: Lease, key: str | None = None, *, error: str | None = None) -> None:
-        """End a lease, and keep the receipt."""
+        """Submit a result and keep its receipt."""
         key = key or f"{lease.task_id}:{lease.fencing_token}"
         output = {"of": lease.kind}
         self.receipts.append(

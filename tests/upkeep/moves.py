@@ -1,4 +1,4 @@
-"""Moves of a store, to their end or only as far as a point."""
+"""Helpers that run store migrations, either completely or up to a crash point."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ import pytest
 import tessera
 from tessera.core.clock_and_chance import real_runtime
 from tessera.testing import die_at
-from tests.upkeep import town
+from tests.upkeep import sample_data
 
-DEATHS = ["page:7", "page:5"]  # the one on the way to a database, the other to a file
+DEATHS = ["page:7", "page:5"]  # one when migrating to PostgreSQL, one when migrating to a file
 POINTS = ["begun", "page:7", "copied", "compared", "verified", "placing", "finished"]
 
 
 def command(source: str, target: str, *words: str) -> list[str]:
-    """The command that moves a store."""
+    """Return the command line that migrates a store."""
     return [sys.executable, "-m", "tessera.cli.main", "migrate-store", source, target, *words]
 
 
@@ -28,12 +28,14 @@ WORDS = re.compile("(nouns|reflexes)_(words|parts)")
 
 
 class Cut(BaseException):
-    """An end that nobody in the program expects."""
+    """A simulated crash that the program does not catch."""
 
 
 def cut_off(point: str, source: str, target: str) -> None:
-    """Move a store as far as a point: there the process dies, or (for most, since a process takes seconds to
-    begin) an exception ends the move that nothing catches.
+    """Interrupt a migration at a crash point.
+
+    The points in `DEATHS` kill a real process. The others raise `Cut`, because starting a process takes
+    seconds.
     """
     if point in DEATHS:
         die_at(f"move.{point}", command(source, target))
@@ -51,11 +53,11 @@ def cut_off(point: str, source: str, target: str) -> None:
 
 
 def contents(path: str) -> dict[str, list[tuple[Any, ...]]]:
-    """Every row of every table that a store is made of; not what SQLite derives from those."""
-    return {name: rows for name, rows in town.contents(path).items() if not WORDS.match(name)}
+    """Return the rows of every table, except for SQLite's full-text indexes."""
+    return {name: rows for name, rows in sample_data.contents(path).items() if not WORDS.match(name)}
 
 
-def back(dsn: str, folder: Path) -> dict[str, list[tuple[Any, ...]]]:
-    """All that is in a database, read in the file that it is moved to."""
-    tessera.migrate_store(dsn, str(folder / "back.db"))
-    return contents(str(folder / "back.db"))
+def back(dsn: str, directory: Path) -> dict[str, list[tuple[Any, ...]]]:
+    """Migrate a PostgreSQL store to a file and return its contents."""
+    tessera.migrate_store(dsn, str(directory / "back.db"))
+    return contents(str(directory / "back.db"))

@@ -1,4 +1,4 @@
-"""backup: whole, checked, consistent while others work, and never in the way of what is there."""
+"""Backups are complete, verified and consistent under concurrent writes, and never overwrite by accident."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from tessera.core.errors import InvalidRequest, NotFound, TesseraError, Unavaila
 from tessera.testing import open_on_loop
 from tessera.upkeep.backup import backup
 from tests.upkeep import busy
-from tests.upkeep.conftest import Town
-from tests.upkeep.town import contents, sql
+from tests.upkeep.conftest import SampleStore
+from tests.upkeep.sample_data import contents, sql
 
 FULL = """
 import resource, sys, tessera
@@ -28,65 +28,63 @@ with tessera.open(sys.argv[1]) as store:
     resource.setrlimit(resource.RLIMIT_FSIZE, (int(sys.argv[3]),) * 2)
     try:
         store.backup(sys.argv[2], force=True)
-    except tessera.TesseraError as refusal:
-        sys.exit(f"{refusal.code}: {refusal.detail}")
+    except tessera.TesseraError as error:
+        sys.exit(f"{error.code}: {error.detail}")
 """
 
 
-def names(folder: Path) -> set[str]:
-    """What is in a folder, but for the store's own files."""
-    return {one.name for one in folder.iterdir() if not one.name.startswith("store.db")}
+def names(directory: Path) -> set[str]:
+    """Return the file names in a directory, except for the store's own files."""
+    return {one.name for one in directory.iterdir() if not one.name.startswith("store.db")}
 
 
-def test_a_backup_is_the_store(here: Town) -> None:
-    """A backup is one file that holds every row of the store, for its owner's eyes, and opens as a store."""
-    with here.open() as store:
-        made = store.backup(here.folder / "b.db")
+def test_a_backup_is_the_store(sample: SampleStore) -> None:
+    """A backup is one owner-only file that contains every row and opens as a store."""
+    with sample.open() as store:
+        made = store.backup(sample.directory / "b.db")
         last = store.events(limit=10_000)[-1]
     copy = made.file
 
-    assert contents(copy) == contents(here.path)
+    assert contents(copy) == contents(sample.path)
     assert (made.bytes, made.verified.ok) == (os.stat(copy).st_size, True)
     assert (made.last_seq, made.last_event_at) == (last.seq, last.at)
-    assert names(here.folder) == {"b.db"}
+    assert names(sample.directory) == {"b.db"}
     assert stat.S_IMODE(os.stat(copy).st_mode) == 0o600
-    with here.open(copy) as store:
+    with sample.open(copy) as store:
         assert store.task("held").state == "leased"
         assert store.verify().ok
 
 
-def test_a_backup_needs_nothing_beside_it(here: Town) -> None:
-    """A backup in a folder that may not be written can be looked at: it needs no log of its own."""
-    folder = here.folder / "shelf"
-    folder.mkdir()
-    with here.open() as store:
-        store.backup(folder / "b.db")
-    folder.chmod(0o500)
+def test_a_backup_needs_nothing_beside_it(sample: SampleStore) -> None:
+    """A backup can be restored from a read-only directory, because it needs no write-ahead log."""
+    directory = sample.directory / "shelf"
+    directory.mkdir()
+    with sample.open() as store:
+        store.backup(directory / "b.db")
+    directory.chmod(0o500)
     try:
-        restored = here.restore(str(folder / "b.db"), str(here.folder / "new.db"))
-        assert names(folder) == {"b.db"}
+        restored = sample.restore(str(directory / "b.db"), str(sample.directory / "new.db"))
+        assert names(directory) == {"b.db"}
     finally:
-        folder.chmod(0o700)
+        directory.chmod(0o700)
 
     assert restored.epoch.leases_ended == 1
 
 
-def test_backups_while_threads_and_processes_work(here: Town) -> None:
-    """What was answered before a backup began is in it, and every backup is a consistent store, whoever
-    works on the store meanwhile.
-    """
+def test_backups_while_threads_and_processes_work(sample: SampleStore) -> None:
+    """Under concurrent writes, each backup is consistent and contains everything acknowledged before it."""
     processes = [
         subprocess.Popen(
-            [sys.executable, busy.__file__, here.path, f"p{n}"],
+            [sys.executable, busy.__file__, sample.path, f"p{n}"],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
         )
         for n in range(2)
     ]
-    answered: list[str] = [process.stdout.readline().strip() for process in processes]
+    acknowledged: list[str] = [process.stdout.readline().strip() for process in processes]
     stop = threading.Event()
-    with tessera.open(here.path) as store:
+    with tessera.open(sample.path) as store:
 
         def work(name: str) -> None:
             number = 0
@@ -95,7 +93,7 @@ def test_backups_while_threads_and_processes_work(here: Town) -> None:
                 task_id = store.enqueue(queue="q", kind=name, brief={}, task_id=f"{name}-{number}")
                 lease = store.claim("q", name, kinds=[name])
                 store.submit(task_id, lease.fencing_token, number, f"{name}-{number}")
-                answered.append(task_id)
+                acknowledged.append(task_id)
 
         threads = [threading.Thread(target=work, args=(f"t{n}",)) for n in range(3)]
         for thread in threads:
@@ -103,9 +101,9 @@ def test_backups_while_threads_and_processes_work(here: Town) -> None:
         before = []
         for round_number in range(4):
             for process in processes:
-                answered.append(process.stdout.readline().strip())
-            before.append(set(answered))
-            made = store.backup(here.folder / f"{round_number}.db")
+                acknowledged.append(process.stdout.readline().strip())
+            before.append(set(acknowledged))
+            made = store.backup(sample.directory / f"{round_number}.db")
             assert made.verified.ok
         stop.set()
         for thread in threads:
@@ -114,115 +112,115 @@ def test_backups_while_threads_and_processes_work(here: Town) -> None:
         process.communicate("\n")
         assert process.returncode == 0
     for round_number, known in enumerate(before):
-        kept = contents(str(here.folder / f"{round_number}.db"))["results"]
+        kept = contents(str(sample.directory / f"{round_number}.db"))["results"]
         assert {f"{task_id}" for task_id in known} <= {row[1] for row in kept}
 
 
-def test_a_backup_on_the_loop(here: Town) -> None:
-    """The engine of event loops is backed up like the other."""
-    with open_on_loop(here.path, runtime=here.world.runtime()) as store:
+def test_a_backup_on_the_loop(sample: SampleStore) -> None:
+    """Backups also work with the event-loop engine."""
+    with open_on_loop(sample.path, runtime=sample.world.runtime()) as store:
         store.enqueue(queue="q", kind="k", brief={}, task_id="new")
-        file = store.backup(here.folder / "b.db").file
+        file = store.backup(sample.directory / "b.db").file
 
-    assert contents(file) == contents(here.path)
+    assert contents(file) == contents(sample.path)
 
 
-def test_an_existing_file_is_kept(here: Town) -> None:
-    """A file that exists is replaced only with `force`."""
-    file = here.folder / "b.db"
+def test_an_existing_file_is_kept(sample: SampleStore) -> None:
+    """An existing file is replaced only with `force`."""
+    file = sample.directory / "b.db"
     file.write_text("mine")
-    with here.open() as store:
+    with sample.open() as store:
         with pytest.raises(InvalidRequest, match="exists"):
             store.backup(file)
         assert file.read_text() == "mine"
         store.backup(file, force=True)
 
-    assert contents(str(file)) == contents(here.path)
+    assert contents(str(file)) == contents(sample.path)
 
 
-def test_a_file_that_comes_meanwhile_is_kept(here: Town) -> None:
-    """A file that somebody makes while the copy is made is not replaced either."""
-    file = here.folder / "b.db"
-    with here.open() as store, pytest.raises(InvalidRequest, match="exists"):
+def test_a_file_created_during_the_backup_is_kept(sample: SampleStore) -> None:
+    """A file that is created during the backup is not replaced either."""
+    file = sample.directory / "b.db"
+    with sample.open() as store, pytest.raises(InvalidRequest, match="exists"):
         store.backup(file, tell=lambda what, done, of: file.write_text("mine"))
 
     assert file.read_text() == "mine"
-    assert names(here.folder) == {"b.db"}
+    assert names(sample.directory) == {"b.db"}
 
 
-def refused(here: Town, kind: type[TesseraError], words: str, file: Path, **how: Any) -> None:
-    """A backup that must be refused and must leave nothing."""
-    before = names(here.folder)
-    with here.open() as store, pytest.raises(kind, match=words):
-        store.backup(file, **how)
-    assert names(here.folder) == before
-    with here.open() as store:
+def refused(sample: SampleStore, kind: type[TesseraError], words: str, file: Path, **options: Any) -> None:
+    """Assert that a backup fails and leaves no files behind."""
+    before = names(sample.directory)
+    with sample.open() as store, pytest.raises(kind, match=words):
+        store.backup(file, **options)
+    assert names(sample.directory) == before
+    with sample.open() as store:
         assert store.verify().ok
 
 
-def test_a_store_is_not_backed_up_onto_itself(here: Town) -> None:
-    """Under its own name, another of its names or that of its log, not even with `force`."""
-    (here.folder / "link.db").symlink_to(here.path)
-    os.link(here.path, here.folder / "twin.db")
+def test_a_store_is_not_backed_up_onto_itself(sample: SampleStore) -> None:
+    """The store's path, links to it and its sidecar files are rejected, even with `force`."""
+    (sample.directory / "link.db").symlink_to(sample.path)
+    os.link(sample.path, sample.directory / "twin.db")
     for name in ("store.db", "link.db", "twin.db", "store.db-wal", "store.db-shm", "store.db-journal"):
-        refused(here, InvalidRequest, "onto itself", here.folder / name, force=True)
+        refused(sample, InvalidRequest, "onto itself", sample.directory / name, force=True)
 
 
-def test_places_that_take_no_backup(here: Town) -> None:
-    """A folder, a folder that is not there, and a file that is in use as a store are refused in words."""
-    refused(here, InvalidRequest, "is a folder", here.folder)
-    refused(here, InvalidRequest, "NUL", here.folder / "b\0.db")
-    refused(here, InvalidRequest, "no folder", here.folder / "missing" / "b.db")
-    with here.open(str(here.folder / "other.db")):
-        refused(here, InvalidRequest, "used as a store", here.folder / "other.db", force=True)
+def test_invalid_destinations(sample: SampleStore) -> None:
+    """A directory, an invalid name, a missing directory and a store in use are rejected as destinations."""
+    refused(sample, InvalidRequest, "is a directory", sample.directory)
+    refused(sample, InvalidRequest, "NUL", sample.directory / "b\0.db")
+    refused(sample, InvalidRequest, "directory .* does not exist", sample.directory / "missing" / "b.db")
+    with sample.open(str(sample.directory / "other.db")):
+        refused(sample, InvalidRequest, "used as a store", sample.directory / "other.db", force=True)
 
 
-def test_a_store_that_is_not_there(here: Town) -> None:
-    """Backing up a path where no store is makes none."""
+def test_a_store_that_is_not_there(sample: SampleStore) -> None:
+    """Backing up a missing store does not create it."""
     with pytest.raises(NotFound):
-        backup(str(here.folder / "no.db"), str(here.folder / "b.db"), here.world.runtime())
-    assert names(here.folder) == set()
+        backup(str(sample.directory / "no.db"), str(sample.directory / "b.db"), sample.world.runtime())
+    assert names(sample.directory) == set()
 
 
-def test_an_unsound_store(here: Town) -> None:
-    """A store in which something is wrong is copied only when that is asked for, and the answer says so."""
-    sql(here.path, "update counts set ready = 77 where queue = 1")
-    file = here.folder / "b.db"
-    with here.open() as store:
-        with pytest.raises(Unavailable, match="queue q counts 77 ready") as refusal:
+def test_an_unsound_store(sample: SampleStore) -> None:
+    """A corrupt store is backed up only with `unsound`, and the result reports the failed verification."""
+    sql(sample.path, "update counts set ready = 77 where queue = 1")
+    file = sample.directory / "b.db"
+    with sample.open() as store:
+        with pytest.raises(Unavailable, match="queue q has a stored count of 77 ready") as raised:
             store.backup(file)
-        assert refusal.value.definite
-        assert names(here.folder) == set()
+        assert raised.value.definite
+        assert names(sample.directory) == set()
         assert not store.backup(file, unsound=True).verified.ok
 
-    assert contents(str(file)) == contents(here.path)
+    assert contents(str(file)) == contents(sample.path)
 
 
 @pytest.mark.parametrize("spoil", [lambda blob: blob[:-4096], lambda blob: blob[:9_000] + b"\x00" * 40_000])
-def test_a_bad_copy_gets_no_name(here: Town, spoil: Callable[[bytes], bytes]) -> None:
-    """A copy that the disk has cut short or spoilt is noticed and thrown away."""
+def test_a_bad_copy_is_discarded(sample: SampleStore, spoil: Callable[[bytes], bytes]) -> None:
+    """A truncated or corrupted copy is detected and deleted."""
 
     def reach(point: str) -> None:
         if point == "backup.copied":
-            (made,) = here.folder.glob("*.partial")
+            (made,) = sample.directory.glob("*.partial")
             made.write_bytes(spoil(made.read_bytes()))
 
-    runtime = replace(here.world.runtime(), reach=reach)
+    runtime = replace(sample.world.runtime(), reach=reach)
     with pytest.raises(Unavailable):
-        backup(here.path, str(here.folder / "b.db"), runtime)
+        backup(sample.path, str(sample.directory / "b.db"), runtime)
 
-    assert names(here.folder) == set()
+    assert names(sample.directory) == set()
 
 
 @pytest.mark.parametrize("room", [0, 4_096, 100_000])
-def test_a_full_disk(here: Town, room: int) -> None:
-    """A disk that does not take the copy is told, leaves no file, and an older backup as it was."""
-    file = here.folder / "b.db"
+def test_a_full_disk(sample: SampleStore, room: int) -> None:
+    """A full disk is reported, leaves no partial file, and keeps the previous backup."""
+    file = sample.directory / "b.db"
     file.write_text("an older one")
-    with here.open() as store:  # so much that it does not fit
+    with sample.open() as store:  # make the store too large to fit
         store.enqueue(queue="q", kind="k", brief={"x": "y" * 200_000})
     ran = subprocess.run(
-        [sys.executable, "-c", FULL, here.path, str(file), str(room)],
+        [sys.executable, "-c", FULL, sample.path, str(file), str(room)],
         capture_output=True,
         text=True,
         check=False,
@@ -230,12 +228,12 @@ def test_a_full_disk(here: Town, room: int) -> None:
 
     assert ran.returncode == 1
     assert ran.stderr.startswith("unavailable: ")
-    assert names(here.folder) == {"b.db"}
+    assert names(sample.directory) == {"b.db"}
     assert file.read_text() == "an older one"
 
 
-def test_a_store_elsewhere_is_kept_where_it_is() -> None:
-    """Through a service's URL nothing is verified, copied, restored or diagnosed: its machine is named."""
+def test_maintenance_rejects_a_service_url() -> None:
+    """Verify, backup, restore and doctor reject a service URL and point to the store's own machine."""
     url = "http://127.0.0.1:1"
     with tessera.open(url, key="none") as store:
         for act in (

@@ -1,4 +1,4 @@
-"""doctor: each thing that can be wrong with a store, found, said in words, with what to do."""
+"""`doctor` detects each kind of problem with a SQLite store and suggests a fix."""
 
 from __future__ import annotations
 
@@ -19,19 +19,19 @@ from tessera.upkeep import doctor
 from tessera.upkeep.backup import backup
 from tessera.upkeep.models import Advice, Diagnosis
 from tests.support.rights import WITHOUT_ROOTS_RIGHT
-from tests.upkeep.conftest import Town
-from tests.upkeep.town import contents, sql
+from tests.upkeep.conftest import SampleStore
+from tests.upkeep.sample_data import contents, sql
 
-QUICK = 0.05  # seconds of patience with a lock
-
-
-def look(here: Town, path: str | None = None) -> Diagnosis:
-    """A diagnosis on the town's clock."""
-    return doctor.doctor(path or here.path, here.world.runtime(), patience_seconds=QUICK)
+QUICK = 0.05  # seconds to wait for a lock
 
 
-def act(found: Diagnosis) -> list[Advice]:
-    """What needs somebody; each such thing says what to do."""
+def diagnose(sample: SampleStore, path: str | None = None) -> Diagnosis:
+    """Diagnose the store on the sample's clock."""
+    return doctor.doctor(path or sample.path, sample.world.runtime(), patience_seconds=QUICK)
+
+
+def needing_action(found: Diagnosis) -> list[Advice]:
+    """Return the advice that needs action, and assert that each item suggests a fix."""
     needed = [one for one in found.advice if one.level == "act"]
     assert found.ok == (not needed)
     assert all(one.do for one in needed)
@@ -39,16 +39,16 @@ def act(found: Diagnosis) -> list[Advice]:
 
 
 def only(found: Diagnosis, subject: str, words: str) -> Advice:
-    """The only thing that needs somebody is of this subject and says this."""
-    (one,) = act(found)
+    """Assert that exactly one item needs action, with this subject and text, and return it."""
+    (one,) = needing_action(found)
     assert (one.subject, words in one.says) == (subject, True), one
     return one
 
 
-def test_a_well_store_needs_nothing(here: Town) -> None:
-    """A store that is well is said to be, subject by subject, and nothing of it is changed."""
-    before = contents(here.path)
-    found = look(here)
+def test_a_healthy_store_needs_no_action(sample: SampleStore) -> None:
+    """A healthy store gets a result for each subject and is not modified."""
+    before = contents(sample.path)
+    found = diagnose(sample)
 
     assert found.ok
     assert [one.subject for one in found.advice] == [
@@ -63,202 +63,202 @@ def test_a_well_store_needs_nothing(here: Town) -> None:
         "questions",
     ]
     assert [one.level for one in found.advice] == ["fine"] * 7 + ["note"] * 2
-    assert contents(here.path) == before
+    assert contents(sample.path) == before
 
 
-def test_a_look_leaves_nothing_beside_the_store(here: Town) -> None:
-    """A diagnosis and a backup leave a closed store one file, byte for byte, and the log of a process that
-    died where it was.
-    """
-    before = Path(here.path).read_bytes()
-    look(here)
-    backup(here.path, str(here.folder / "b.db"), here.world.runtime())
-    assert {one.name for one in here.folder.iterdir()} == {"store.db", "b.db"}
-    assert Path(here.path).read_bytes() == before
+def test_a_diagnosis_leaves_the_files_unchanged(sample: SampleStore) -> None:
+    """A diagnosis and a backup leave the store's file, and a crashed process's write-ahead log, unchanged."""
+    before = Path(sample.path).read_bytes()
+    diagnose(sample)
+    backup(sample.path, str(sample.directory / "b.db"), sample.world.runtime())
+    assert {one.name for one in sample.directory.iterdir()} == {"store.db", "b.db"}
+    assert Path(sample.path).read_bytes() == before
 
-    code = f"import os, tessera; s = tessera.open({here.path!r}); s.define_queue('late'); os._exit(9)"
+    code = f"import os, tessera; s = tessera.open({sample.path!r}); s.define_queue('late'); os._exit(9)"
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 9
-    log = Path(f"{here.path}-wal").read_bytes()
-    assert look(here).ok
-    backup(here.path, str(here.folder / "b.db"), here.world.runtime(), force=True)
+    log = Path(f"{sample.path}-wal").read_bytes()
+    assert diagnose(sample).ok
+    backup(sample.path, str(sample.directory / "b.db"), sample.world.runtime(), force=True)
     assert log
-    assert Path(f"{here.path}-wal").read_bytes() == log
-    with here.open(str(here.folder / "b.db")) as store:
+    assert Path(f"{sample.path}-wal").read_bytes() == log
+    with sample.open(str(sample.directory / "b.db")) as store:
         assert "late" in {queue.name for queue in store.queues()}
 
 
-def test_no_store(here: Town) -> None:
-    """A path without a file or a folder is told, and no store is made of it."""
-    only(look(here, str(here.folder / "no.db")), "file", "no store at")
-    only(look(here, str(here.folder / "no" / "no.db")), "file", "no folder")
-    only(look(here, str(here.folder)), "file", "is no file")
+def test_no_store(sample: SampleStore) -> None:
+    """A missing file or directory is reported, and no store is created."""
+    only(diagnose(sample, str(sample.directory / "no.db")), "file", "no store at")
+    only(diagnose(sample, str(sample.directory / "no" / "no.db")), "file", "the directory of")
+    only(diagnose(sample, str(sample.directory)), "file", "is not a file")
 
-    assert not (here.folder / "no.db").exists()
-
-
-def test_foreign_files(here: Town) -> None:
-    """Text, another program's database and a newer version's store are told apart."""
-    folder = here.folder
-    (folder / "text").write_text("a shopping list " * 1_000)
-    apsw.Connection(str(folder / "foreign")).execute("create table theirs (a)")
-    only(look(here, str(folder / "text")), "file", "not a SQLite file")
-    only(look(here, str(folder / "foreign")), "file", "no Tessera store")
-    sql(here.path, f"insert into migrations values ({len(migrations()) + 1}, 'later', 0)")
-    assert "upgrade" in (only(look(here), "file", "newer Tessera").do or "")
+    assert not (sample.directory / "no.db").exists()
 
 
-def test_an_older_store_is_worth_a_note(here: Town, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A store of an older version needs nobody: it is brought up to date when it is opened."""
+def test_foreign_files(sample: SampleStore) -> None:
+    """A text file, another program's database and a newer store each get their own message."""
+    directory = sample.directory
+    (directory / "text").write_text("a shopping list " * 1_000)
+    apsw.Connection(str(directory / "foreign")).execute("create table theirs (a)")
+    only(diagnose(sample, str(directory / "text")), "file", "not a SQLite file")
+    only(diagnose(sample, str(directory / "foreign")), "file", "not a Tessera store")
+    sql(sample.path, f"insert into migrations values ({len(migrations()) + 1}, 'later', 0)")
+    assert "upgrade" in (only(diagnose(sample), "file", "newer Tessera").do or "")
+
+
+def test_an_older_store_is_worth_a_note(sample: SampleStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An older schema is only a note, because opening the store upgrades it."""
     known = migrations()
     monkeypatch.setattr(
         "tessera.storage.sqlite.probe.migrations", lambda: [*known, (len(known) + 1, "more", "")]
     )
-    found = look(here)
+    found = diagnose(sample)
 
     assert found.ok
     assert any(one.level == "note" and "older version" in one.says for one in found.advice)
 
 
-def test_what_an_upgrade_has_left(here: Town) -> None:
-    """Records that the index does not have yet are a note, until a reap has indexed them."""
-    sql(here.path, "insert into meta (name, value) values ('catch_up', '[0,\"\",\"\"]')")
-    assert [(one.level, one.do) for one in look(here).advice if one.subject == "nouns"] == [
-        ("note", "run the service, which indexes them, or tessera reap")
+def test_an_incomplete_search_index(sample: SampleStore) -> None:
+    """Records that are not indexed yet are a note until `reap` has indexed them."""
+    sql(sample.path, "insert into meta (name, value) values ('catch_up', '[0,\"\",\"\"]')")
+    assert [(one.level, one.do) for one in diagnose(sample).advice if one.subject == "nouns"] == [
+        ("note", "start `tessera serve` or run `tessera reap` to index them")
     ]
-    with here.open() as store:
+    with sample.open() as store:
         store.reap()
-    assert not [one for one in look(here).advice if one.subject == "nouns"]
+    assert not [one for one in diagnose(sample).advice if one.subject == "nouns"]
 
 
 @pytest.mark.parametrize(
     ("barred", "mode", "words"),
     [
-        ("store.db", os.R_OK, "may not be read"),
-        ("store.db", os.W_OK, "may not be written by this user"),
-        ("", os.W_OK, "the folder of"),
+        ("store.db", os.R_OK, "is not readable"),
+        ("store.db", os.W_OK, "is not writable by this user"),
+        ("", os.W_OK, "the directory of"),
     ],
 )
-def test_permissions(here: Town, monkeypatch: pytest.MonkeyPatch, barred: str, mode: int, words: str) -> None:
-    """A file or folder that the system does not let this user read or write is told."""
-    barred_path = here.folder / barred
+def test_permissions(
+    sample: SampleStore, monkeypatch: pytest.MonkeyPatch, barred: str, mode: int, words: str
+) -> None:
+    """A file or directory that the user cannot read or write is reported."""
+    barred_path = sample.directory / barred
     monkeypatch.setattr(os, "access", lambda path, asked: (Path(path), asked) != (barred_path, mode))
 
-    only(look(here), "file", words)
+    only(diagnose(sample), "file", words)
 
 
-def test_damaged_pages(here: Town) -> None:
-    """Damage is told with what to do; what is in the file is not looked at then."""
-    connection = apsw.Connection(here.path)
+def test_damaged_pages(sample: SampleStore) -> None:
+    """Damaged pages are reported with a fix, and the checks of the contents are skipped."""
+    connection = apsw.Connection(sample.path)
     connection.execute("pragma wal_checkpoint(truncate)").fetchall()
     root = connection.execute("select rootpage from sqlite_schema where name = 'tasks_of_parent'").get
     connection.close()
-    with Path(here.path).open("r+b") as file:
+    with Path(sample.path).open("r+b") as file:
         file.seek((root - 1) * 4096)
         file.write(b"\x5a" * 4096)
-    needed = act(look(here))
+    needed = needing_action(diagnose(sample))
 
     assert [one.subject for one in needed] in (["pages"], ["file"])
     assert "damaged" in needed[0].says
     assert "tessera restore" in (needed[0].do or "")
 
 
-def test_little_room(here: Town, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A disk that is nearly full is told before verbs fail."""
+def test_low_disk_space(sample: SampleStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A nearly full disk is reported before writes start to fail."""
     room = namedtuple("room", "f_bavail f_frsize")(1_000, 4_096)
-    monkeypatch.setattr(os, "statvfs", lambda folder: room)
+    monkeypatch.setattr(os, "statvfs", lambda directory: room)
 
-    only(look(here), "disk", "3.9 MiB are free")
+    only(diagnose(sample), "disk", "3.9 MiB free")
 
 
-def test_a_lock_that_is_held(here: Town) -> None:
-    """A process that holds the write lock is told, by its id where the system says it."""
+def test_a_lock_that_is_held(sample: SampleStore) -> None:
+    """A held write lock is reported, with the process id if the system provides it."""
     code = (
-        f"import apsw; c = apsw.Connection({here.path!r}); c.execute('begin immediate'); "
+        f"import apsw; c = apsw.Connection({sample.path!r}); c.execute('begin immediate'); "
         "print('held', flush=True); input()"
     )
-    with here.open():
+    with sample.open():
         other = subprocess.Popen(
             [sys.executable, "-c", code], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         )
         assert other.stdout.readline() == "held\n"
-        found = only(look(here), "locks", "write lock has been held")
-        holders = lock_holders.holders(here.path)
+        found = only(diagnose(sample), "locks", "write lock has been held")
+        holders = lock_holders.holders(sample.path)
         other.communicate("\n")
-        assert look(here).ok
+        assert diagnose(sample).ok
     if holders.known:
         assert str(other.pid) in found.says
         assert holders.writing == {other.pid}
         assert holders.present == {other.pid, os.getpid()}
 
 
-def test_a_reader_that_keeps_the_log_long(here: Town, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A log that has grown large is told, with who keeps it from shrinking."""
+def test_a_reader_that_keeps_the_log_long(sample: SampleStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A large write-ahead log is reported, with the reader that keeps it from shrinking."""
     monkeypatch.setattr(doctor, "WAL_BYTES_LARGE", 50_000)
     code = (
-        f"import apsw; c = apsw.Connection({here.path!r}); c.execute('begin'); "
+        f"import apsw; c = apsw.Connection({sample.path!r}); c.execute('begin'); "
         "c.execute('select count(*) from events').fetchall(); print('reads', flush=True); input()"
     )
-    with here.open() as store:
+    with sample.open() as store:
         other = subprocess.Popen(
             [sys.executable, "-c", code], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         )
         assert other.stdout.readline() == "reads\n"
         for number in range(40):
             store.enqueue(queue="q", kind="k", brief={"n": number})
-        found = only(look(here), "log", "write-ahead log holds")
-        known = lock_holders.holders(here.path).known
+        found = only(diagnose(sample), "log", "write-ahead log is")
+        known = lock_holders.holders(sample.path).known
         other.communicate("\n")
     if known:
         assert str(other.pid) in found.says
 
 
-def test_a_clock_behind(here: Town) -> None:
-    """A clock that stands behind the store's last instant is told, with what that stops."""
-    here.world.now_us -= 7_000_000
-    found = only(look(here), "clock", "7 s behind")
+def test_a_clock_behind(sample: SampleStore) -> None:
+    """A clock that is behind the store's latest timestamp is reported, with the consequences."""
+    sample.world.now_us -= 7_000_000
+    found = only(diagnose(sample), "clock", "7 s behind")
 
-    assert "lapses" in (found.do or "")
+    assert "leases do not expire" in (found.do or "")
 
 
-def test_what_is_late(here: Town) -> None:
-    """What has just fallen due is worth a note; what nobody has settled for a minute needs the reaper."""
-    here.world.pass_seconds(90)  # `held` has missed its heartbeats
-    found = look(here)
+def test_overdue_work(sample: SampleStore) -> None:
+    """Recently overdue work is a note. After a minute it needs action."""
+    sample.world.pass_seconds(90)  # `held` has missed its heartbeats
+    found = diagnose(sample)
     assert found.ok
     assert [one.level for one in found.advice if one.subject == "late"] == ["note"]
-    here.world.pass_seconds(3_000)  # the released child may start, too
-    late, reaper = act(look(here))
-    with here.open() as store:
+    sample.world.pass_seconds(3_000)  # the released child is now due as well
+    late, reaper = needing_action(diagnose(sample))
+    with sample.open() as store:
         store.reap()
 
     assert "1 expired leases and 1 overdue tasks" in late.says
     assert "last ran 3090 s ago" in reaper.says
-    assert look(here).ok
+    assert diagnose(sample).ok
 
 
-def test_what_was_left_behind(here: Town) -> None:
-    """What a copy that was cut off left beside the store is worth a note."""
-    (here.folder / "store.db.1.partial").write_text("")
-    found = look(here)
+def test_a_leftover_partial_file(sample: SampleStore) -> None:
+    """A partial file from an interrupted copy is a note."""
+    (sample.directory / "store.db.1.partial").write_text("")
+    found = diagnose(sample)
 
     assert found.ok
     assert any("store.db.1.partial" in one.says for one in found.advice if one.level == "note")
 
 
-def test_the_public_name(here: Town) -> None:
-    """`tessera.doctor` takes a store's URL."""
+def test_the_public_name(sample: SampleStore) -> None:
+    """`tessera.doctor` accepts a store URL."""
     world = World()
-    world.now_us = here.world.now_us
-    assert tessera.doctor(f"sqlite:///{here.path}", runtime=world.runtime()).store == here.path
+    world.now_us = sample.world.now_us
+    assert tessera.doctor(f"sqlite:///{sample.path}", runtime=world.runtime()).store == sample.path
 
 
-def test_a_system_without_a_table_of_locks(here: Town, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Where the system tells nothing about locks, nothing is made up."""
-    monkeypatch.setattr(lock_holders, "TABLE", here.folder / "none")
+def test_a_system_without_a_table_of_locks(sample: SampleStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    """If the system has no lock table, no lock holders are reported."""
+    monkeypatch.setattr(lock_holders, "TABLE", sample.directory / "none")
 
-    assert lock_holders.holders(here.path) == lock_holders.Holders()
-    assert lock_holders.told_of(here.path) == ""
-    assert look(here).ok
+    assert lock_holders.holders(sample.path) == lock_holders.Holders()
+    assert lock_holders.told_of(sample.path) == ""
+    assert diagnose(sample).ok
 
 
 @pytest.mark.parametrize(
@@ -266,42 +266,42 @@ def test_a_system_without_a_table_of_locks(here: Town, monkeypatch: pytest.Monke
     [("3.51.2", True), ("3.51.3", False), ("3.54.1", False), ("3.50.6", True), ("3.50.7", False),
      ("3.44.6", False), ("3.45.0", True), ("3.6.23", False)],
 )  # fmt: skip
-def test_versions_with_the_reset_fault(version: str, has: bool) -> None:
-    """SQLite mended the fault in 3.51.3, and in one version of each of two older series."""
-    assert doctor.has_reset_fault(version) is has
+def test_versions_with_the_wal_reset_bug(version: str, has: bool) -> None:
+    """SQLite fixed the bug in 3.51.3, and backported the fix to 3.50.7 and 3.44.6."""
+    assert doctor.has_wal_reset_bug(version) is has
 
 
-def test_a_sqlite_that_can_damage_a_store(here: Town, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A SQLite with the fault is named, with what to install."""
+def test_a_sqlite_that_can_damage_a_store(sample: SampleStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An affected SQLite version is reported, with the command to upgrade it."""
     monkeypatch.setattr("apsw.sqlite_lib_version", lambda: "3.51.2")
-    assert "upgrade apsw" in (only(look(here), "sqlite", "SQLite 3.51.2 can damage").do or "")
+    assert "upgrade apsw" in (only(diagnose(sample), "sqlite", "SQLite 3.51.2 has a bug").do or "")
 
 
-def test_a_store_on_a_network(here: Town, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A store on a network's file system is told, by the table of mounts."""
-    device = os.stat(here.folder).st_dev
+def test_a_store_on_a_network(sample: SampleStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A network file system is detected from the mount table."""
+    device = os.stat(sample.directory).st_dev
     line = f"40 1 {os.major(device)}:{os.minor(device)} / /home rw,relatime shared:1 - {{}} server:/home rw\n"
-    table = here.folder / "mounts"
+    table = sample.directory / "mounts"
     table.write_text(line.format("nfs4"))
-    assert probe.network_of(here.folder, table) == "nfs4"
+    assert probe.network_of(sample.directory, table) == "nfs4"
     table.write_text(line.format("ext4"))
-    assert probe.network_of(here.folder, table) is None
-    assert probe.network_of(here.folder, here.folder / "none") is None
-    monkeypatch.setattr("tessera.storage.sqlite.probe.network_of", lambda folder: "nfs4")
-    assert "tessera serve" in (only(look(here), "disk", "network's file system (nfs4)").do or "")
+    assert probe.network_of(sample.directory, table) is None
+    assert probe.network_of(sample.directory, sample.directory / "none") is None
+    monkeypatch.setattr("tessera.storage.sqlite.probe.network_of", lambda directory: "nfs4")
+    assert "tessera serve" in (only(diagnose(sample), "disk", "network file system (nfs4)").do or "")
 
 
-def test_missing_rights_are_no_damage(here: Town) -> None:
-    """Whoever may not write the store's folder or files is told so, and not to restore a backup."""
+def test_missing_permissions_are_not_damage(sample: SampleStore) -> None:
+    """Missing write permissions are reported as such, without advice to restore a backup."""
     code = (
         "import sys, tessera\nfor one in tessera.doctor(sys.argv[1]).advice:\n"
         "    if one.level == 'act': print(one.says, one.do)"
     )
-    for mode, file_mode, words in ((0o555, 0o644, "the folder of"), (0o755, 0o444, "may not be written")):
-        here.folder.chmod(mode)
-        Path(here.path).chmod(file_mode)
-        program = [*WITHOUT_ROOTS_RIGHT, sys.executable, "-c", code, here.path]
-        said = subprocess.run(program, stdout=subprocess.PIPE, text=True, check=True).stdout
-        here.folder.chmod(0o755)
-        assert words in said, said
-        assert "restore FILE" not in said
+    for mode, file_mode, words in ((0o555, 0o644, "the directory of"), (0o755, 0o444, "is not writable")):
+        sample.directory.chmod(mode)
+        Path(sample.path).chmod(file_mode)
+        program = [*WITHOUT_ROOTS_RIGHT, sys.executable, "-c", code, sample.path]
+        output = subprocess.run(program, stdout=subprocess.PIPE, text=True, check=True).stdout
+        sample.directory.chmod(0o755)
+        assert words in output, output
+        assert "restore FILE" not in output

@@ -1,4 +1,4 @@
-"""doctor and the rest of upkeep for a store on PostgreSQL."""
+"""`doctor`, `backup` and `restore` for a PostgreSQL store."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from tessera.upkeep.models import Advice, Diagnosis
 
 
 def only(found: Diagnosis) -> Advice:
-    """The only thing that needs somebody; it says what to do."""
+    """Assert that exactly one item needs action and suggests a fix, and return it."""
     (one,) = (one for one in found.advice if one.level == "act")
     assert not found.ok
     assert one.do
     return one
 
 
-def test_a_well_store_needs_nothing(dsn: str) -> None:
-    """A store that is well is said to be, subject by subject."""
+def test_a_healthy_store_needs_no_action(dsn: str) -> None:
+    """A healthy store gets a `fine` result for each subject."""
     with tessera.open(dsn) as store:
         store.define_queue("q")
     found = tessera.doctor(dsn)
@@ -36,14 +36,14 @@ def test_a_well_store_needs_nothing(dsn: str) -> None:
 
 
 def test_a_database_without_a_store_and_one_that_is_not_there(dsn: str) -> None:
-    """Both are said, and nothing is made in the empty one."""
-    assert "holds no store" in only(tessera.doctor(dsn)).says
-    assert "holds no store" in only(tessera.doctor(dsn)).says
+    """Both are reported, and no store is created in the empty database."""
+    assert "does not contain a store" in only(tessera.doctor(dsn)).says
+    assert "does not contain a store" in only(tessera.doctor(dsn)).says
     assert "cannot be reached" in only(tessera.doctor("postgresql://127.0.0.1:1/x")).says
 
 
-def test_what_is_late_is_said(dsn: str) -> None:
-    """A lease that ran out long ago, and no reaper, need somebody."""
+def test_overdue_work_is_reported(dsn: str) -> None:
+    """A long-expired lease and an absent reaper need action."""
     with tessera.open(dsn) as store:
         store.define_queue("q", lease_seconds=1, heartbeat_seconds=1, miss_limit=1)
         store.enqueue(queue="q", kind="k", brief={})
@@ -56,11 +56,11 @@ def test_what_is_late_is_said(dsn: str) -> None:
 
 def _long_ago(tx: Transaction, runtime: Runtime) -> None:
     (task,) = tx.all("leased_tasks")
-    tx.save("extend_lease", Short(tx.now - 120_000_000, task.serial, task.fencing_token))
+    tx.save("extend_lease", ExpiredLease(tx.now - 120_000_000, task.serial, task.fencing_token))
 
 
-class Short:
-    """A lease that ended."""
+class ExpiredLease:
+    """The row of an expired lease."""
 
     def __init__(self, expires_at: int, serial: int, fencing_token: int) -> None:
         self.expires_at = expires_at
@@ -77,22 +77,22 @@ class Short:
         (Server("16", 1, 100, 5, 0, "there"), "commits wait for a standby (there)"),
     ],
 )
-def test_a_server_that_needs_somebody(server: Server, says: str) -> None:
-    """Syncs that are off, connections that run out and a transaction that nobody ends are said."""
+def test_server_problems(server: Server, says: str) -> None:
+    """Disabled fsync, too many connections, a long transaction and a missing standby are reported."""
     facts = Facts("dbname=x", server=server, schema=7, schema_known=7)
-    assert says in only(doctor_postgres.found(facts)).says
+    assert says in only(doctor_postgres.diagnose(facts)).says
 
 
 def test_a_newer_store_is_left_alone() -> None:
-    """A schema that this version does not know needs another version; an older one is only mentioned."""
+    """A newer schema needs action. An older one is only a note."""
     server = Server("16", 1, 100, 5, 0, None)
-    newer = doctor_postgres.found(Facts("dbname=x", server=server, schema=9, schema_known=7))
+    newer = doctor_postgres.diagnose(Facts("dbname=x", server=server, schema=9, schema_known=7))
     assert "newer Tessera" in only(newer).says
-    assert doctor_postgres.found(Facts("dbname=x", server=server, schema=4, schema_known=7)).ok
+    assert doctor_postgres.diagnose(Facts("dbname=x", server=server, schema=4, schema_known=7)).ok
 
 
-def test_files_are_not_what_a_database_is_backed_up_to(dsn: str) -> None:
-    """backup and restore say what to use."""
+def test_backup_and_restore_reject_postgres(dsn: str) -> None:
+    """Backup and restore point to PostgreSQL's own tools."""
     with tessera.open(dsn) as store, pytest.raises(InvalidRequest, match="pg_dump"):
         store.backup("never-written")
     with pytest.raises(InvalidRequest, match="pg_"):

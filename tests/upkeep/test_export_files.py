@@ -40,7 +40,7 @@ def target(
 
 
 def add(store: Tessera, *versions: int, text: str = "version") -> None:
-    """Add versions of an object, and as many items of a feed."""
+    """Add versions of an object, and one feed item for each."""
     for version in versions:
         store.publish_feed("news", f"{text} {version}")
         store.put_object("docs", "a", f"{text} {version}".encode(), expected_version=version - 1 or None)
@@ -85,7 +85,7 @@ def test_a_later_export_continues_feeds_and_objects(source: Tessera, target: Tes
 
 @pytest.mark.parametrize("trimmed", ["neither", "source", "target"])
 def test_nothing_is_added_to_another_feed_or_object(source: Tessera, target: Tessera, trimmed: str) -> None:
-    """Also if retention has left the two stores no version or cursor in common."""
+    """This holds even if retention has left the two stores with no version or cursor in common."""
     target.define_bucket("docs", "Other manuals")
     add(target, *range(1, 5 if trimmed == "target" else 3), text="other")
     add(source, 3)

@@ -82,14 +82,14 @@ def body(lines: Iterator[dict[str, Any]] | Lines) -> Lines:
 
 
 def test_every_table_is_carried_rebuilt_or_reported() -> None:
-    """A new table needs a decision. The user is told about each omitted one."""
+    """Every new table must be classified, and each omitted one is reported to the user."""
     omitted = [table for group in OMITTED.values() for table in group]
     assert sorted([*CARRIED, *REBUILT, *omitted]) == sorted(table.name for table in tables())
     assert (*OMITTED, "feeds", "buckets", "objects", "blobs") == NotExported.__struct_fields__
 
 
 def test_the_scenario_uses_every_column(original: Original) -> None:
-    """Otherwise the comparisons below would not notice that a new column is lost."""
+    """The scenario fills every column, so that the comparisons below notice if one is lost."""
     assert [table for table, rows in original.tables.items() if not rows] == []
     unused = {
         f"{table}.{column}"
@@ -127,7 +127,7 @@ def test_a_copy_has_the_same_rows_and_continues_the_work(
 
 
 def replays(copy: Tessera, scenario: Scenario) -> None:
-    """Every submit gets its first receipt, and the ids and keys of removed tasks are still taken."""
+    """Assert that submits replay their receipts, and that the ids and keys of removed tasks stay taken."""
     for receipt in scenario.receipts:
         again = copy.submit(receipt.task_id, receipt.fencing_token, None, receipt.idempotency_key)
         assert (again.sha256, again.submitted_at, again.replayed) == (
@@ -144,7 +144,7 @@ def replays(copy: Tessera, scenario: Scenario) -> None:
 
 
 def continues(copy: Scenario) -> None:
-    """Requeued tasks get their inputs, an edit can be undone, and retention works."""
+    """Assert that requeued tasks get their inputs, an edit can be undone, and retention works."""
     store = copy.store
     parent = copy.claim("flow", "parent")
     assert [(one.task_id, one.output) for one in parent.children] == [("a", {"of": "a"}), ("b", None)]
@@ -195,7 +195,7 @@ def test_through_the_http_client(original: Original, tmp_path: Path) -> None:
 
 @pytest.fixture
 def crash_points(original: Original, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
-    """How often an import reaches each crash point, in batches that separate tasks from results and links."""
+    """The number of times an import reaches each crash point, with batches small enough to split tasks."""
     monkeypatch.setattr(import_lines, "IMPORTED_TOGETHER_MAX", 11)
     monkeypatch.setattr(import_finish, "TASKS_PER_CHANGE_MAX", 1)
     world = original.world()
@@ -206,7 +206,7 @@ def crash_points(original: Original, tmp_path: Path, monkeypatch: pytest.MonkeyP
 
 
 def killed(url: str, original: Original, point: str, nth: int) -> bool:
-    """Import in a process that dies the nth time it reaches a crash point. Return whether it got that far."""
+    """Import in a process that dies the nth time it reaches a crash point. Return True if it died."""
     reached: Counter[str] = Counter()
 
     def reach(name: str) -> None:
@@ -236,7 +236,7 @@ def resumes(url: str, original: Original) -> None:
 def test_an_import_resumes_after_a_kill_at_every_crash_point(
     original: Original, crash_points: Counter[str], tmp_path: Path
 ) -> None:
-    """It is killed after each commit, and once at each other point, which leaves the rows of a commit."""
+    """The import is killed after each commit, and once at every other crash point."""
     assert {"define_queue.written", "define_limit.written", "import_entries.written"} < crash_points.keys()
     empty = tmp_path / "empty.db"
     tessera.open(str(empty), runtime=original.world().runtime()).close()
@@ -263,7 +263,7 @@ def test_an_import_resumes_after_many_kills_on_postgres(
 def test_many_rows_of_each_kind(
     store: Tessera, world: World, new_url: Callable[[str], str], engine: str
 ) -> None:
-    """More rows than fit a batch, a page of the export, or a step of the finish."""
+    """The round trip works with more rows than fit in a batch, an export page or a finishing step."""
     store.define_queue("q", max_attempts=1)
     store.define_queue("old")
     store.enqueue_batch([dict(queue="old", kind="k", brief={}, task_id=f"old-{n}") for n in range(300)])
@@ -346,7 +346,7 @@ def test_extreme_documents(store: Tessera, world: World, tmp_path: Path) -> None
 
 
 def test_retention_during_an_export(store: Tessera, world: World, tmp_path: Path) -> None:
-    """Tasks that are removed between two pages, also the one at the cursor, still arrive once."""
+    """Tasks that are removed between two pages, including the one at the cursor, still arrive once."""
     store.define_queue("q")
     ids = [store.enqueue(queue="q", kind="k", brief={"pad": "x" * 1_000_000}) for _ in range(7)]
     store.cancel_tasks(ids, "not needed")
@@ -364,7 +364,7 @@ def test_retention_during_an_export(store: Tessera, world: World, tmp_path: Path
 
 @pytest.mark.parametrize("paused", [False, True])
 def test_retention_waits_for_an_import(original: Original, tmp_path: Path, paused: bool) -> None:
-    """Otherwise it could remove a finished task before the task that needs its output has arrived."""
+    """Retention must not remove a finished task before the task that needs its output is imported."""
     world = original.world()
     with tessera.open(str(tmp_path / "copy.db"), runtime=world.runtime()) as copy:
         copy.define_queue("flow", max_attempts=1, backoff_base_seconds=0, paused=paused)

@@ -1,4 +1,4 @@
-"""An import into a store that has data of its own, or of only some queues, reports all that it leaves out."""
+"""An import into a store with existing data, or of only some queues, reports everything that it skips."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def end(store: Tessera, kind: str, key: str, queue: str = "q", *, ok: bool = Tru
 
 
 def remove_ended(store: Tessera, newest: str) -> None:
-    """Remove the ended tasks of `q`, except for a new one that retention keeps because it is the newest."""
+    """Remove the finished tasks of `q`, after adding one that retention keeps because it is the newest."""
     put(store, newest)
     end(store, newest, newest)
     store.set_retention("tasks", "q", 0)
@@ -50,7 +50,9 @@ def remove_ended(store: Tessera, newest: str) -> None:
 
 
 def left_out(target: Tessera, source: Tessera, queues: list[str] | None = None) -> set[str]:
-    """Import twice. The second run has to report the same, because the first one may have been killed."""
+    """Import twice and return what was skipped. Both runs must agree, since the first may have been
+    killed.
+    """
     first, second = (target.import_lines(source.export(queues)).passed_over for _ in range(2))
     assert first.keys() == second.keys()
     return set(first)

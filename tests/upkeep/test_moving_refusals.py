@@ -1,4 +1,4 @@
-"""What is not moved: what is in use, holds something, is no store, or cannot be held."""
+"""Sources and targets that a migration rejects."""
 
 from __future__ import annotations
 
@@ -14,58 +14,56 @@ import tessera
 from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError, Unavailable
 from tessera.testing_postgres import database
-from tests.upkeep.conftest import Town
+from tests.upkeep.conftest import SampleStore
 from tests.upkeep.moves import back, command, contents
-from tests.upkeep.town import sql
+from tests.upkeep.sample_data import sql
 
 
-def test_what_is_in_use_is_not_moved(here: Town, dsn: str, tmp_path: Path) -> None:
-    """A store that somebody has open is moved neither from nor to, on either engine."""
-    with here.open(), pytest.raises(Unavailable, match="in use"):
-        tessera.migrate_store(here.path, dsn)
+def test_a_store_in_use_is_rejected(sample: SampleStore, dsn: str, tmp_path: Path) -> None:
+    """A store that is in use can be neither the source nor the target, on either engine."""
+    with sample.open(), pytest.raises(Unavailable, match="in use"):
+        tessera.migrate_store(sample.path, dsn)
     with tessera.open(dsn), pytest.raises(Unavailable, match="stop every node"):
-        tessera.migrate_store(here.path, dsn)
+        tessera.migrate_store(sample.path, dsn)
     with tessera.open(dsn), pytest.raises(Unavailable, match="stop every node"):
         tessera.migrate_store(dsn, str(tmp_path / "new.db"))
 
 
-def test_two_moves_to_one_place_exclude_each_other(here: Town, dsn: str, tmp_path: Path) -> None:
-    """While a move is under way nobody else moves to the same place, or writes to the store it comes from."""
-    with here.open() as store:
+def test_two_moves_to_one_place_exclude_each_other(sample: SampleStore, dsn: str, tmp_path: Path) -> None:
+    """A running migration locks both its source and its target."""
+    with sample.open() as store:
         store.enqueue(queue="q", kind="k", brief={})
     refusals: list[TesseraError] = []
 
     def meanwhile(what: str, done: int, of: int) -> None:
         if not refusals:
-            for source, target in ((here.path, dsn), (other, dsn)):
+            for source, target in ((sample.path, dsn), (other, dsn)):
                 with pytest.raises(Unavailable) as refused:
                     tessera.migrate_store(source, target)
                 refusals.append(refused.value)
 
-    other = here.backup("other.db")
-    tessera.migrate_store(here.path, dsn, tell=meanwhile)
+    other = sample.backup("other.db")
+    tessera.migrate_store(sample.path, dsn, tell=meanwhile)
 
     assert ["in use" in str(one) or "moves a store" in str(one) for one in refusals] == [True, True]
 
 
-def test_a_database_with_a_store_in_it_is_refused(here: Town, dsn: str, tmp_path: Path) -> None:
-    """A target that holds anything is refused and keeps it; one that a node has just made, and nobody has
-    used, is as good as empty.
-    """
+def test_a_database_with_a_store_in_it_is_refused(sample: SampleStore, dsn: str, tmp_path: Path) -> None:
+    """A target with data is rejected and unchanged. A newly created, unused store counts as empty."""
     with tessera.open(dsn) as store:
         assert store.counts().queues == {}
-    tessera.migrate_store(here.path, dsn)
+    tessera.migrate_store(sample.path, dsn)
     small = str(tmp_path / "small.db")
     with tessera.open(small) as store:
         store.define_queue("only")
     with pytest.raises(InvalidRequest, match="empty database"):
         tessera.migrate_store(small, dsn)
 
-    assert back(dsn, here.folder) == contents(here.path)
+    assert back(dsn, sample.directory) == contents(sample.path)
 
 
-def test_what_is_no_store_is_not_moved(here: Town, dsn: str, tmp_path: Path) -> None:
-    """A file that is not there, another program's, or a service's URL is refused before anything is made."""
+def test_invalid_locations_are_rejected(sample: SampleStore, dsn: str, tmp_path: Path) -> None:
+    """A missing file, another program's database and a service URL are rejected up front."""
     other = tmp_path / "theirs.db"
     sql(str(other), "create table theirs (a)")
     with pytest.raises(NotFound):
@@ -78,27 +76,29 @@ def test_what_is_no_store_is_not_moved(here: Town, dsn: str, tmp_path: Path) -> 
         tessera.migrate_store(dsn, str(tmp_path / "none" / "new.db"))
 
 
-def test_an_unsound_store_is_not_moved_unasked(here: Town, dsn: str) -> None:
-    """A store with something wrong in it is not moved, but with the word for it, as it is."""
-    sql(here.path, "update results set sha256 = 'no' where idempotency_key = 'done-key'")
-    with pytest.raises(Unavailable, match="not sound, so it was not moved: result"):
-        tessera.migrate_store(here.path, dsn)
+def test_an_unsound_store_is_not_moved_unasked(sample: SampleStore, dsn: str) -> None:
+    """A corrupt store is migrated only with `unsound`."""
+    sql(sample.path, "update results set sha256 = 'no' where idempotency_key = 'done-key'")
+    with pytest.raises(Unavailable, match="not migrated because it failed verification: result"):
+        tessera.migrate_store(sample.path, dsn)
 
-    moved = tessera.migrate_store(here.path, dsn, unsound=True)
+    moved = tessera.migrate_store(sample.path, dsn, unsound=True)
 
     assert moved.resumed
     assert not moved.verified.ok
 
 
-def test_the_command_says_what_it_did(here: Town, postgres: str) -> None:
-    """The command prints both places without a password, no bar to a pipe, and refuses in one line."""
+def test_the_command_says_what_it_did(sample: SampleStore, postgres: str) -> None:
+    """The command prints both locations without the password, no progress bar in a pipe, and one-line
+    errors.
+    """
     with database(postgres) as dsn:
         url = dsn + "&password=secret-word"
-        done = subprocess.run(command(here.path, url, "--json"), capture_output=True, text=True, check=True)
-        again = subprocess.run(command(here.path, url), capture_output=True, text=True, check=False)
+        done = subprocess.run(command(sample.path, url, "--json"), capture_output=True, text=True, check=True)
+        again = subprocess.run(command(sample.path, url), capture_output=True, text=True, check=False)
 
     moved = json.loads(done.stdout)
-    assert moved["source"] == here.path
+    assert moved["source"] == sample.path
     assert moved["target"] == dsn
     assert moved["verified"]["ok"]
     assert "secret-word" not in done.stdout + done.stderr + again.stdout + again.stderr
@@ -108,27 +108,27 @@ def test_the_command_says_what_it_did(here: Town, postgres: str) -> None:
 
 
 @pytest.mark.usefixtures("default_signals")
-def test_ctrl_c_says_how_to_go_on(here: Town, dsn: str) -> None:
-    """A move that is interrupted says in one line that the same command goes on, and no more; and it does."""
-    with here.open() as store:
+def test_ctrl_c_explains_how_to_resume(sample: SampleStore, dsn: str) -> None:
+    """After Ctrl-C the command prints one line on how to resume, and resuming works."""
+    with sample.open() as store:
         for _ in range(200):
             store.enqueue(queue="q", kind="k", brief={"text": "x" * 100_000})
     with psycopg.connect(dsn, autocommit=True) as other:
-        moving = subprocess.Popen(command(here.path, dsn), stderr=subprocess.PIPE, text=True)
-        asked = "select count(*) from pg_tables where schemaname = 'public' and tablename = 'meta'"
-        while other.execute(asked).fetchone() == (0,) and moving.poll() is None:
+        moving = subprocess.Popen(command(sample.path, dsn), stderr=subprocess.PIPE, text=True)
+        query = "select count(*) from pg_tables where schemaname = 'public' and tablename = 'meta'"
+        while other.execute(query).fetchone() == (0,) and moving.poll() is None:
             real_runtime().sleep(0.01)
         moving.send_signal(signal.SIGINT)
-        _, said = moving.communicate(timeout=60)
+        _, stderr = moving.communicate(timeout=60)
 
-    assert said == "cut off: run the same command again, and it goes on where it stopped\n"
+    assert stderr == "Interrupted. Run the same command again to resume.\n"
     assert moving.returncode == 1
-    assert tessera.migrate_store(here.path, dsn).verified.ok
+    assert tessera.migrate_store(sample.path, dsn).verified.ok
 
 
-def test_a_backup_of_a_database_is_postgresqls(here: Town, dsn: str) -> None:
-    """`backup` and `restore` refuse a database and name PostgreSQL's own means."""
+def test_a_backup_of_a_database_is_postgresqls(sample: SampleStore, dsn: str) -> None:
+    """`backup` and `restore` reject a PostgreSQL store and point to PostgreSQL's own tools."""
     with tessera.open(dsn) as store, pytest.raises(InvalidRequest, match="pg_dump"):
-        store.backup(here.folder / "b.db")
+        store.backup(sample.directory / "b.db")
     with pytest.raises(InvalidRequest, match="pg_restore, then `tessera new-epoch`"):
-        tessera.restore(here.backup(), dsn)
+        tessera.restore(sample.backup(), dsn)

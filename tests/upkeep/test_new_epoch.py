@@ -1,4 +1,4 @@
-"""new_epoch: a store that something else has brought back counts on above all that it had handed out."""
+"""`new_epoch` invalidates earlier leases and tokens in a store that was restored with external tools."""
 
 from __future__ import annotations
 
@@ -11,32 +11,30 @@ import pytest
 import tessera
 from tessera.core.errors import InvalidRequest, NotFound, StaleLease
 from tessera.testing_postgres import on_database
-from tests.upkeep.conftest import Town
+from tests.upkeep.conftest import SampleStore
 
 
 @pytest.fixture(params=["file", "database"])
-def place(here: Town, request: pytest.FixtureRequest) -> str:
-    """The town's store, on each engine."""
+def place(sample: SampleStore, request: pytest.FixtureRequest) -> str:
+    """The sample store's URL, on each engine."""
     if request.param == "file":
-        return here.path
+        return sample.path
     dsn: str = request.getfixturevalue("dsn")
-    tessera.migrate_store(here.path, dsn)
+    tessera.migrate_store(sample.path, dsn)
     return dsn
 
 
-def test_nothing_counts_that_was_handed_out(here: Town, place: str) -> None:
-    """Leases end, tokens, results, lines and cursors go on above the epoch, a receipt still replays, and the
-    store verifies.
-    """
-    held = here.given["held"]
-    with here.open(place) as store:
+def test_earlier_leases_and_numbers_are_invalidated(sample: SampleStore, place: str) -> None:
+    """Leases are released, all counters continue above the epoch, receipts replay, and the store verifies."""
+    held = sample.issued["held"]
+    with sample.open(place) as store:
         since = store.claim("q", "w")
         receipt = store.submit("done", 1, None, "done-key")
         before = store.events(limit=10_000)[-1].seq
-    epoch = tessera.new_epoch(place, runtime=here.world.runtime())
+    epoch = tessera.new_epoch(place, runtime=sample.world.runtime())
 
     assert epoch.leases_ended == 2 if since else 1
-    with here.open(place) as store:
+    with sample.open(place) as store:
         with pytest.raises(StaleLease):
             store.heartbeat("held", held.fencing_token)
         assert store.events(after=before)[0].seq == epoch.epoch
@@ -50,18 +48,18 @@ def test_nothing_counts_that_was_handed_out(here: Town, place: str) -> None:
         assert store.verify().findings == []
 
 
-def test_a_database_that_was_taken_back(here: Town, postgres: str, dsn: str) -> None:
-    """After a copy of a database has taken its place, a new epoch refuses what was claimed since the copy."""
-    tessera.migrate_store(here.path, dsn)
+def test_a_database_that_was_rolled_back(sample: SampleStore, postgres: str, dsn: str) -> None:
+    """After a database is rolled back to a copy, a new epoch rejects leases claimed since the copy."""
+    tessera.migrate_store(sample.path, dsn)
     older = dsn.rpartition("dbname=")[2].partition("&")[0]
     with psycopg.connect(postgres, autocommit=True) as server:
         server.execute(f"create database {older}_copy template {older}".encode())
     copy = on_database(postgres, f"{older}_copy")
     try:
-        with here.open(dsn) as store:
+        with sample.open(dsn) as store:
             since = store.claim("q", "w")
-        tessera.new_epoch(copy, runtime=here.world.runtime())
-        with here.open(copy) as store:
+        tessera.new_epoch(copy, runtime=sample.world.runtime())
+        with sample.open(copy) as store:
             with pytest.raises(StaleLease):
                 store.submit(since.task_id, since.fencing_token, {}, "late")
             mine = [store.claim("q", "w") for _ in range(3)]
@@ -72,16 +70,16 @@ def test_a_database_that_was_taken_back(here: Town, postgres: str, dsn: str) -> 
             server.execute(f"drop database {older}_copy with (force)".encode())
 
 
-def test_the_command(here: Town) -> None:
-    """`tessera new-epoch` says what ended; a store that is not there, or a service, is refused."""
+def test_the_command(sample: SampleStore) -> None:
+    """`tessera new-epoch` reports the released leases. A missing store and a service URL are rejected."""
     done = subprocess.run(
-        [sys.executable, "-m", "tessera.cli.main", "new-epoch", "--store", here.path],
+        [sys.executable, "-m", "tessera.cli.main", "new-epoch", "--store", sample.path],
         capture_output=True,
         text=True,
         check=True,
     )
-    assert done.stdout.startswith("Leases ended: 1.")
+    assert done.stdout.startswith("Leases released: 1.")
     with pytest.raises(NotFound):
-        tessera.new_epoch(here.path + "-none")
+        tessera.new_epoch(sample.path + "-none")
     with pytest.raises(InvalidRequest, match="own machine"):
         tessera.new_epoch("http://localhost:1")

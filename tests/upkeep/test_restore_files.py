@@ -1,4 +1,4 @@
-"""restore, of what a store keeps beside its tasks: feeds, records, blobs, objects."""
+"""Restoring feeds, records, blobs and objects."""
 
 from __future__ import annotations
 
@@ -8,18 +8,16 @@ import pytest
 
 import tessera
 from tessera.core.errors import NotFound, VersionConflict
-from tests.upkeep.conftest import Town
+from tests.upkeep.conftest import SampleStore
 
 
-def test_no_cursor_comes_again(here: Town) -> None:
-    """Whoever follows a feed by a cursor from before the restore meets all that is published after it, and
-    no cursor that was handed out stands for something else, in feeds of the backup and in others.
-    """
-    file = here.backup()
-    with here.open() as store:
+def test_no_cursor_is_reused(sample: SampleStore) -> None:
+    """A cursor from before the restore misses no later items, and no cursor is reused in any feed."""
+    file = sample.backup()
+    with sample.open() as store:
         lost = [store.publish_feed(feed, {"lost": n}).cursor for feed in ("news", "late") for n in range(5)]
-    restored = here.restore(file, force=True)
-    with here.open() as store:
+    restored = sample.restore(file, force=True)
+    with sample.open() as store:
         assert store.verify().findings == []
         for feed in ("news", "late"):
             assert store.poll_feed(feed, after=max(lost)).items == []
@@ -34,28 +32,28 @@ def test_no_cursor_comes_again(here: Town) -> None:
         assert store.verify().findings == []
 
 
-def test_two_restores_of_feeds(here: Town) -> None:
-    """A feed that has been through two restores still verifies, and its cursors still rise."""
+def test_two_restores_of_feeds(sample: SampleStore) -> None:
+    """After two restores a feed still verifies, and its cursors still increase."""
     cursors = []
     for _ in range(2):
-        here.world.pass_seconds(1)
-        here.restore(here.backup(force=True), force=True)
-        with here.open() as store:
+        sample.world.pass_seconds(1)
+        sample.restore(sample.backup(force=True), force=True)
+        with sample.open() as store:
             cursors.append(store.publish_feed("news", {}).cursor)
             assert store.verify().findings == []
 
     assert cursors == sorted(set(cursors))
 
 
-def test_records_and_objects_come_back_as_they_were(here: Town) -> None:
-    """Every version of the backup is there, what came later is not, and versions go on without a gap."""
-    file = here.backup()
-    with here.open() as store:
+def test_records_and_objects_come_back_as_they_were(sample: SampleStore) -> None:
+    """The backup's versions are present, later ones are not, and new versions continue without a gap."""
+    file = sample.backup()
+    with sample.open() as store:
         store.put_record("facts", "one", {"n": 3}, 2)
         store.put_object("nouns", "note", b"three", expected_version=2)
         late = store.put_blob(b"late")
-    here.restore(file, force=True)
-    with here.open() as store:
+    sample.restore(file, force=True)
+    with sample.open() as store:
         assert [one.value for one in store.record_history("facts", "one").versions] == [{"n": 1}, {"n": 2}]
         assert store.get_object("nouns", "note") == b"two two"
         with pytest.raises(NotFound):
@@ -66,14 +64,14 @@ def test_records_and_objects_come_back_as_they_were(here: Town) -> None:
         assert store.verify().findings == []
 
 
-def test_a_new_store_is_its_owners_alone(here: Town) -> None:
-    """Whatever the umask: a store, a restored one and a moved one; one that others may read stays so."""
+def test_a_new_store_is_owner_only(sample: SampleStore) -> None:
+    """New and restored stores are owner-only regardless of the umask. A replaced store keeps its mode."""
     before = os.umask(0o022)
     try:
-        first, backup, second = (str(here.folder / name) for name in ("one.db", "b.db", "two.db"))
+        first, backup, second = (str(sample.directory / name) for name in ("one.db", "b.db", "two.db"))
         with tessera.open(first) as store:
             store.define_queue("q")
-            modes = {path.name: path.stat().st_mode & 0o777 for path in here.folder.glob("one.db*")}
+            modes = {path.name: path.stat().st_mode & 0o777 for path in sample.directory.glob("one.db*")}
             store.backup(backup)
         assert set(modes.values()) == {0o600}, modes
         tessera.restore(backup, second)

@@ -1,4 +1,4 @@
-"""verify: a sound store is sound, and each kind of damage is found and named."""
+"""`verify` accepts a healthy store, and detects and describes each kind of corruption."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ from tessera.core.errors import InvalidRequest, ScopeDenied
 from tessera.core.limits import FINDINGS_PER_CHECK_MAX
 from tessera.testing import LoopThread, open_on_loop, temporary_store
 from tests.lite.workshop import furnish, put, won
-from tests.upkeep.conftest import Town
+from tests.upkeep.conftest import SampleStore
 from tests.upkeep.damage import DAMAGE, SERIAL
-from tests.upkeep.town import sql
+from tests.upkeep.sample_data import sql
 
 CHECKS = ["pages", "references", "briefs", "receipts", "leases", "waits", "counts", "events", "tasks"]
 CHECKS += ["records", "tombstones", "documents", "blobs", "objects", "buckets", "nouns", "feeds", "topics"]
 
 
-def test_a_sound_store_is_sound(here: Town) -> None:
-    """A store in which everything has happened verifies, and every check has looked at something."""
-    with here.open() as store:
+def test_a_sound_store_is_sound(sample: SampleStore) -> None:
+    """The sample store verifies, and every check covers at least one item."""
+    with sample.open() as store:
         furnish(store)
         put(store)
         won(store)
@@ -35,27 +35,27 @@ def test_a_sound_store_is_sound(here: Town) -> None:
 
 
 @pytest.mark.parametrize(("damage", "check", "thing", "words"), DAMAGE)
-def test_damage_is_found(here: Town, damage: str, check: str, thing: str, words: str) -> None:
-    """What was changed behind the store's back is found by its check and named."""
-    sql(here.path, damage)
-    with here.open() as store:
+def test_damage_is_found(sample: SampleStore, damage: str, check: str, thing: str, words: str) -> None:
+    """Each corruption is found by the expected check, which names the affected item."""
+    sql(sample.path, damage)
+    with sample.open() as store:
         verified = store.verify()
 
     assert not verified.ok
-    said = [f"{one.thing} {one.says}" for one in verified.findings if one.check == check]
-    assert any(one.startswith(thing) or thing in one for one in said), verified.findings
-    assert any(words in one for one in said), said
-    assert next(one.wrong for one in verified.checks if one.name == check) >= len(said)
+    descriptions = [f"{one.thing} {one.says}" for one in verified.findings if one.check == check]
+    assert any(one.startswith(thing) or thing in one for one in descriptions), verified.findings
+    assert any(words in one for one in descriptions), descriptions
+    assert next(one.wrong for one in verified.checks if one.name == check) >= len(descriptions)
 
 
-def test_damaged_pages_are_found(here: Town) -> None:
-    """An index that has lost its rows is found in the pages, and the other checks go on."""
+def test_damaged_pages_are_found(sample: SampleStore) -> None:
+    """A corrupt index is found by the `pages` check, and the other checks still run."""
     sql(
-        here.path,
+        sample.path,
         "pragma writable_schema = on; update sqlite_schema set sql = replace(sql, 'claim_key is not null', "
         "'claim_key is null') where name = 'leases_claimed_under'",
     )
-    with here.open() as store:
+    with sample.open() as store:
         verified = store.verify()
 
     assert [one.thing for one in verified.findings if one.check == "pages"] == ["file"]
@@ -63,28 +63,28 @@ def test_damaged_pages_are_found(here: Town) -> None:
     assert next(one.looked_at for one in verified.checks if one.name == "tasks") > 5
 
 
-def test_a_destroyed_table_does_not_hide_the_rest(here: Town) -> None:
-    """Pages so damaged that a statement stops are findings, not an error without a report."""
-    connection = apsw.Connection(here.path)
+def test_a_destroyed_table_does_not_hide_the_rest(sample: SampleStore) -> None:
+    """Damage that aborts a query produces findings instead of an exception."""
+    connection = apsw.Connection(sample.path)
     connection.execute("pragma wal_checkpoint(truncate)").fetchall()
     root = connection.execute("select rootpage from sqlite_schema where name = 'briefs'").get
     connection.close()
-    with Path(here.path).open("r+b") as file:
+    with Path(sample.path).open("r+b") as file:
         file.seek((root - 1) * 4096)
         file.write(b"\x5a" * 4096)
-    with here.open() as store:
+    with sample.open() as store:
         verified = store.verify()
 
     assert not verified.ok
     assert {one.check for one in verified.findings} == {"pages"}
-    assert any("could not be made" in one.says for one in verified.findings)
+    assert any("too damaged to run the remaining checks" in one.says for one in verified.findings)
 
 
-def test_a_flood_of_findings_is_cut(here: Town) -> None:
-    """Of thousands of wrong things the first are told, and all are counted."""
-    with here.open() as store:
+def test_findings_are_truncated(sample: SampleStore) -> None:
+    """Only the first findings are listed, but all are counted."""
+    with sample.open() as store:
         store.enqueue_batch([{"queue": "q", "kind": "k", "brief": {}} for _ in range(100)])
-        sql(here.path, "update briefs set sha256 = 'x'")
+        sql(sample.path, "update briefs set sha256 = 'x'")
         verified = store.verify()
 
     briefs = next(one for one in verified.checks if one.name == "briefs")
@@ -92,24 +92,24 @@ def test_a_flood_of_findings_is_cut(here: Town) -> None:
     assert len(verified.findings) == FINDINGS_PER_CHECK_MAX
 
 
-def test_many_rows_take_many_pages(here: Town) -> None:
-    """Rows beyond the first page are looked at too, and whoever listens hears how far it is."""
-    heard = []
-    with here.open() as store:
+def test_many_rows_take_many_pages(sample: SampleStore) -> None:
+    """Rows after the first page are checked too, and progress is reported."""
+    progress = []
+    with sample.open() as store:
         store.enqueue_batch([{"queue": "q", "kind": "k", "brief": {}, "task_id": f"n{n}"} for n in range(99)])
-        sql(here.path, "update briefs set sha256 = 'x' where serial = " + SERIAL.format("n98"))
-        verified = store.verify(tell=lambda *news: heard.append(news))
+        sql(sample.path, "update briefs set sha256 = 'x' where serial = " + SERIAL.format("n98"))
+        verified = store.verify(tell=lambda *news: progress.append(news))
 
     assert [one.thing for one in verified.findings] == ["task n98"]
-    assert [done for what, done, _ in heard if what == "briefs"] == [0, 32, 64, 96, 109, 109]
-    assert heard[0] == ("pages", 0, 1)
+    assert [done for what, done, _ in progress if what == "briefs"] == [0, 32, 64, 96, 109, 109]
+    assert progress[0] == ("pages", 0, 1)
 
 
-def test_verify_beside_writers(here: Town) -> None:
-    """A store verifies at any moment while another process claims and submits."""
+def test_verify_beside_writers(sample: SampleStore) -> None:
+    """A store verifies at any moment while another process claims and submits tasks."""
     code = (
         "import sys, tessera\n"
-        f"with tessera.open({here.path!r}) as store:\n"
+        f"with tessera.open({sample.path!r}) as store:\n"
         "    print('go', flush=True)\n"
         "    for n in range(150):\n"
         "        store.enqueue(queue='q', kind='fast', brief={})\n"
@@ -118,52 +118,50 @@ def test_verify_beside_writers(here: Town) -> None:
     )
     process = subprocess.Popen([sys.executable, "-c", code], stdout=subprocess.PIPE, text=True)
     assert process.stdout.readline() == "go\n"
-    looks = 0
-    with tessera.open(here.path) as store:
-        while process.poll() is None or looks == 0:
+    runs = 0
+    with tessera.open(sample.path) as store:
+        while process.poll() is None or runs == 0:
             assert store.verify().findings == []
-            looks += 1
+            runs += 1
     process.stdout.close()
 
     assert process.returncode == 0
-    assert looks > 1
+    assert runs > 1
 
 
-def test_verify_on_the_loop(here: Town) -> None:
-    """The engine of event loops verifies like the other."""
-    with open_on_loop(here.path, runtime=here.world.runtime()) as store:
+def test_verify_on_the_loop(sample: SampleStore) -> None:
+    """Verification also works with the event-loop engine."""
+    with open_on_loop(sample.path, runtime=sample.world.runtime()) as store:
         assert store.verify().ok
 
 
-def test_only_the_owner_may(here: Town) -> None:
-    """A key, even an admin's, neither verifies nor backs up."""
-    with here.open() as store:
-        holder = store.as_key(here.given["key"].key)
-        for act in (holder.verify, lambda: holder.backup(str(here.folder / "b.db"))):
+def test_only_the_owner_may(sample: SampleStore) -> None:
+    """No API key can verify or back up a store, not even an admin key."""
+    with sample.open() as store:
+        holder = store.as_key(sample.issued["key"].key)
+        for act in (holder.verify, lambda: holder.backup(str(sample.directory / "b.db"))):
             with pytest.raises(ScopeDenied, match="owner"):
                 act()
 
 
-def test_a_door_without_a_file_says_so(here: Town) -> None:
-    """A store that was opened without its file, or is elsewhere, is looked after where its file is."""
-    engine = LoopThread(here.path, here.world.runtime())
+def test_a_store_without_maintenance_rejects_verify(sample: SampleStore) -> None:
+    """A store that was opened without maintenance support rejects `verify`."""
+    engine = LoopThread(sample.path, sample.world.runtime())
     with (
-        tessera.library.Tessera(tessera.app.DirectDoor(engine, here.world.runtime())) as store,
+        tessera.library.Tessera(tessera.app.DirectDoor(engine, sample.world.runtime())) as store,
         pytest.raises(InvalidRequest),
     ):
         store.verify()
 
 
 def test_an_empty_store_is_sound() -> None:
-    """A store in which nothing has happened yet verifies."""
+    """A new, empty store verifies."""
     with temporary_store() as store:
         assert store.verify().ok
 
 
 def test_an_index_of_words_that_has_been_merged_since_is_sound() -> None:
-    """A connection that has looked at the indexes of words finds them sound however often others have changed
-    them since.
-    """
+    """The full-text indexes verify on a reused connection after other connections have changed them."""
     with temporary_store() as store:
         version = 0
         for _ in range(12):

@@ -1,7 +1,8 @@
-"""A year of work with 30 days of retention: what a removed task still needs, and what a claim then costs.
+"""A simulated year with 30 days of retention, which measures storage per removed task and the cost of a
+claim.
 
-`make test` runs the year with 1,000 tasks a day. `make soak` runs it with 100,000 a day, or as many as
-TESSERA_TASKS_A_DAY says, and prints a line for each month. That takes hours and 7 GB of disk.
+`make test` runs it with 400 tasks a day. `make soak` runs it with 100,000 a day (or `TESSERA_TASKS_A_DAY`)
+and prints a line for each month. That takes hours and 7 GB of disk.
 """
 
 from __future__ import annotations
@@ -28,9 +29,7 @@ BYTES_A_TASK = 170
 
 
 def test_a_year_of_work(tmp_path: Path) -> None:
-    """Once the first tasks are 30 days old, the store grows by what ids, keys and receipts need: also if each
-    result has a key of its own. A claim on the last day takes as many steps as on the first.
-    """
+    """After 30 days the store grows only by ids, keys and receipts, and claims do not get slower."""
     world, path = World(), tmp_path / "year.db"
     runtime = replace(world.runtime(), new_id=real_runtime().new_id)
     with tessera.open(str(path), runtime=runtime) as store:
@@ -55,7 +54,7 @@ def test_a_year_of_work(tmp_path: Path) -> None:
 
 
 def _work(store: Tessera, number: int) -> None:
-    """Tasks come, are claimed and handed in."""
+    """Enqueue, claim and submit `number` tasks."""
     for begin in range(0, number, TASKS_PER_BATCH_MAX):
         size = min(TASKS_PER_BATCH_MAX, number - begin)
         store.enqueue_batch({"queue": "q", "kind": "k", "brief": {"n": n}} for n in range(size))
@@ -76,7 +75,7 @@ def _connection(store: Tessera) -> apsw.Connection:
 
 
 def _claim_by_one_in_a_new_store(store: Tessera, path: Path) -> float:
-    """How many times as long a claim takes, in turns. It is printed, and no test depends on it."""
+    """Return the ratio of claim times between this store and a new one. It is printed, not asserted."""
     with tessera.open(str(path)) as new:
         new.define_queue("q")
         seconds: dict[Tessera, list[float]] = {store: [], new: []}
@@ -91,9 +90,9 @@ def _claim_by_one_in_a_new_store(store: Tessera, path: Path) -> float:
 
 
 def _steps_of_a_claim(store: Tessera) -> int:
-    """How many steps SQLite takes for a claim."""
+    """Return the number of SQLite steps that one claim takes."""
     store.enqueue_batch({"queue": "q", "kind": "k", "brief": {}} for _ in range(3))
-    store.claim("q", "w")  # what is remembered is there
+    store.claim("q", "w")  # warm the caches
     connection = _connection(store)
     counted = [0]
 

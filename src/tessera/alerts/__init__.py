@@ -1,4 +1,4 @@
-"""Messages to people while something needs them: a question waits, a task has died, a queue stands still.
+"""Notifications about unanswered questions, dead tasks and stalled queues.
 
-Why: docs/decisions/service.md#alerts-are-kept-in-the-store
+See docs/decisions/service.md#alerts-are-kept-in-the-store
 """

@@ -1,4 +1,4 @@
-"""Messages to people, by mail, chat or on their desktop: Apprise knows the services."""
+"""Deliver alerts by email, chat or desktop notification, using Apprise."""
 
 from __future__ import annotations
 
@@ -10,34 +10,34 @@ from importlib.util import find_spec
 from typing import Any, Final
 
 from tessera.alerts import chat_text
-from tessera.alerts.messages import Message, Section, together
+from tessera.alerts.messages import Message, Section, combine
 from tessera.alerts.rules_file import Channel
 from tessera.alerts.webhook_channel import NotDelivered
 from tessera.core.errors import InvalidRequest
 from tessera.core.names import HOW_TO_GET_APPRISE
 
-ANSWER_SECONDS_MAX: Final = 60.0
+TIMEOUT_SECONDS: Final = 60.0
 _TITLE_MARGIN_CHARS: Final = 20  # for the line break and the counter that Apprise adds to a title
 
 
 class AppriseTransport:
-    """A channel to people. What is to be told at one time is one message."""
+    """A transport that sends through Apprise. Alerts that are due together are combined into one message."""
 
-    at_once = 1
+    concurrency = 1
 
     def __init__(self, channel: Channel) -> None:
         if find_spec("apprise") is None:
             raise InvalidRequest(f"channel {channel.name} needs Apprise: {HOW_TO_GET_APPRISE}")
-        import apprise  # an extra, and slow to load
+        import apprise  # an optional dependency that is slow to import
 
-        # With a mode and a timeout of its own it keeps threads, for which the end of the program would wait.
-        own = dict[str, Any](async_mode=False, service_timeout=0)
-        asset = apprise.AppriseAsset(app_id="Tessera", app_desc="Tessera", http_redirects=False, **own)
+        # Async mode and service timeouts start threads that would delay the process's exit.
+        options = dict[str, Any](async_mode=False, service_timeout=0)
+        asset = apprise.AppriseAsset(app_id="Tessera", app_desc="Tessera", http_redirects=False, **options)
         services = apprise.Apprise(asset=asset)
         if not services.add(str(channel.apprise)):
             raise InvalidRequest(
-                f"channel {channel.name}: Apprise does not understand its URL. `apprise --details` shows how "
-                "that of each service is written"
+                f"channel {channel.name}: Apprise does not recognize the URL. Run `apprise --details` to see "
+                "the URL format of each service"
             )
         self._types: Any = apprise.NotifyType
         self._services: list[tuple[Any, Any]] = []  # each plugin, with an `Apprise` that notifies only it
@@ -47,28 +47,28 @@ class AppriseTransport:
                 service.overflow_mode = apprise.OverflowMode.SPLIT
             self._services.append((service, apprise.Apprise(service, asset=asset)))
 
-    async def listens(self) -> bool:
-        """Nobody can tell."""
+    async def is_reachable(self) -> bool:
+        """Return True, because there is no cheap way to probe these services."""
         return True
 
     async def send(self, messages: list[Message], now_seconds: int) -> None:
-        """Deliver messages as one; raises `NotDelivered` if the service does not take it."""
-        title, sections = together(messages)
-        is_end = all(message.is_end for message in messages)
-        kind = self._types.SUCCESS if is_end else self._types.WARNING
+        """Send the messages as one notification. Raise `NotDelivered` if that fails."""
+        title, sections = combine(messages)
+        is_closing = all(message.is_closing for message in messages)
+        kind = self._types.SUCCESS if is_closing else self._types.WARNING
         try:
-            async with asyncio.timeout(ANSWER_SECONDS_MAX):
-                took = await _in_a_thread(lambda: self._notify(title, sections, kind))
+            async with asyncio.timeout(TIMEOUT_SECONDS):
+                delivered = await _run_in_daemon_thread(lambda: self._notify(title, sections, kind))
         except TimeoutError as error:
-            raise NotDelivered("no answer in time", is_unknown=True) from error
-        if not took:  # its log says why, with the address
-            raise NotDelivered("the service did not take it: `apprise -vv -b trial URL` says why")
+            raise NotDelivered("the request timed out", is_unknown=True) from error
+        if not delivered:  # Apprise logs the reason, but together with the URL, which may be secret
+            raise NotDelivered("delivery failed: run `apprise -vv -b test URL` to see why")
 
     async def close(self) -> None:
-        """Nothing is kept open."""
+        """Do nothing, because no connections are kept open."""
 
     def _notify(self, title: str, sections: list[Section], kind: Any) -> bool:
-        """Send to every service of the channel. Returns True if all of them accepted the message."""
+        """Send to every service of the channel. Return True if all of them accepted the message."""
         accepted = [
             all(
                 sender.notify(body=body, title=title, notify_type=kind, body_format="text")
@@ -80,34 +80,39 @@ class AppriseTransport:
 
 
 def _bodies(service: Any, title: str, sections: list[Section]) -> list[str]:
-    """Format a message for one service. Returns the body of each post."""
+    """Format a message for one service and return the body of each post."""
     name, sent_as = str(service.service_name), service.resolve_format("text")
     if name in chat_text.HAVE_MENTIONS or sent_as == "markdown":
-        sections = [Section(chat_text.without_mentions(one.text), one.link) for one in sections]
+        sections = [Section(chat_text.without_mentions(section.text), section.link) for section in sections]
     if name not in chat_text.RENDER_MARKDOWN or sent_as != "text":
-        return ["\n\n".join(one.text if one.link is None else f"{one.text}\n{one.link}" for one in sections)]
+        return [
+            "\n\n".join(
+                section.text if section.link is None else f"{section.text}\n{section.link}"
+                for section in sections
+            )
+        ]
     posts = chat_text.code_block_posts(sections, service.body_maxlen - len(title) - _TITLE_MARGIN_CHARS)
     if service.overflow_mode == "upstream":
         return ["\n".join(posts)]
     return posts[:1] if service.overflow_mode == "truncate" else posts
 
 
-async def _in_a_thread(work: Callable[[], bool]) -> bool:
-    """Do something in a thread of its own. When the program ends, it does not wait for this one."""
+async def _run_in_daemon_thread(work: Callable[[], bool]) -> bool:
+    """Run `work` in a daemon thread, so that it cannot delay the process's exit."""
     loop = asyncio.get_running_loop()
     outcome: asyncio.Future[bool] = loop.create_future()
 
-    def settle(took: bool) -> None:
+    def resolve(delivered: bool) -> None:
         if not outcome.done():
-            outcome.set_result(took)
+            outcome.set_result(delivered)
 
     def run() -> None:
         try:
-            took = work()
-        except Exception:  # what it says may hold an address
-            took = False
-        with suppress(RuntimeError):  # the loop has ended meanwhile
-            loop.call_soon_threadsafe(settle, took)
+            delivered = work()
+        except Exception:  # not logged, because the message may contain a secret URL
+            delivered = False
+        with suppress(RuntimeError):  # the event loop has already closed
+            loop.call_soon_threadsafe(resolve, delivered)
 
     threading.Thread(target=run, name="tessera-apprise", daemon=True).start()
     return await outcome

@@ -22,7 +22,7 @@ class _Closing(Struct, frozen=True):
 
 
 def closing_times(tx: Transaction, alert_ids: Iterable[str]) -> dict[str, int | None]:
-    """Return when each alert was closed, or None while it is open. A writer calls this first, to lock."""
+    """Return when each alert was closed, or None if it is open. Writers call this first to take the lock."""
     return {row.alert_id: row.closed_at for row in _read(tx, "alert_states", alert_ids)}
 
 
@@ -32,14 +32,14 @@ def deliveries(tx: Transaction, alert_ids: Iterable[str]) -> list[AlertMessageRo
 
 
 def close(tx: Transaction, outcomes: Mapping[str, str], messages: Iterable[AlertMessageRow]) -> None:
-    """Close alerts, given their outcomes by id and their `deliveries`.
+    """Close alerts, given their outcomes by id and their rows from `deliveries`.
 
-    A channel that certainly never received an alert gets no closing message either.
+    A channel that definitely never received an alert gets no closing message either.
     """
     if outcomes:
-        tx.save_all("close_alert", [_Closing(*one, tx.now) for one in outcomes.items()])
-    if unheard := [replace(row, is_over=1) for row in messages if row.sent_at is row.told_at is None]:
-        tx.save_all("put_alert_message", unheard)
+        tx.save_all("close_alert", [_Closing(*item, tx.now) for item in outcomes.items()])
+    if undelivered := [replace(row, is_over=1) for row in messages if row.sent_at is row.told_at is None]:
+        tx.save_all("put_alert_message", undelivered)
 
 
 def _read(tx: Transaction, statement: str, alert_ids: Iterable[str]) -> list[Any]:

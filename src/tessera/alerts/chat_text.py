@@ -13,13 +13,14 @@ from typing import Final
 
 from tessera.alerts.messages import Section
 
-# By Apprise's `service_name`.
+# Services are identified by Apprise's `service_name`.
 RENDER_MARKDOWN: Final = frozenset(
     {"Discord", "Fluxer", "Guilded", "Mattermost", "Nextcloud Talk", "Ryver", "Stoat", "Zulip"}
 )
 HAVE_MENTIONS: Final = RENDER_MARKDOWN | {"Matrix", "Rocket.Chat", "Slack", "Telegram"}
 _ZERO_WIDTH_SPACE: Final = "\u200b"
-_MENTION: Final = re.compile(r"(?<![^\W_])@(?=\S)|@(?=everyone|here|room)")  # spares most email addresses
+# does not match most email addresses
+_MENTION: Final = re.compile(r"(?<![^\W_])@(?=\S)|@(?=everyone|here|room)")
 _FENCE: Final = "```"
 _INSIDE_FENCE: Final = re.compile(r"`(?=``)")
 

@@ -1,4 +1,4 @@
-"""What there is to say of a thing while people are told of it."""
+"""The details stored with each type of alert, and the subjects that identify alerts."""
 
 from __future__ import annotations
 
@@ -10,8 +10,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from tessera.alerts.rows import AlertRow, QuestionToTell, TaskDied
-from tessera.core.canonical_json import json_text
+from tessera.alerts.rows import AlertRow, TaskDied, UnalertedQuestion
 from tessera.core.limits import ALERT_CHARS_MAX, ALERT_TASKS_NAMED
 from tessera.core.names import KEY_IN_TEXT
 from tessera.queue.input_schema import template
@@ -21,7 +20,7 @@ _SECRET: Final = re.compile(KEY_IN_TEXT)
 
 
 class Question(Struct, frozen=True, tag="question"):
-    """Somebody asks something about a task."""
+    """Details of an alert about an unanswered question."""
 
     question_id: str
     task_id: str
@@ -29,49 +28,49 @@ class Question(Struct, frozen=True, tag="question"):
     text: str
     worker: str | None
     since: int
-    is_parked: bool  # whether the task waits for the answer
-    due: int | None  # when it goes on without one
-    template: str = '"…"'  # what the answer looks like
+    is_parked: bool  # True if the task is waiting for the answer
+    due: int | None  # when the task resumes without an answer
+    template: str = '"…"'  # an example of the answer's JSON shape
 
     @property
     def queues(self) -> tuple[str, ...]:
-        """Whose rules count."""
+        """The queues that are matched against the rules."""
         return (self.queue,)
 
     @property
     def task_ids(self) -> list[str]:
-        """The tasks that somebody may want to look at."""
+        """The ids of the tasks to list in the alert."""
         return [self.task_id]
 
 
 class Dead(Struct, frozen=True, tag="dead"):
-    """Tasks have died of one cause."""
+    """Details of an alert about tasks that were dead-lettered for the same cause."""
 
-    cause: str  # as `tessera tasks failures` names it
-    error: str  # the line that says what went wrong
-    in_queues: dict[str, int]  # how many, by queue
-    first: list[str]  # the ids of the first of them
+    cause: str  # the id shown by `tessera tasks failures`
+    error: str  # the most informative line of the error
+    in_queues: dict[str, int]  # number of dead tasks per queue
+    first: list[str]  # ids of the first few tasks
     since: int
-    requeued: int = 0  # or dismissed
+    requeued: int = 0  # includes dismissed tasks
 
     @property
     def queues(self) -> tuple[str, ...]:
-        """Whose rules count."""
+        """The queues that are matched against the rules."""
         return tuple(self.in_queues)
 
     @property
     def died(self) -> int:
-        """How many tasks have died."""
+        """The total number of dead tasks."""
         return sum(self.in_queues.values())
 
     @property
     def task_ids(self) -> list[str]:
-        """The tasks that somebody may want to look at."""
+        """The ids of the tasks to list in the alert."""
         return self.first
 
 
 class Stalled(Struct, frozen=True, tag="stalled"):
-    """A queue has ready tasks, and nobody claims."""
+    """Details of an alert about a queue whose ready tasks are not being claimed."""
 
     queue: str
     ready: int
@@ -80,12 +79,12 @@ class Stalled(Struct, frozen=True, tag="stalled"):
 
     @property
     def queues(self) -> tuple[str, ...]:
-        """Whose rules count."""
+        """The queues that are matched against the rules."""
         return (self.queue,)
 
     @property
     def task_ids(self) -> list[str]:
-        """The tasks that somebody may want to look at: any of the queue's."""
+        """An empty list, because the alert is about the whole queue."""
         return []
 
 
@@ -94,22 +93,17 @@ _decode: Final = msgspec.json.Decoder(Details).decode
 
 
 def details_of(row: AlertRow) -> Details:
-    """What is stored of an alert."""
+    """Decode an alert's stored details."""
     return _decode(row.details)
 
 
-def text_of(details: Details) -> str:
-    """The same as it is stored."""
-    return json_text(details)
-
-
 def without_secrets(text: str) -> str:
-    """A text without whatever looks like a key."""
-    return _SECRET.sub(r"\1_[struck out]", text)
+    """Redact anything that looks like an API key."""
+    return _SECRET.sub(r"\1_[redacted]", text)
 
 
-def asked(row: QuestionToTell) -> Question:
-    """A question that was just found."""
+def question_details(row: UnalertedQuestion) -> Question:
+    """Build the alert details for a question."""
     is_parked = row.park is not None
     text = without_secrets(row.text[:ALERT_CHARS_MAX])
     return Question(
@@ -125,27 +119,27 @@ def asked(row: QuestionToTell) -> Question:
     )
 
 
-def with_deaths(known: Dead | None, cause: str, rows: list[TaskDied]) -> Dead:
+def with_deaths(details: Dead | None, cause: str, rows: list[TaskDied]) -> Dead:
     """Add tasks that died of one cause to an alert's details, or create the details."""
-    if known is None:
-        known = Dead(cause, without_secrets(telling_line(rows[0].error)), {}, [], rows[0].at)
+    if details is None:
+        details = Dead(cause, without_secrets(telling_line(rows[0].error)), {}, [], rows[0].at)
     return replace(
-        known,
-        in_queues=dict(Counter(known.in_queues) + Counter(row.queue for row in rows)),
-        first=[*known.first, *(row.task_id for row in rows)][:ALERT_TASKS_NAMED],
+        details,
+        in_queues=dict(Counter(details.in_queues) + Counter(row.queue for row in rows)),
+        first=[*details.first, *(row.task_id for row in rows)][:ALERT_TASKS_NAMED],
     )
 
 
-def question_subject(row: QuestionToTell) -> str:
-    """What names a question; the statements that look for questions make the same."""
+def question_subject(row: UnalertedQuestion) -> str:
+    """Return the subject of an alert about a question. The SQL statements build the same string."""
     return f"question {row.question_id}"
 
 
 def dead_subject(cause: str) -> str:
-    """The subject of an alert about tasks that died of one cause."""
+    """Return the subject of an alert about dead tasks with one cause."""
     return f"dead {cause}"
 
 
 def stalled_subject(queue: str) -> str:
-    """What names a queue that stands still."""
+    """Return the subject of an alert about a stalled queue."""
     return f"stalled {queue}"

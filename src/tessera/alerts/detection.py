@@ -1,4 +1,4 @@
-"""What has begun and what is over since the last look at a store."""
+"""Poll the store for alerts to open, update or close."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from tessera.alerts.details import (
     Dead,
     Details,
     Stalled,
-    asked,
     dead_subject,
     details_of,
+    question_details,
     question_subject,
     stalled_subject,
     with_deaths,
@@ -24,9 +24,9 @@ from tessera.alerts.due_messages import Messages, due_by_channel
 from tessera.alerts.rows import (
     AlertMessageRow,
     AlertRow,
+    ClosedQuestion,
     HandledAlertTask,
-    QuestionOver,
-    QueueInLog,
+    QueueActivity,
     TaskDied,
 )
 from tessera.alerts.rules_file import DEAD, QUESTION, STALLED, Rules
@@ -42,210 +42,223 @@ from tessera.queue.rows import HealthRow
 from tessera.storage.port import Transaction
 from tessera.triage.causes import cause_of
 
-# What shows that dead tasks may need nobody any more.
-_SETTLED: Final = frozenset({EVENT_NUMBER["requeued"], EVENT_NUMBER["dismissed"]})
-_LOOKED_FOR: Final = json_text(sorted({*stalled.ACTIVITY, *_SETTLED}))
-_START_US: Final = (
-    60 * SECOND_US
-)  # after a start, workers have so long to come back before a queue stands still
+# Events that may resolve an alert about dead tasks.
+_RESOLVING_EVENTS: Final = frozenset({EVENT_NUMBER["requeued"], EVENT_NUMBER["dismissed"]})
+_WATCHED_EVENTS: Final = json_text(sorted({*stalled.ACTIVITY, *_RESOLVING_EVENTS}))
+# After start-up, give workers this long to reconnect before reporting a stalled queue.
+_GRACE_US: Final = 60 * SECOND_US
 
 
-class Member(Struct, frozen=True):
-    """A task that an alert is about."""
+class AlertTask(Struct, frozen=True):
+    """A link between an alert and one of its tasks."""
 
     alert_id: str
     serial: int
 
 
-class Change(Struct, frozen=True):
-    """An alert that begins (`alert_id` is None) or has more to say, with the tasks that come to it."""
+class AlertChange(Struct, frozen=True):
+    """A new alert (`alert_id` is None) or an update to an open one."""
 
     alert_id: str | None
     subject: str
     about: str
     details: Details
-    members: list[int] = []  # their serials
+    members: list[int] = []  # serials of the tasks to link to the alert
 
 
 class Known(Struct, frozen=True):
-    """What the node that tells remembers from its look before."""
+    """The state that the sending node carries from one poll to the next."""
 
-    place: int | None = None  # up to where it has read the log; None: it begins
-    served: Mapping[str, int] = {}  # when somebody last claimed from a queue
-    since: int = 0  # when it began
-    has_more: bool = False  # whether it has found as many questions as one look tells of
+    place: int | None = None  # the last event read, or None before the first poll
+    last_activity: Mapping[str, int] = {}  # time of the latest activity in each queue
+    since: int = 0  # time of the first poll
+    has_more: bool = False  # True if the last poll reached its limit of new questions
 
 
 class Found(Struct, frozen=True):
-    """What a look has found: also about which alerts each channel is to be sent something, and what each was
-    sent so far.
-    """
+    """The result of one poll: changes to alerts, the messages due per channel, and the delivery state."""
 
     now: int
-    changes: list[Change]
-    over: dict[str, str]  # how an alert ended, by its id
+    changes: list[AlertChange]
+    closed: dict[str, str]  # outcomes of the alerts to close, by id
     place: int
-    is_far: bool  # whether that place is worth keeping, though nothing else is new
+    should_save_place: bool  # True if `place` should be saved even if nothing else changed
     known: Known
     due: dict[str, list[AlertRow]]
     messages: Messages
 
 
-def detect(tx: Transaction, runtime: Runtime, rules: Rules, known: Known, stillness: bool) -> Found:
-    """Look what people are to be told of, and what is over. With `stillness`, also at which queues stand
-    still. Of what lies before the first look ever at a store only what still waits is told, no death.
+def detect(tx: Transaction, runtime: Runtime, rules: Rules, known: Known, check_stalled: bool) -> Found:
+    """Find the alerts to open, update and close, and the messages that are due.
+
+    Stalled queues are only checked if `check_stalled` is true. The first poll of a store reports questions
+    that are still open, but not tasks that died earlier.
     """
-    kept = tx.one("alerts_place")
+    saved_place = tx.one("alerts_place")
     before = known.place
     if before is None:
-        before = tx.one("last_seq").value or 0 if kept is None else kept.value
+        before = tx.one("last_seq").value or 0 if saved_place is None else saved_place.value
         since = tx.now
-        served = _served_lately(tx, rules, before)
+        last_activity = _recent_activity(tx, rules, before)
     else:
-        since, served = known.since, dict(known.served)
+        since, last_activity = known.since, dict(known.last_activity)
     place = tx.one("log_reaches", after=before, limit=ALERT_LOG_LINES).value or before
     alerts: list[AlertRow] = tx.all("alerts_open")
-    changes: list[Change] = []
-    over: dict[str, str] = {}
+    changes: list[AlertChange] = []
+    closed: dict[str, str] = {}
     if known.place is None or place > before or known.has_more:
-        changes += _questions(tx, rules)
-        changes += _deaths(tx, rules, alerts, before, place)
-        over |= _questions_over(tx)
-        happened: list[QueueInLog] = tx.all("queues_in_log", after=before, until=place, types=_LOOKED_FOR)
-        served |= _served(happened)
-        if known.place is None or any(one.type in _SETTLED for one in happened):
-            over |= _dead_over(tx, alerts, changes)
+        changes += _new_questions(tx, rules)
+        changes += _new_deaths(tx, rules, alerts, before, place)
+        closed |= _closed_questions(tx)
+        events: list[QueueActivity] = tx.all(
+            "queues_in_log", after=before, until=place, types=_WATCHED_EVENTS
+        )
+        last_activity |= _latest_activity(events)
+        if known.place is None or any(event.type in _RESOLVING_EVENTS for event in events):
+            closed |= _resolved_deaths(tx, alerts, changes)
     has_more = len([change for change in changes if change.about == QUESTION]) == ALERTS_PER_LOOK
-    if stillness:
-        _stillness(tx, rules, alerts, served, since, changes, over)
+    if check_stalled:
+        _check_stalled(tx, rules, alerts, last_activity, since, changes, closed)
     rows: list[AlertMessageRow] = tx.all("alert_messages_going_on")
     messages = {(row.alert_id, row.channel): row for row in rows}
     return Found(
         now=tx.now,
         changes=changes,
-        over=over,
+        closed=closed,
         place=place,
-        is_far=kept is None or place - kept.value >= ALERT_LOG_LINES,
-        known=Known(place, served, since, has_more),
+        should_save_place=saved_place is None or place - saved_place.value >= ALERT_LOG_LINES,
+        known=Known(place, last_activity, since, has_more),
         due=due_by_channel(rules, [*alerts, *tx.all("alerts_ending")], messages, tx.now),
         messages=messages,
     )
 
 
-def _questions(tx: Transaction, rules: Rules) -> list[Change]:
+def _new_questions(tx: Transaction, rules: Rules) -> list[AlertChange]:
+    """Return a new alert for each open question that matches a rule and has no alert yet."""
     queues = [queue.queue for queue in tx.all("all_queues") if rules.covers(QUESTION, queue.name)]
     if not queues:
         return []
     found = tx.all(
         "questions_to_tell", queues=json_text(queues), chars=ALERT_CHARS_MAX + 1, limit=ALERTS_PER_LOOK
     )
-    return [Change(None, question_subject(row), QUESTION, asked(row), [row.serial]) for row in found]
+    return [
+        AlertChange(None, question_subject(row), QUESTION, question_details(row), [row.serial])
+        for row in found
+    ]
 
 
-def _questions_over(tx: Transaction) -> dict[str, str]:
-    rows: list[QuestionOver] = tx.all("questions_over")
+def _closed_questions(tx: Transaction) -> dict[str, str]:
+    """Return the outcomes of alerts whose questions are no longer open, by alert id."""
+    rows: list[ClosedQuestion] = tx.all("questions_over")
     return {row.alert_id: _outcome(row) for row in rows}
 
 
-def _outcome(row: QuestionOver) -> str:
+def _outcome(row: ClosedQuestion) -> str:
     if row.answered_at is not None:
         return f"answered by {row.answered_by or 'the owner of the store'}"
     return f"the task is {STATES[row.state]}" if row.state in ENDED else "not answered in time"
 
 
-def _deaths(tx: Transaction, rules: Rules, alerts: list[AlertRow], after: int, until: int) -> list[Change]:
-    """Tasks that died, gathered by cause: with those that people were told of and that are still there."""
+def _new_deaths(
+    tx: Transaction, rules: Rules, alerts: list[AlertRow], after: int, until: int
+) -> list[AlertChange]:
+    """Group newly dead tasks by cause, and open or extend one alert for each cause."""
     dead_lettered = EVENT_NUMBER["dead_lettered"]
     rows: list[TaskDied] = tx.all("tasks_died", after=after, until=until, dead_lettered=dead_lettered)
     by_cause: defaultdict[str, list[TaskDied]] = defaultdict(list)
     for row in rows:
         if rules.covers(DEAD, row.queue):
             by_cause[cause_of(row.error)].append(row)
-    known = {alert.subject: alert for alert in alerts}
+    open_alerts = {alert.subject: alert for alert in alerts}
     changes = []
     for cause, died in by_cause.items():
         subject = dead_subject(cause)
-        alert = known.get(subject)
+        alert = open_alerts.get(subject)
         before = None if alert is None else details_of(alert)
         assert before is None or isinstance(before, Dead)
         details, serials = with_deaths(before, cause, died), [row.serial for row in died]
-        changes.append(Change(None if alert is None else alert.alert_id, subject, DEAD, details, serials))
+        changes.append(
+            AlertChange(None if alert is None else alert.alert_id, subject, DEAD, details, serials)
+        )
     return changes
 
 
-def _dead_over(tx: Transaction, alerts: list[AlertRow], changes: list[Change]) -> dict[str, str]:
-    """Alerts whose tasks were all requeued or dismissed. Where some were, that is a change."""
+def _resolved_deaths(tx: Transaction, alerts: list[AlertRow], changes: list[AlertChange]) -> dict[str, str]:
+    """Return the outcomes of alerts whose tasks have all been requeued or dismissed.
+
+    Alerts that are only partly resolved are updated in `changes`.
+    """
     by_id = {alert.alert_id: alert for alert in alerts if alert.about == DEAD}
     rows: list[HandledAlertTask] = tx.all("handled_alert_tasks") if by_id else []
     lineages = Lineages(tx, (row.serial for row in rows))
     resolved: defaultdict[str, Counter[str]] = defaultdict(Counter)
     for row in rows:
-        if lineages.successor(row.serial):  # not if the requeue was undone
+        if lineages.successor(row.serial):  # false if the requeue was undone
             resolved[row.alert_id]["requeued"] += 1
         elif row.cancel_reason is not None:
             resolved[row.alert_id]["dismissed"] += 1
-    grown = {change.alert_id: index for index, change in enumerate(changes)}
-    over = {}
+    change_index = {change.alert_id: index for index, change in enumerate(changes)}
+    closed = {}
     for alert_id, alert in by_id.items():
-        index, ways = grown.get(alert_id), resolved[alert_id]
+        index, resolutions = change_index.get(alert_id), resolved[alert_id]
         details = details_of(alert) if index is None else changes[index].details
         assert isinstance(details, Dead)
-        updated = replace(details, requeued=ways.total())
+        updated = replace(details, requeued=resolutions.total())
         if index is not None:
             changes[index] = replace(changes[index], details=updated)
         elif updated.requeued == updated.died:
-            over[alert_id] = " or ".join(sorted(ways, reverse=True))
+            closed[alert_id] = " or ".join(sorted(resolutions, reverse=True))
         elif updated != details:
-            changes.append(Change(alert_id, alert.subject, DEAD, updated))
-    return over
+            changes.append(AlertChange(alert_id, alert.subject, DEAD, updated))
+    return closed
 
 
-def _served_lately(tx: Transaction, rules: Rules, place: int) -> dict[str, int]:
-    """When somebody last claimed from each queue, as far back as a rule wants to know."""
-    back = max((rule.after_us for rule in rules.rules if rule.about == STALLED), default=0)
-    if not back:
+def _recent_activity(tx: Transaction, rules: Rules, place: int) -> dict[str, int]:
+    """Return each queue's latest activity, searching as far back as the longest `stalled` rule requires."""
+    lookback_us = max((rule.after_us for rule in rules.rules if rule.about == STALLED), default=0)
+    if not lookback_us:
         return {}
-    first = first_line_at(tx, tx.now - back, place)
-    return _served(tx.all("queues_in_log", after=first - 1, until=place, types=_LOOKED_FOR))
+    first = first_line_at(tx, tx.now - lookback_us, place)
+    return _latest_activity(tx.all("queues_in_log", after=first - 1, until=place, types=_WATCHED_EVENTS))
 
 
-def _served(happened: list[QueueInLog]) -> dict[str, int]:
-    """When somebody last claimed from each queue, or let it go on."""
-    served = (one for one in happened if one.type in stalled.ACTIVITY)
-    return {one.queue: one.at for one in sorted(served, key=lambda one: one.at)}
+def _latest_activity(events: list[QueueActivity]) -> dict[str, int]:
+    """Return the time of the latest activity in each queue, such as a claim or a resume."""
+    last_activity = (event for event in events if event.type in stalled.ACTIVITY)
+    return {event.queue: event.at for event in sorted(last_activity, key=lambda event: event.at)}
 
 
-def _stillness(
+def _check_stalled(
     tx: Transaction,
     rules: Rules,
     alerts: list[AlertRow],
-    served: Mapping[str, int],
+    last_activity: Mapping[str, int],
     since: int,
-    changes: list[Change],
-    over: dict[str, str],
+    changes: list[AlertChange],
+    closed: dict[str, str],
 ) -> None:
-    """Queues with ready tasks from which nobody claims: which begin to stand still, and which go on."""
+    """Add newly stalled queues to `changes`, and the outcomes of recovered queues to `closed`."""
     queues = {queue.name: queue for queue in tx.all("all_queues")}
-    known = {alert.subject: alert for alert in alerts if alert.about == STALLED}
+    open_alerts = {alert.subject: alert for alert in alerts if alert.about == STALLED}
     health: list[HealthRow] = tx.all("health", now=tx.now)
     for row in health:
-        alert = known.get(stalled_subject(row.name))
-        if alert is not None and served.get(row.name, 0) > alert.opened_at:
-            over[alert.alert_id] = "claimed from again"
+        alert = open_alerts.get(stalled_subject(row.name))
+        if alert is not None and last_activity.get(row.name, 0) > alert.opened_at:
+            closed[alert.alert_id] = "tasks are being claimed again"
             continue
         queue = queues.get(row.name)
         if queue is None or (idle_since := stalled.idle_since(tx, queue, row)) is None:
             if alert is not None:
-                why = "no task can be claimed now" if row.ready else "nothing is ready any more"
-                over[alert.alert_id] = "paused" if queue is not None and queue.paused else why
+                reason = "no task can be claimed now" if row.ready else "no tasks are ready"
+                closed[alert.alert_id] = "paused" if queue is not None and queue.paused else reason
             continue
         if alert is not None:
             continue
-        still = max(idle_since, served.get(row.name, 0))
-        after = min((one.after_us for one in rules.rules if one.covers(STALLED, row.name)), default=None)
-        if after is None or tx.now - still < after or tx.now - since < min(after, _START_US):
+        stalled_since = max(idle_since, last_activity.get(row.name, 0))
+        after = min((rule.after_us for rule in rules.rules if rule.covers(STALLED, row.name)), default=None)
+        if after is None or tx.now - stalled_since < after or tx.now - since < min(after, _GRACE_US):
             continue
         last = tx.one("alert_last_opened", subject=stalled_subject(row.name)).value
-        if last is None or last < still:  # else it was dismissed, and the queue stands still since
-            details = Stalled(row.name, row.ready, row.leased, still)
-            changes.append(Change(None, stalled_subject(row.name), STALLED, details))
+        if last is None or last < stalled_since:  # otherwise this stall's alert was already dismissed
+            details = Stalled(row.name, row.ready, row.leased, stalled_since)
+            changes.append(AlertChange(None, stalled_subject(row.name), STALLED, details))

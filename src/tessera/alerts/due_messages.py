@@ -1,4 +1,4 @@
-"""Which messages are due. Pure: what is stored of alerts, and an instant."""
+"""Decide which alert messages are due at a given time, without any I/O."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from tessera.alerts.details import Details, Stalled, details_of
 from tessera.alerts.rows import AlertMessageRow, AlertRow
 from tessera.alerts.rules_file import Rule, Rules
 
-Messages = Mapping[tuple[str, str], AlertMessageRow]  # by alert and channel
+Messages = Mapping[tuple[str, str], AlertMessageRow]  # delivery state by (alert id, channel)
 
 
 def due_by_channel(
     rules: Rules, alerts: Iterable[AlertRow], messages: Messages, now: int
 ) -> dict[str, list[AlertRow]]:
-    """The alerts about which each channel is to be sent something now.
+    """Return the alerts that are due to be sent to each channel.
 
-    Those that the channel has gone longest without come first, so that neither repeats nor a message that it
+    Alerts with the oldest last delivery come first, so that neither reminders nor a message that the channel
     always rejects can starve the others.
     """
     due: dict[str, list[AlertRow]] = {name: [] for name in rules.channels}
@@ -40,13 +40,14 @@ def _delivery_order(messages: Messages, channel: str, alert: AlertRow) -> tuple[
 
 
 def _is_due(alert: AlertRow, details: Details, rule: Rule, sent: AlertMessageRow | None, now: int) -> bool:
-    if rule.quiet is not None and rule.quiet.hold(now):
+    if rule.quiet is not None and rule.quiet.contains(now):
         return False
     if alert.closed_at is not None:
-        return sent is not None  # and the channel was not told of the end
+        return sent is not None  # the closing message is still pending
     if sent is None:
         since = details.since if isinstance(details, Stalled) else alert.opened_at
         return now >= since + rule.after_us
-    if sent.told_at is None or (sent.sent_at or 0) > sent.told_at:  # not taken, or nobody knows
+    # the last attempt failed or its result is unknown
+    if sent.told_at is None or (sent.sent_at or 0) > sent.told_at:
         return True
     return rule.repeat_us is not None and now >= sent.told_at + rule.repeat_us

@@ -2,13 +2,13 @@
 -- uncontended, and its cost does not grow with the number of alerts.
 
 -- name: node_role
--- All alerts, and the role of sending them.
+-- Lock all alerts and the sender role.
 select pg_advisory_xact_lock(1413829459, 6);
 
 -- name: alert_states
--- The same lock.
+-- Lock all alerts and the sender role.
 select pg_advisory_xact_lock(1413829459, 6);
 
 -- name: alert_named
--- The same lock.
+-- Lock all alerts and the sender role.
 select pg_advisory_xact_lock(1413829459, 6);

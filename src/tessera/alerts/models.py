@@ -1,4 +1,4 @@
-"""What people are told of while something needs them, as it travels."""
+"""Request and response models for alerts."""
 
 from __future__ import annotations
 
@@ -7,20 +7,24 @@ from tessera.core.models import AfterId, Answer, KnownId, Limit, Model
 
 
 class ListAlerts(Model, frozen=True):
-    """Which page of the alerts to show; `after` is the last alert of the page before."""
+    """A request for one page of open alerts. `after` is the id of the last alert on the previous page."""
 
     limit: Limit = limits.PAGE_DEFAULT
     after: AfterId | None = None
 
 
 class AlertRef(Model, frozen=True):
-    """Names an alert."""
+    """A reference to an alert by its id."""
 
     alert_id: KnownId
 
 
 class AlertSent(Answer, frozen=True):
-    """What a channel was sent of an alert: how often, and when it last took a message, if it ever did."""
+    """An alert's delivery state for one channel.
+
+    `times` counts the messages sent. `told_at` is the time of the last successful delivery, or null if there
+    was none.
+    """
 
     channel: str
     times: int
@@ -28,8 +32,10 @@ class AlertSent(Answer, frozen=True):
 
 
 class Alert(Answer, frozen=True):
-    """Something that people are told of: a `question` that waits, tasks that are `dead` of one cause, or a
-    queue that is `stalled`. `tasks` is how many it is about, `task_ids` names the first of them.
+    """An alert about an unanswered question, dead tasks with a common cause, or a stalled queue.
+
+    `about` is `question`, `dead` or `stalled`. `tasks` is the number of affected tasks, and `task_ids` lists
+    the first few.
     """
 
     alert_id: str
@@ -46,8 +52,10 @@ class Alert(Answer, frozen=True):
 
 
 class Alerts(Answer, frozen=True):
-    """A page of the alerts that are not over, oldest first. `is_watched` is whether a service looks for more
-    and tells of them; `next` is the cursor of the page that follows, null at the end.
+    """A page of open alerts, oldest first.
+
+    `is_watched` is true if a service is detecting and sending alerts. `next` is the cursor of the next page,
+    or null on the last.
     """
 
     alerts: list[Alert]

@@ -1,5 +1,7 @@
-"""Which of a store's nodes sends alerts: the one that holds the role, under a lease. If its process has
-ended, a node on the same machine takes over at once, any other when the lease is over.
+"""Leader election for sending alerts.
+
+One node holds the sender role under a lease. If its process exits, a node on the same machine takes over
+immediately. Nodes on other machines take over when the lease expires.
 """
 
 from __future__ import annotations
@@ -18,25 +20,25 @@ from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import ALERT_ROLE_SECONDS, SECOND_US
 from tessera.storage.port import Transaction
 
-_BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"  # of Linux
+_BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"  # Linux only
 
 
 def name_of_this_node(runtime: Runtime) -> str:
-    """A name that no other process has, nor this one when it starts its work anew."""
+    """Return a node name that is unique across processes and across restarts of the notifier."""
     return f"{_machine()} {os.getpid()} {_started(os.getpid())} {runtime.new_id('node_')}"
 
 
 def has_ended(name: str) -> bool:
-    """Whether the process of a name has surely ended: this can only be told of one on this machine."""
+    """Return True if the named node ran on this machine and its process has exited."""
     machine, pid, started, _ = name.split(" ")
     return machine == _machine() and _started(int(pid)) != started
 
 
 def _machine() -> str:
-    """Names this machine since its start, and the space of process numbers that is seen from here."""
+    """Return an identifier for this machine's current boot and PID namespace."""
     with suppress(OSError):
         return Path(_BOOT_ID).read_text(encoding="ascii").strip() + "/" + os.readlink("/proc/self/ns/pid")
-    return f"{platform.node() or '-'}/{psutil.boot_time():.0f}".replace(" ", "-")  # such as on macOS
+    return f"{platform.node() or '-'}/{psutil.boot_time():.0f}".replace(" ", "-")  # for example on macOS
 
 
 def _started(pid: int) -> str:
@@ -47,13 +49,13 @@ def _started(pid: int) -> str:
 
 
 def role_is_free(tx: Transaction, runtime: Runtime, holder: str) -> bool:
-    """A look: whether this node tells, or may begin to."""
+    """Return True if `holder` has the sender role or may take it."""
     role: NodeRole | None = tx.one("node_role", role=ROLE)
     return role is None or role.holder == holder or role.expires_at <= tx.now or has_ended(role.holder)
 
 
 def take_role(tx: Transaction, runtime: Runtime, holder: str) -> bool:
-    """Be the node that tells, or stay it. False if another one is."""
+    """Take or renew the sender role. Return False if another node holds it."""
     if not role_is_free(tx, runtime, holder):
         return False
     expires_at = tx.now + ALERT_ROLE_SECONDS * SECOND_US
@@ -62,12 +64,12 @@ def take_role(tx: Transaction, runtime: Runtime, holder: str) -> bool:
 
 
 def leave_role(tx: Transaction, runtime: Runtime, holder: str) -> None:
-    """Let another node tell."""
+    """Give up the sender role, so that another node can take it."""
     if holds_role(tx, holder):
         tx.write("leave_node_role", role=ROLE, holder=holder)
 
 
 def holds_role(tx: Transaction, holder: str) -> bool:
-    """Whether this node is the one that tells."""
+    """Return True if `holder` has the sender role."""
     role: NodeRole | None = tx.one("node_role", role=ROLE)
     return role is not None and role.holder == holder

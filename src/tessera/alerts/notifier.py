@@ -1,5 +1,6 @@
-"""The part of a service that tells people. It looks what there is to tell and sends that to each channel by
-itself, so that one which is away, slow or out of order holds up no other.
+"""The service's background loop that detects and sends alerts.
+
+Each channel is served independently, so a slow or failing channel does not delay the others.
 """
 
 from __future__ import annotations
@@ -27,168 +28,172 @@ from tessera.storage.port import EngineOnLoop
 
 log = logging.getLogger("tessera.alerts")
 Listening = Callable[[], AbstractContextManager[asyncio.Event]]
-LOOK_SECONDS: Final = 1.0  # between two looks though nothing was heard: another process may have written
-REST_SECONDS: Final = 0.2  # between two looks in any case
-RESTS_PER_LOOK: Final = (
-    5  # times as long as a look has taken: thousands of alerts cost no more than a part of a core
-)
-LEAVE_SECONDS: Final = 1.0  # for the store to note that this node tells no more
-PAUSE_SECONDS_MIN: Final = 1.0  # after a message that was not taken; each further one doubles it
-PAUSE_SECONDS_MAX: Final = 600.0
-_WITH_ADDRESSES: Final = ("httpx", "apprise", "urllib3")  # what they log of a request may hold a secret
+POLL_SECONDS_MAX: Final = 1.0  # poll even without a wake-up, because another process may have written
+POLL_SECONDS_MIN: Final = 0.2
+# Sleep this many times as long as a poll took, so that thousands of alerts use only a fraction of a core.
+SLEEP_FACTOR: Final = 5
+SHUTDOWN_SECONDS: Final = 1.0  # time allowed for giving up the sender role
+BACKOFF_SECONDS_MIN: Final = 1.0  # doubles with each consecutive delivery failure
+BACKOFF_SECONDS_MAX: Final = 600.0
+_SILENCED_LOGGERS: Final = ("httpx", "apprise", "urllib3")  # their request logs may contain secret URLs
 
 
 class Transport(Protocol):
-    """How messages reach a channel."""
+    """The interface for delivering messages to one channel."""
 
-    at_once: int  # how many messages may be under way; with one, all that are due go together
+    concurrency: int  # maximum deliveries in flight; if 1, all due messages are sent as one batch
 
-    async def listens(self) -> bool:
-        """Whether anybody may be there, as far as that can be told at no cost to anybody."""
+    async def is_reachable(self) -> bool:
+        """Return False if a cheap probe shows that the receiver is down."""
 
     async def send(self, messages: list[Message], now_seconds: int) -> None:
-        """Deliver messages; raises `NotDelivered`."""
+        """Deliver messages, or raise `NotDelivered`."""
 
     async def close(self) -> None:
-        """Let go of connections."""
+        """Close any open connections."""
 
 
 def transport_to(channel: Channel) -> Transport:
-    """How messages reach a channel. Refuses with `invalid_request` one that cannot be used."""
-    for name in _WITH_ADDRESSES:
+    """Create the transport for a channel. Raise `InvalidRequest` if the channel cannot be used."""
+    for name in _SILENCED_LOGGERS:
         logging.getLogger(name).setLevel(logging.CRITICAL)
     return AppriseTransport(channel) if channel.webhook is None else WebhookTransport(channel)
 
 
 class ChannelState:
-    """A channel with what is under way to it, and how it fared."""
+    """A channel's pending deliveries and backoff state."""
 
     def __init__(self, name: str, transport: Transport) -> None:
         self.name = name
         self.transport = transport
-        self.under_way: dict[asyncio.Task[None], set[str]] = {}  # with the alerts that each is about
-        self.failures = 0  # in a row
-        self.next_us = 0  # before which nothing is tried
+        self.in_flight: dict[asyncio.Task[None], set[str]] = {}  # each delivery, with its alert ids
+        self.failures = 0  # consecutive failures
+        self.next_us = 0  # earliest time for the next attempt
         self.is_gone = False  # True after a 410: nothing more is sent until the service restarts
         self.backlog: deque[AlertRow] = deque()  # due at the last poll, and not started yet
-        self.found: Found | None = None  # that poll
+        self.found: Found | None = None  # the poll that produced the backlog
 
-    def room(self, now_us: int) -> int:
-        """How many more messages may leave. To a channel that failed one is sent at a time."""
+    def free_slots(self, now_us: int) -> int:
+        """Return how many more deliveries may start now. After a failure, only one runs at a time."""
         if self.is_gone or now_us < self.next_us:
             return 0
-        return (1 if self.failures else self.transport.at_once) - len(self.under_way)
+        return (1 if self.failures else self.transport.concurrency) - len(self.in_flight)
 
     def failed(self, error: NotDelivered, now_us: int) -> None:
-        """Wait before the next message. Those that were under way at the same time count as one."""
+        """Back off after a failed delivery. Concurrent failures count as one."""
         if error.is_gone and not self.is_gone:
             self.is_gone = True
             log.error("channel %s is disabled until the service restarts: %s", self.name, error)
         if now_us >= self.next_us:
             self.failures += 1
-            pause = PAUSE_SECONDS_MIN
-            if not error.is_near:
-                pause = min(PAUSE_SECONDS_MIN * 2 ** min(self.failures, 20), PAUSE_SECONDS_MAX)
-            self.next_us = now_us + int(pause * SECOND_US)
+            backoff = BACKOFF_SECONDS_MIN
+            if not error.is_local:
+                backoff = min(BACKOFF_SECONDS_MIN * 2 ** min(self.failures, 20), BACKOFF_SECONDS_MAX)
+            self.next_us = now_us + int(backoff * SECOND_US)
         self.next_us = max(self.next_us, now_us + error.retry_after_seconds * SECOND_US)
 
 
 class Notifier:
-    """Tells people by the rules of a file for as long as it runs."""
+    """The background loop that sends alerts according to a rules file."""
 
     def __init__(self, rules: Rules, runtime: Runtime) -> None:
-        """Refuses with `invalid_request` a channel that cannot be used."""
+        """Create the transports. Raise `InvalidRequest` if a channel cannot be used."""
         self._rules = rules
         self._runtime = runtime
         self._channels = [
             ChannelState(name, transport_to(channel)) for name, channel in rules.channels.items()
         ]
-        self._me = name_of_this_node(runtime)
+        self._node = name_of_this_node(runtime)
         self._known = Known()
-        self._tells = False
+        self._is_sender = False
         self._renew_us = 0
-        self._stillness_us = 0
+        self._next_stall_check_us = 0
         stalled = [rule.after_us for rule in rules.rules if rule.about == STALLED]
-        self._stillness_every_us = (
+        self._stall_check_interval_us = (
             min(max(SECOND_US, min(stalled) // 10), 15 * SECOND_US) if stalled else None
         )
 
     async def run(self, engine: EngineOnLoop, listening: Listening) -> None:
-        """Tell until cancelled. `listening` gives the event that is set when the log has new lines."""
+        """Poll and send alerts until cancelled. `listening` provides the wake-up event."""
         with listening() as changed:
             try:
                 while True:
                     since_us = self._runtime.elapsed_us()
                     try:
-                        await self._round(engine, changed)
-                    except TesseraError as refusal:
-                        log.warning("not this time: %s: %s", refusal.code, refusal)
+                        await self._poll(engine, changed)
+                    except TesseraError as error:
+                        log.warning("alert poll failed, will retry: %s: %s", error.code, error)
                     except Exception:
-                        log.exception("not this time")
-                    took = (self._runtime.elapsed_us() - since_us) / SECOND_US
-                    await asyncio.sleep(max(REST_SECONDS, took * RESTS_PER_LOOK))
+                        log.exception("alert poll failed, will retry")
+                    elapsed = (self._runtime.elapsed_us() - since_us) / SECOND_US
+                    await asyncio.sleep(max(POLL_SECONDS_MIN, elapsed * SLEEP_FACTOR))
                     with suppress(TimeoutError):
-                        async with asyncio.timeout(LOOK_SECONDS - REST_SECONDS):
+                        async with asyncio.timeout(POLL_SECONDS_MAX - POLL_SECONDS_MIN):
                             await changed.wait()
                     changed.clear()
             finally:
-                await self._end(engine)
+                await self._shut_down(engine)
 
-    async def _round(self, engine: EngineOnLoop, changed: asyncio.Event) -> None:
-        """Look once, store what is new, and let what is due leave."""
+    async def _poll(self, engine: EngineOnLoop, changed: asyncio.Event) -> None:
+        """Poll once, save any changes to alerts, and start the deliveries that are due."""
         now_us = self._runtime.elapsed_us()
         if not await self._has_role(engine, now_us):
             self._clear_backlogs()
             return
-        stillness = self._stillness_every_us is not None and now_us >= self._stillness_us
-        found: Found = await engine.read(detect, self._rules, self._known, stillness)
-        if found.changes or found.over or found.is_far:
-            if not await engine.submit(stored_alerts.store_found, self._me, found):
-                self._renew_us = 0  # another node tells, or an alert has ended meanwhile
+        check_stalled = self._stall_check_interval_us is not None and now_us >= self._next_stall_check_us
+        found: Found = await engine.read(detect, self._rules, self._known, check_stalled)
+        if found.changes or found.closed or found.should_save_place:
+            if not await engine.submit(stored_alerts.store_found, self._node, found):
+                self._renew_us = 0  # another node took over, or an alert was closed meanwhile
                 changed.set()
                 return
             self._known = found.known
-            found = await engine.read(detect, self._rules, self._known, False)  # with what was just stored
+            # include the changes just saved
+            found = await engine.read(detect, self._rules, self._known, False)
         else:
             self._known = found.known
-        if stillness:
-            self._stillness_us = now_us + (self._stillness_every_us or 0)
+        if check_stalled:
+            self._next_stall_check_us = now_us + (self._stall_check_interval_us or 0)
         for channel in self._channels:
-            under_way = set().union(*channel.under_way.values())
-            channel.backlog = deque(one for one in found.due[channel.name] if one.alert_id not in under_way)
+            in_flight = set().union(*channel.in_flight.values())
+            channel.backlog = deque(
+                alert for alert in found.due[channel.name] if alert.alert_id not in in_flight
+            )
             channel.found = found
             self._send_backlog(engine, channel, changed)
 
     async def _has_role(self, engine: EngineOnLoop, now_us: int) -> bool:
-        """Whether this node is the one that tells, now and for the next seconds."""
-        if self._tells and now_us < self._renew_us:
+        """Take or renew the sender role when necessary, and return True if this node holds it."""
+        if self._is_sender and now_us < self._renew_us:
             return True
-        told = self._tells
-        self._tells = await engine.read(node_role.role_is_free, self._me) and await engine.submit(
-            node_role.take_role, self._me
+        was_sender = self._is_sender
+        self._is_sender = await engine.read(node_role.role_is_free, self._node) and await engine.submit(
+            node_role.take_role, self._node
         )
         self._renew_us = now_us + ALERT_ROLE_SECONDS * SECOND_US // 3
-        if self._tells and not told:
+        if self._is_sender and not was_sender:
             self._known = Known()
-            log.info("this node tells people by the rules in %s", self._rules.file)
-        return self._tells
+            log.info("this node is sending alerts using the rules in %s", self._rules.file)
+        return self._is_sender
 
     def _send_backlog(self, engine: EngineOnLoop, channel: ChannelState, changed: asyncio.Event) -> None:
-        """Start as many deliveries as the channel allows. Each one starts the next when it ends, because a
-        poll reads every open alert and is too expensive to repeat for each delivery.
+        """Start as many deliveries as the channel allows.
+
+        Each delivery starts the next when it ends, because a poll reads every open alert and is too expensive
+        to repeat for each delivery.
         """
 
-        def ended(task: asyncio.Task[None]) -> None:
-            del channel.under_way[task]
+        def on_done(task: asyncio.Task[None]) -> None:
+            del channel.in_flight[task]
             self._send_backlog(engine, channel, changed)
             changed.set()
 
-        while channel.found and channel.backlog and channel.room(self._runtime.elapsed_us()) > 0:
-            size = len(channel.backlog) if channel.transport.at_once == 1 else 1
-            bundle = [channel.backlog.popleft() for _ in range(size)]
-            sending = asyncio.create_task(self._send(engine, channel, bundle, channel.found))
-            channel.under_way[sending] = {alert.alert_id for alert in bundle}
-            sending.add_done_callback(ended)
+        while channel.found and channel.backlog and channel.free_slots(self._runtime.elapsed_us()) > 0:
+            size = len(channel.backlog) if channel.transport.concurrency == 1 else 1
+            batch = [channel.backlog.popleft() for _ in range(size)]
+            sending = asyncio.create_task(self._send(engine, channel, batch, channel.found))
+            channel.in_flight[sending] = {alert.alert_id for alert in batch}
+            sending.add_done_callback(on_done)
 
     def _clear_backlogs(self) -> None:
         for channel in self._channels:
@@ -197,25 +202,31 @@ class Notifier:
     async def _send(
         self, engine: EngineOnLoop, channel: ChannelState, due: list[AlertRow], found: Found
     ) -> None:
-        """Send messages to a channel, noting before that they leave and after what came of it."""
+        """Send messages to a channel, recording the attempt before and its result after."""
         try:
-            if channel.failures and not await channel.transport.listens():
-                channel.failed(NotDelivered("nobody listens there", is_near=True), self._runtime.elapsed_us())
+            if channel.failures and not await channel.transport.is_reachable():
+                channel.failed(NotDelivered("could not connect", is_local=True), self._runtime.elapsed_us())
                 return
             sent: list[Sent] = await engine.submit(
-                stored_alerts.begin_to_send, self._me, channel.name, due, found.messages
+                stored_alerts.begin_to_send, self._node, channel.name, due, found.messages
             )
             if not sent:
                 return
             messages = [
-                message_about(one.alert, one.before, one.was_told, found.now, self._rules.pages)
-                for one in sent
+                message_about(
+                    delivery.alert,
+                    delivery.sent_before,
+                    delivery.was_delivered,
+                    found.now,
+                    self._rules.web_url,
+                )
+                for delivery in sent
             ]
             try:
                 await channel.transport.send(messages, self._runtime.now_us() // SECOND_US)
             except NotDelivered as error:
                 if channel.failures == 0 and not error.is_gone:
-                    log.warning("channel %s did not take a message: %s", channel.name, error)
+                    log.warning("delivery to channel %s failed: %s", channel.name, error)
                 channel.failed(error, self._runtime.elapsed_us())
                 if not error.is_unknown:
                     await engine.submit(
@@ -223,26 +234,26 @@ class Notifier:
                     )
             else:
                 if channel.failures:
-                    log.info("channel %s takes messages again", channel.name)
+                    log.info("channel %s is accepting messages again", channel.name)
                 channel.failures = 0
                 await engine.submit(stored_alerts.end_to_send, channel.name, sent, True, True)
-        except TesseraError as refusal:
-            channel.failed(NotDelivered(refusal.code), self._runtime.elapsed_us())
-            log.warning("channel %s has to wait: %s: %s", channel.name, refusal.code, refusal)
+        except TesseraError as error:
+            channel.failed(NotDelivered(error.code), self._runtime.elapsed_us())
+            log.warning("delivery to channel %s is delayed: %s: %s", channel.name, error.code, error)
         except Exception as error:
-            channel.failed(NotDelivered("unforeseen"), self._runtime.elapsed_us())
-            log.error("channel %s has to wait: %s", channel.name, type(error).__name__)
+            channel.failed(NotDelivered("unexpected error"), self._runtime.elapsed_us())
+            log.error("delivery to channel %s is delayed: %s", channel.name, type(error).__name__)
 
-    async def _end(self, engine: EngineOnLoop) -> None:
-        """Stop sending, and let another node tell."""
+    async def _shut_down(self, engine: EngineOnLoop) -> None:
+        """Cancel deliveries, close the transports and give up the sender role."""
         self._clear_backlogs()
-        sending: list[asyncio.Task[Any]] = [task for channel in self._channels for task in channel.under_way]
+        sending: list[asyncio.Task[Any]] = [task for channel in self._channels for task in channel.in_flight]
         for task in sending:
             task.cancel()
         await asyncio.gather(*sending, return_exceptions=True)
         for channel in self._channels:
             await channel.transport.close()
-        if self._tells:
+        if self._is_sender:
             with suppress(TesseraError, TimeoutError):
-                async with asyncio.timeout(LEAVE_SECONDS):
-                    await engine.submit(node_role.leave_role, self._me)
+                async with asyncio.timeout(SHUTDOWN_SECONDS):
+                    await engine.submit(node_role.leave_role, self._node)

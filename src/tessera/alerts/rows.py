@@ -1,4 +1,4 @@
-"""What statements about alerts answer with."""
+"""Row types for the alert SQL statements."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from tessera.core.rows import Row
 
 
 class NodeRole(Row, frozen=True):
-    """Who does what one of several nodes does for all of them."""
+    """The node that holds a role, such as sending alerts, and when its lease expires."""
 
     holder: str
     expires_at: int
 
 
-class QueueInLog(Row, frozen=True):
-    """When an event of a type last happened in a queue."""
+class QueueActivity(Row, frozen=True):
+    """The time of the latest event of one type in a queue."""
 
     queue: str
     type: int
@@ -21,7 +21,7 @@ class QueueInLog(Row, frozen=True):
 
 
 class AlertRow(Row, frozen=True):
-    """Something that people are told of; `details` is a JSON object by what it is about."""
+    """A stored alert. `details` is a JSON object whose shape depends on `about`."""
 
     alert_id: str
     about: str
@@ -33,14 +33,19 @@ class AlertRow(Row, frozen=True):
 
 
 class AlertState(Row, frozen=True):
-    """When an alert was closed; None while it is open."""
+    """An alert's closing time, which is None while it is open."""
 
     alert_id: str
     closed_at: int | None
 
 
 class AlertMessageRow(Row, frozen=True):
-    """What one channel has been sent of an alert."""
+    """An alert's delivery state for one channel.
+
+    `sends` and `ends` count the attempts to send the alert and its closing message. `sent_at` is the last
+    attempt that may have arrived, `told_at` the last confirmed delivery. `is_over` is 1 when nothing is left
+    to send.
+    """
 
     alert_id: str
     channel: str
@@ -51,8 +56,8 @@ class AlertMessageRow(Row, frozen=True):
     is_over: int
 
 
-class QuestionToTell(Row, frozen=True):
-    """A question that nobody has answered or was told of; `park` if its task waits for the answer."""
+class UnalertedQuestion(Row, frozen=True):
+    """An open question that has no alert yet. `park` is set if its task is waiting for the answer."""
 
     question_id: str
     serial: int
@@ -66,8 +71,8 @@ class QuestionToTell(Row, frozen=True):
     answer_schema: str | None
 
 
-class QuestionOver(Row, frozen=True):
-    """An alert whose question waits no more; its task's state."""
+class ClosedQuestion(Row, frozen=True):
+    """An open alert whose question no longer needs an answer, with the state of its task."""
 
     alert_id: str
     answered_at: int | None
@@ -76,7 +81,7 @@ class QuestionOver(Row, frozen=True):
 
 
 class TaskDied(Row, frozen=True):
-    """A task that died, and what it last failed with."""
+    """A dead task and its last error."""
 
     serial: int
     task_id: str

@@ -1,9 +1,8 @@
-"""The file that says who is told of what: read, checked, and refused with the line that is wrong."""
+"""Parse and validate the alert rules file. Errors include the line number."""
 
 from __future__ import annotations
 
 import base64
-import binascii
 import re
 from collections.abc import Iterator
 from fnmatch import fnmatchcase
@@ -25,21 +24,21 @@ from tessera.core.typed_times import DURATIONS, seconds
 About = Literal["question", "dead", "stalled"]
 QUESTION, DEAD, STALLED = "question", "dead", "stalled"
 NEVER: Final = "never"
-SECRET_PREFIX: Final = "whsec_"  # noqa: S105 - how a secret begins, by the Standard Webhooks
+SECRET_PREFIX: Final = "whsec_"  # noqa: S105 - as defined by Standard Webhooks
 _SECRET_BYTES_MIN: Final = 24
-_HOW_TO_MAKE_A_SECRET: Final = f'echo "{SECRET_PREFIX}$(openssl rand -base64 32)"'
-_NAME: Final = re.compile(r"[\w .-]{1,40}")  # what else stands for a channel may be an address, or a secret
-_REPEATS: Final[dict[str, str]] = {QUESTION: "1h", DEAD: "1d", STALLED: "1h"}
-# How long a thing lasts before it is told. Tasks that die of one cause within these seconds are one message.
-_AFTER: Final[dict[str, str]] = {QUESTION: "0s", DEAD: "10s", STALLED: "15m"}
+_SECRET_COMMAND: Final = f'echo "{SECRET_PREFIX}$(openssl rand -base64 32)"'
+_NAME: Final = re.compile(r"[\w .-]{1,40}")  # other values may be secrets, so errors omit them
+_DEFAULT_REPEAT: Final[dict[str, str]] = {QUESTION: "1h", DEAD: "1d", STALLED: "1h"}
+# Default delay before the first message. Tasks that die of one cause within it share a message.
+_DEFAULT_AFTER: Final[dict[str, str]] = {QUESTION: "0s", DEAD: "10s", STALLED: "15m"}
 
 Text = Annotated[str, Meta(min_length=1)]
-Path_ = tuple[str | int, ...]  # of a value in the file
-Written = TypeVar("Written", bound=Struct)
+KeyPath = tuple[str | int, ...]  # location of a value in the TOML document
+Schema = TypeVar("Schema", bound=Struct)
 
 
 class Channel(Struct, frozen=True):
-    """Where messages go: to a program by a signed webhook, or to people by a URL of Apprise."""
+    """A destination for alerts: either a signed webhook or an Apprise URL."""
 
     name: str
     webhook: str | None = None
@@ -47,11 +46,11 @@ class Channel(Struct, frozen=True):
     apprise: str | None = None
 
     def __repr__(self) -> str:
-        return f"Channel({self.name!r})"  # an address may be a secret, too
+        return f"Channel({self.name!r})"  # the URL may be a secret too
 
     @property
     def shown(self) -> str:
-        """Where it leads, without what nobody else may know."""
+        """A description of the destination that contains no secrets."""
         if self.webhook is None:
             return str(self.apprise).partition(":")[0]
         parts = urlsplit(self.webhook)
@@ -59,34 +58,34 @@ class Channel(Struct, frozen=True):
 
 
 class Rule(Struct, frozen=True):
-    """What is told to whom, and how often."""
+    """A rule that specifies which alerts go to which channels, and when."""
 
     about: About
     queues: tuple[str, ...]
     channels: tuple[str, ...]
-    repeat_us: int | None  # None: told once
-    after_us: int  # how long a thing lasts before it is told
+    repeat_us: int | None  # None means no reminders
+    after_us: int  # delay before the first message
     quiet: DailyHours | None
 
     def covers(self, about: str, queue: str) -> bool:
-        """Whether it is about such a thing in that queue."""
+        """Return True if the rule applies to this type of alert in this queue."""
         return self.about == about and any(fnmatchcase(queue, pattern) for pattern in self.queues)
 
 
 class Rules(Struct, frozen=True):
-    """A whole file."""
+    """A parsed rules file."""
 
     file: str
     channels: dict[str, Channel]
     rules: tuple[Rule, ...]
-    pages: str | None  # the URL under which people reach the service's pages
+    web_url: str | None  # base URL for links to the web UI
 
     def covers(self, about: str, queue: str) -> bool:
-        """Whether anybody is told of such a thing in that queue."""
+        """Return True if any rule applies to this type of alert in this queue."""
         return any(rule.covers(about, queue) for rule in self.rules)
 
     def rule_for(self, channel: str, about: str, queues: tuple[str, ...]) -> Rule | None:
-        """The rule by which a channel is told of a thing: the first that fits."""
+        """Return the first rule that matches the channel, the alert type and any of the queues."""
         return next(
             (
                 rule
@@ -98,7 +97,7 @@ class Rules(Struct, frozen=True):
 
 
 class _Channel(Struct, frozen=True, forbid_unknown_fields=True):
-    """A channel as it is written."""
+    """The schema of a `[channels.NAME]` table."""
 
     webhook: Text | None = None
     secret: Text | Annotated[tuple[Text, ...], Meta(min_length=1)] | None = None
@@ -106,7 +105,7 @@ class _Channel(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class _Rule(Struct, frozen=True, forbid_unknown_fields=True):
-    """A rule as it is written."""
+    """The schema of a `[[rules]]` table."""
 
     when: About
     tell: Annotated[tuple[Text, ...], Meta(min_length=1)]
@@ -117,7 +116,7 @@ class _Rule(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class _File(Struct, frozen=True, forbid_unknown_fields=True):
-    """The file as it is written. Its channels and rules are read one by one."""
+    """The top-level schema of the file. Channels and rules are validated separately, to locate errors."""
 
     rules: list[dict[str, Any]] = []
     channels: dict[str, dict[str, Any]] = {}
@@ -126,72 +125,77 @@ class _File(Struct, frozen=True, forbid_unknown_fields=True):
     pages: Text | None = None
 
 
-class _Wrong(Exception):
-    """Something in the file is not as it must be: where, and what to write instead."""
+class _RulesError(Exception):
+    """A validation error, with the location of the invalid value."""
 
-    def __init__(self, path: Path_, says: str) -> None:
-        super().__init__(says)
+    def __init__(self, path: KeyPath, message: str) -> None:
+        super().__init__(message)
         self.path = path
 
 
 def read_rules(file: str) -> Rules:
-    """The rules of a file. Refuses one that is not there, or that says what makes no sense, with
-    `invalid_request`: it names the line and what to write instead, and repeats no secret and no address.
+    """Read and validate a rules file.
+
+    Raises `InvalidRequest` if the file is unreadable or invalid. The message includes the line number and a
+    fix, but never a secret or a URL.
     """
     try:
         with Path(file).open("rb") as opened:
             text = read(opened, ALERT_RULES_BYTES_MAX)
     except OSError as error:
-        raise InvalidRequest(f"{file} cannot be read: {error.strerror}") from error
+        raise InvalidRequest(f"cannot read {file}: {error.strerror}") from error
     except NotText as error:
         raise InvalidRequest(f"{file}: {error}") from error
     try:
-        written = parse_toml(text)
+        document = parse_toml(text)
     except ValueError as error:
-        raise InvalidRequest(f"{file} is no TOML: {error}. A text stands in quotes") from error
+        raise InvalidRequest(f"{file} is not valid TOML: {error}. Strings must be in quotes") from error
     try:
-        return _rules(file, written)
-    except _Wrong as wrong:
-        line = _line_of(text, wrong.path)
-        raise InvalidRequest(f"{file}, line {line}: {wrong}") from wrong
+        return _rules(file, document)
+    except _RulesError as error:
+        line = _line_of(text, error.path)
+        raise InvalidRequest(f"{file}, line {line}: {error}") from error
 
 
-def _rules(file: str, written: dict[str, Any]) -> Rules:
-    if isinstance(written.get("rules"), dict):
-        raise _Wrong(("rules",), "write [[rules]], in two pairs of brackets, above each rule")
-    if not isinstance(written.get("channels", {}), dict):
-        raise _Wrong(("channels",), "write [channels.NAME], with a name of yours, above each channel")
-    for name, fields in written.get("channels", {}).items():
+def _rules(file: str, document: dict[str, Any]) -> Rules:
+    if isinstance(document.get("rules"), dict):
+        raise _RulesError(("rules",), "start each rule with [[rules]], in double brackets")
+    if not isinstance(document.get("channels", {}), dict):
+        raise _RulesError(("channels",), "start each channel with [channels.NAME]")
+    for name, fields in document.get("channels", {}).items():
         if not isinstance(fields, dict):
-            raise _Wrong(
-                ("channels", name), "write [channels.NAME], with a name of yours, above each channel"
-            )
-    whole = _converted(written, _File, ())
-    if not whole.rules:
-        raise _Wrong((), "there is no rule: write [[rules]], and below it when and tell")
-    if not whole.channels:
-        raise _Wrong((), "there is no channel: write [channels.NAME], and below it webhook or apprise")
-    zone = None if whole.time_zone is None else _checked(("time_zone",), time_zone, whole.time_zone)
+            raise _RulesError(("channels", name), "start each channel with [channels.NAME]")
+    parsed = _converted(document, _File, ())
+    if not parsed.rules:
+        raise _RulesError((), "no rules are defined: add a [[rules]] table with `when` and `tell`")
+    if not parsed.channels:
+        raise _RulesError(
+            (), "no channels are defined: add a [channels.NAME] table with `webhook` or `apprise`"
+        )
+    zone = None if parsed.time_zone is None else _checked(("time_zone",), time_zone, parsed.time_zone)
 
-    def quiet(path: Path_, text: str | None) -> DailyHours | None:
+    def quiet(path: KeyPath, text: str | None) -> DailyHours | None:
         if text is None or text == NEVER:
             return None
         if zone is None:
-            raise _Wrong(path, 'whose hours are these? Write time_zone = "Europe/Berlin" on top, or "UTC"')
+            raise _RulesError(
+                path, 'quiet hours need a time zone: add one at the top, such as time_zone = "UTC"'
+            )
         return _checked(path, lambda hours: daily_hours(hours, zone), text)
 
-    channels = {name: _channel(name, fields) for name, fields in whole.channels.items()}
-    always = quiet(("quiet",), whole.quiet)
+    channels = {name: _channel(name, fields) for name, fields in parsed.channels.items()}
+    default_quiet = quiet(("quiet",), parsed.quiet)
     rules = []
-    for place, fields in enumerate(whole.rules):
-        at: Path_ = ("rules", place)
+    for index, fields in enumerate(parsed.rules):
+        at: KeyPath = ("rules", index)
         rule = _converted(fields, _Rule, at)
         for number, name in enumerate(rule.tell):
             if name not in channels:
-                meant = nearest(name, list(channels)) or ", ".join(channels)
-                said = f"{name!r}" if _NAME.fullmatch(name) else f"number {number + 1}"
-                raise _Wrong((*at, "tell"), f"{said} is no channel of this file: {meant} is")
-        repeat, after = rule.repeat or _REPEATS[rule.when], rule.after or _AFTER[rule.when]
+                closest = nearest(name, list(channels))
+                hint = f"did you mean {closest!r}?" if closest else f"use one of {', '.join(channels)}"
+                label = repr(name) if _NAME.fullmatch(name) else f"number {number + 1}"
+                raise _RulesError((*at, "tell"), f"channel {label} is not defined: {hint}")
+        repeat, after = rule.repeat or _DEFAULT_REPEAT[rule.when], rule.after or _DEFAULT_AFTER[rule.when]
         rules.append(
             Rule(
                 about=rule.when,
@@ -199,90 +203,90 @@ def _rules(file: str, written: dict[str, Any]) -> Rules:
                 channels=rule.tell,
                 repeat_us=None if repeat == NEVER else _duration((*at, "repeat"), repeat, 1),
                 after_us=_duration((*at, "after"), after, 0 if rule.when != STALLED else 1),
-                quiet=always if rule.quiet is None else quiet((*at, "quiet"), rule.quiet),
+                quiet=default_quiet if rule.quiet is None else quiet((*at, "quiet"), rule.quiet),
             )
         )
-    if whole.pages is not None:
-        _url(("pages",), whole.pages)
-    return Rules(file, channels, tuple(rules), whole.pages and whole.pages.rstrip("/"))
+    if parsed.pages is not None:
+        _check_url(("pages",), parsed.pages)
+    return Rules(file, channels, tuple(rules), parsed.pages and parsed.pages.rstrip("/"))
 
 
 def _channel(name: str, fields: dict[str, Any]) -> Channel:
-    path: Path_ = ("channels", name)
+    path: KeyPath = ("channels", name)
     channel = _converted(fields, _Channel, path)
     if (channel.webhook is None) == (channel.apprise is None):
-        raise _Wrong(path, "a channel has either webhook and secret, or apprise")
+        raise _RulesError(path, "a channel needs either `webhook` and `secret`, or `apprise`")
     if channel.apprise is not None:
         if "://" not in channel.apprise:
-            raise _Wrong((*path, "apprise"), "write a URL of Apprise, such as mailto://… or slack://…")
+            raise _RulesError((*path, "apprise"), "expected an Apprise URL, such as mailto://… or slack://…")
         if channel.secret is not None:
-            raise _Wrong((*path, "secret"), "a secret belongs to a webhook: leave it out here")
+            raise _RulesError((*path, "secret"), "`secret` only applies to webhooks: remove it")
         return Channel(name, apprise=channel.apprise)
     assert channel.webhook is not None
-    _url((*path, "webhook"), channel.webhook)
+    _check_url((*path, "webhook"), channel.webhook)
     if channel.secret is None:
-        raise _Wrong(path, f"a webhook is signed: add a secret. Make one with {_HOW_TO_MAKE_A_SECRET}")
+        raise _RulesError(path, f"a webhook needs a `secret`. Generate one with {_SECRET_COMMAND}")
     texts = (channel.secret,) if isinstance(channel.secret, str) else channel.secret
     secrets = tuple(_secret((*path, "secret"), text) for text in texts)
     return Channel(name, webhook=channel.webhook, secrets=secrets)
 
 
-def _secret(path: Path_, text: str) -> bytes:
-    """The key that a secret of the Standard Webhooks stands for."""
+def _secret(path: KeyPath, text: str) -> bytes:
+    """Decode a Standard Webhooks secret into its signing key."""
     try:
         key = base64.b64decode(text.removeprefix(SECRET_PREFIX), validate=True)
-    except (binascii.Error, ValueError):
+    except ValueError:
         key = b""
     if not text.startswith(SECRET_PREFIX) or len(key) < _SECRET_BYTES_MIN:
-        raise _Wrong(
+        raise _RulesError(
             path,
-            f"no secret: it is {SECRET_PREFIX} and at least {_SECRET_BYTES_MIN} random bytes in base64. Make "
-            f"one with {_HOW_TO_MAKE_A_SECRET}",
+            f"invalid secret: expected {SECRET_PREFIX} and at least {_SECRET_BYTES_MIN} random bytes in "
+            f"base64. Generate one with {_SECRET_COMMAND}",
         )
     return key
 
 
-def _url(path: Path_, text: str) -> None:
+def _check_url(path: KeyPath, text: str) -> None:
     try:
         parts = urlsplit(text)
         usable = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
-    except ValueError:  # a port that is no number, a bracket that is not closed
+    except ValueError:  # a non-numeric port or an unclosed bracket
         usable = False
     if not usable:
-        raise _Wrong(path, "no URL of a service: write https://HOST/PATH")
+        raise _RulesError(path, "invalid URL: expected https://HOST/PATH")
 
 
-def _duration(path: Path_, text: str, seconds_min: int) -> int:
+def _duration(path: KeyPath, text: str, seconds_min: int) -> int:
     try:
-        found = seconds(text)
+        value = seconds(text)
     except ValueError:
-        found = -1.0
-    if not seconds_min <= found <= ALERT_SECONDS_MAX:
-        least = " of a second or more" if seconds_min else ""
-        or_else = f", or {NEVER}" if path[-1] == "repeat" else ""
-        raise _Wrong(path, f"no duration{least}: write {DURATIONS}{or_else}")
-    return int(found * SECOND_US)
+        value = -1.0
+    if not seconds_min <= value <= ALERT_SECONDS_MAX:
+        minimum = " (minimum: 1s)" if seconds_min else ""
+        alternative = f", or {NEVER}" if path[-1] == "repeat" else ""
+        raise _RulesError(path, f"invalid duration{minimum}: use {DURATIONS}{alternative}")
+    return int(value * SECOND_US)
 
 
-def _checked(path: Path_, check: Any, text: str) -> Any:
+def _checked(path: KeyPath, check: Any, text: str) -> Any:
     try:
         return check(text)
     except ValueError as error:
-        raise _Wrong(path, str(error)) from error
+        raise _RulesError(path, str(error)) from error
 
 
-def _converted(fields: dict[str, Any], model: type[Written], path: Path_) -> Written:
+def _converted(fields: dict[str, Any], model: type[Schema], path: KeyPath) -> Schema:
     try:
         return msgspec.convert(fields, model)
     except msgspec.ValidationError as error:
-        says, below = expected(error, model)
-        unknown = next((name for name in fields if not below and repr(name) in says), None)
-        inside = [unknown] if unknown else list(_steps(below))
-        raise _Wrong((*path, *inside), says) from error
+        message, subpath = expected(error, model)
+        unknown = next((name for name in fields if not subpath and repr(name) in message), None)
+        inside = [unknown] if unknown else list(_steps(subpath))
+        raise _RulesError((*path, *inside), message) from error
 
 
 def _steps(path: str) -> Iterator[str | int]:
-    """A decoder's path, such as `rules[0].when`, as the steps that lead there. Its end may be unknown."""
+    """Split a decoder path such as `rules[0].when` into keys and indexes, stopping at an unknown index."""
     for part in path.replace("[", ".[").split("."):
         if part.startswith("["):
             if not part[1:-1].isdigit():
@@ -292,30 +296,32 @@ def _steps(path: str) -> Iterator[str | int]:
             yield part
 
 
-def _line_of(text: str, path: Path_) -> int:
-    """The line on which the value of a path begins: the first behind the longest beginning of the text that
-    is whole and does not have it. So a path is found however TOML lets it be written.
+def _line_of(text: str, path: KeyPath) -> int:
+    """Return the number of the line on which the value at `path` starts.
+
+    The value starts after the longest prefix of the text that is valid TOML and does not contain the path.
+    This works for every TOML syntax for the path.
     """
     lines = with_line_feeds(text).removesuffix("\n").split("\n")
-    if not path:  # something is missing: it may stand at the end
+    if not path:  # something is missing, so point at the end
         return max(1, len(lines))
-    begins = 0
+    start = 0
     for end in range(1, len(lines) + 1):
         try:
             part = parse_toml("\n".join(lines[:end]))
         except ValueError:
-            continue  # a value that goes on
+            continue  # inside a multi-line value
         if _has(part, path):
             break
-        begins = end
+        start = end
     else:
-        begins = 0
-    while begins < len(lines) - 1 and (not lines[begins].strip() or lines[begins].lstrip().startswith("#")):
-        begins += 1
-    return begins + 1
+        start = 0
+    while start < len(lines) - 1 and (not lines[start].strip() or lines[start].lstrip().startswith("#")):
+        start += 1
+    return start + 1
 
 
-def _has(value: Any, path: Path_) -> bool:
+def _has(value: Any, path: KeyPath) -> bool:
     for step in path:
         try:
             value = value[step]

@@ -1,6 +1,7 @@
 -- name: queues_in_log
--- row: QueueInLog
--- When something of some types (a JSON array of numbers) last happened in each queue, in a stretch of the log.
+-- row: QueueActivity
+-- The time of the latest event per queue and type, for the given types (a JSON array of numbers) and range of
+-- events.
 select q.name as queue, e.type, max(e.at) as at
 from events e join queues q on q.queue = e.queue
 where e.seq > :after and e.seq <= :until
@@ -8,8 +9,8 @@ where e.seq > :after and e.seq <= :until
 group by q.name, e.type;
 
 -- name: questions_to_tell
--- row: QuestionToTell
--- Questions about tasks of some queues (a JSON array of numbers) that nobody has answered or was told of, oldest first.
+-- row: UnalertedQuestion
+-- Open questions without an alert in the given queues (a JSON array of numbers), oldest first.
 select q.question_id, q.serial, t.task_id, u.name as queue, q.park, q.worker, substr(q.text, 1, :chars) as text, q.asked_at,
   t.due, q.answer_schema
 from questions q join tasks t on t.serial = q.serial join queues u on u.queue = q.queue
@@ -20,20 +21,20 @@ order by q.question limit :limit;
 
 -- name: alert_states
 -- row: AlertState
--- Whether some alerts (a JSON array of ids) are closed.
+-- The closing times of the given alerts (a JSON array of ids).
 select a.alert_id, a.closed_at from alerts a
 where a.alert_id = any (array(select json_array_elements_text(cast(:alert_ids as json))));
 
 -- name: alert_messages_of
 -- row: AlertMessageRow
--- The delivery state of some alerts (a JSON array of ids), by channel.
+-- The delivery state of the given alerts (a JSON array of ids), by channel.
 select m.* from alert_messages m
 where m.alert_id = any (array(select json_array_elements_text(cast(:alert_ids as json))))
 order by m.alert_id, m.channel;
 
 -- name: add_alert
 -- rows: as arrays
--- New alerts.
+-- Insert new alerts.
 with changed as (
   insert into alerts (alert_id, about, subject, details, opened_at)
   select * from unnest(:alert_id::text[], :about::text[], :subject::text[], :details::text[], :opened_at::bigint[]))
@@ -41,13 +42,13 @@ select 1 as all_of_them;
 
 -- name: add_alert_task
 -- rows: as arrays
--- The tasks that alerts are about.
+-- Link tasks to alerts.
 with changed as (insert into alert_tasks (alert_id, serial) select * from unnest(:alert_id::text[], :serial::bigint[]))
 select 1 as all_of_them;
 
 -- name: change_alert
 -- rows: as arrays
--- New details for open alerts.
+-- Update the details of open alerts.
 with changed as (
   update alerts a set details = v.details from unnest(:alert_id::text[], :details::text[]) v (alert_id, details)
   where a.alert_id = v.alert_id collate "C" and a.closed_at is null
@@ -66,7 +67,7 @@ select 1 / (count(*) = cardinality(:alert_id::text[]))::int as all_of_them from 
 
 -- name: put_alert_message
 -- rows: as arrays
--- The delivery state of alerts, by channel.
+-- Save the delivery state of alerts, by channel.
 with changed as (
   insert into alert_messages (alert_id, channel, sends, ends, sent_at, told_at, is_over)
   select * from unnest(:alert_id::text[], :channel::text[], :sends::bigint[], :ends::bigint[], :sent_at::bigint[],

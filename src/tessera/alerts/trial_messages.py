@@ -1,4 +1,4 @@
-"""A trial message to channels, so that a wrong address is found before anything needs somebody."""
+"""Send test messages, to find a misconfigured channel before a real alert is due."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tessera.core.limits import SECOND_US
 
 
 class Trial(Struct, frozen=True):
-    """What came of a trial message; `says` is why it did not arrive."""
+    """The result of one test message. `says` is the error if it was not delivered."""
 
     channel: str
     to: str
@@ -25,27 +25,29 @@ class Trial(Struct, frozen=True):
 
 
 def trials(rules: Rules, channels: tuple[str, ...], runtime: Runtime | None = None) -> list[Trial]:
-    """Send a trial message to each of some channels, to all at once."""
+    """Send a test message to each of the channels concurrently."""
     runtime = runtime or real_runtime()
-    # To load Apprise takes a while, in which no answer would be heard: so it comes first.
+    # Create the transports first, because importing Apprise would block the event loop.
     transports = [_transport_to(rules.channels[name]) for name in channels]
 
-    async def all_of_them() -> list[Trial]:
+    async def send_all() -> list[Trial]:
         return list(
-            await asyncio.gather(*(_try(channel, transport, runtime) for channel, transport in transports))
+            await asyncio.gather(
+                *(_send_test(channel, transport, runtime) for channel, transport in transports)
+            )
         )
 
-    return asyncio.run(all_of_them())
+    return asyncio.run(send_all())
 
 
 def _transport_to(channel: Channel) -> tuple[Channel, Transport | InvalidRequest]:
     try:
         return channel, transport_to(channel)
-    except InvalidRequest as refusal:
-        return channel, refusal
+    except InvalidRequest as error:
+        return channel, error
 
 
-async def _try(channel: Channel, transport: Transport | InvalidRequest, runtime: Runtime) -> Trial:
+async def _send_test(channel: Channel, transport: Transport | InvalidRequest, runtime: Runtime) -> Trial:
     if isinstance(transport, InvalidRequest):
         return Trial(channel.name, channel.shown, False, str(transport))
     now = runtime.now_us()

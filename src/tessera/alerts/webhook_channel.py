@@ -1,6 +1,4 @@
-"""Messages to programs, signed as the Standard Webhooks specification has it: any of its libraries can check
-them.
-"""
+"""Deliver alerts to webhooks, signed so that any Standard Webhooks library can verify them."""
 
 from __future__ import annotations
 
@@ -19,55 +17,60 @@ from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.names import VERSION
 from tessera.core.proxies import is_loopback, proxy_for
 
-ANSWER_SECONDS_MAX: Final = 20.0  # Standard Webhooks recommends 15 to 30
+TIMEOUT_SECONDS: Final = 20.0  # Standard Webhooks recommends 15 to 30
 RETRY_AFTER_SECONDS_MAX: Final = 86_400
 
 
 class NotDelivered(Exception):
-    """A message that was not taken, in words without an address. `is_unknown`: it may have been after all.
-    `was_reached`: there was somebody to take it. `is_near`: looking again soon costs nothing.
-    `is_gone`: the receiver wants no more messages. `retry_after_seconds`: the delay that it requested.
+    """A failed delivery. The message never contains the URL.
+
+    Attributes:
+        is_unknown: The message may have been delivered after all.
+        was_reached: The request reached the receiver.
+        is_local: The receiver is on this machine, so frequent retries are cheap.
+        is_gone: The receiver wants no more messages.
+        retry_after_seconds: The delay that the receiver requested.
     """
 
     def __init__(
         self,
-        says: str,
+        reason: str,
         *,
         is_unknown: bool = False,
         was_reached: bool = True,
-        is_near: bool = False,
+        is_local: bool = False,
         is_gone: bool = False,
         retry_after_seconds: int = 0,
     ) -> None:
-        super().__init__(says)
+        super().__init__(reason)
         self.is_unknown = is_unknown
         self.was_reached = was_reached
-        self.is_near = is_near
+        self.is_local = is_local
         self.is_gone = is_gone
         self.retry_after_seconds = retry_after_seconds
 
 
 class WebhookTransport:
-    """A channel to a program. It gets each message by itself."""
+    """A transport that posts each message to a webhook in its own request."""
 
-    at_once = 8  # messages
+    concurrency = 8
 
     def __init__(self, channel: Channel) -> None:
         assert channel.webhook is not None
         try:
             self._url = httpx.URL(channel.webhook)
         except httpx.InvalidURL as error:
-            raise InvalidRequest(f"channel {channel.name}: its webhook is no URL") from error
+            raise InvalidRequest(f"channel {channel.name}: the webhook URL is invalid") from error
         self._secrets = channel.secrets
         self._client: httpx.AsyncClient | None = None
 
-    async def listens(self) -> bool:
-        """Whether somebody listens, if that is on this machine; True for any other address."""
+    async def is_reachable(self) -> bool:
+        """Return False if the webhook is local and its port is closed. Remote hosts are not probed."""
         if not is_loopback(self._url.host):
             return True
         port = self._url.port or (443 if self._url.scheme == "https" else 80)
         try:
-            async with asyncio.timeout(ANSWER_SECONDS_MAX):
+            async with asyncio.timeout(TIMEOUT_SECONDS):
                 _, writer = await asyncio.open_connection(self._url.host, port)
         except (OSError, TimeoutError):
             return False
@@ -75,12 +78,12 @@ class WebhookTransport:
         return True
 
     async def send(self, messages: list[Message], now_seconds: int) -> None:
-        """Deliver messages; raises `NotDelivered` at the first that is not taken."""
+        """Post the messages in order. Raise `NotDelivered` at the first failure."""
         for message in messages:
             await self._post(message, now_seconds)
 
     async def close(self) -> None:
-        """Let go of its connections."""
+        """Close the HTTP client."""
         if self._client is not None:
             await self._client.aclose()
 
@@ -96,44 +99,44 @@ class WebhookTransport:
             ),
         }
         try:
-            async with asyncio.timeout(ANSWER_SECONDS_MAX):
+            async with asyncio.timeout(TIMEOUT_SECONDS):
                 status, retry_after = await self._status(body, headers)
         except (httpx.ConnectError, httpx.ConnectTimeout) as error:
-            is_near = is_loopback(self._url.host)
-            raise NotDelivered("nobody listens there", was_reached=False, is_near=is_near) from error
+            is_local = is_loopback(self._url.host)
+            raise NotDelivered("could not connect", was_reached=False, is_local=is_local) from error
         except TimeoutError as error:
-            says = f"no answer within {ANSWER_SECONDS_MAX:.0f} seconds"
-            raise NotDelivered(says, is_unknown=True) from error
+            reason = f"no response within {TIMEOUT_SECONDS:.0f} seconds"
+            raise NotDelivered(reason, is_unknown=True) from error
         except httpx.HTTPError as error:
-            raise NotDelivered(f"no answer: {type(error).__name__}", is_unknown=True) from error
-        except TesseraError as refusal:  # a proxy's setting that names none
-            raise NotDelivered(str(refusal), was_reached=False) from refusal
+            raise NotDelivered(f"the request failed: {type(error).__name__}", is_unknown=True) from error
+        except TesseraError as error:  # an invalid proxy setting
+            raise NotDelivered(str(error), was_reached=False) from error
         if 300 <= status < 400:
             raise NotDelivered(
-                f"the answer was {status}: redirects are not followed, so name the last address"
+                f"the receiver returned {status}: redirects are not followed, so use the final URL"
             )
         if status == HTTPStatus.GONE:
             raise NotDelivered("the receiver returned 410 Gone: change or remove its webhook", is_gone=True)
         if not 200 <= status < 300:
             delay = _delay_seconds(retry_after, now_seconds)
-            raise NotDelivered(f"the answer was {status}", retry_after_seconds=delay)
+            raise NotDelivered(f"the receiver returned {status}", retry_after_seconds=delay)
 
     async def _status(self, body: bytes, headers: dict[str, str]) -> tuple[int, str]:
-        """Post a message. Returns the response's status and `Retry-After` header; the body is not read."""
+        """Post a message and return the status and `Retry-After` header. The body is not read."""
         if self._client is None:
             self._client = httpx.AsyncClient(
                 transport=httpx.AsyncHTTPTransport(
                     verify=self._url.scheme == "https", proxy=proxy_for(str(self._url))
                 ),
-                timeout=ANSWER_SECONDS_MAX,
+                timeout=TIMEOUT_SECONDS,
                 follow_redirects=False,
             )
-        async with self._client.stream("POST", self._url, content=body, headers=headers) as answer:
-            return answer.status_code, answer.headers.get("retry-after", "")
+        async with self._client.stream("POST", self._url, content=body, headers=headers) as response:
+            return response.status_code, response.headers.get("retry-after", "")
 
 
 def _delay_seconds(retry_after: str, now_seconds: int) -> int:
-    """Parse a `Retry-After` header, which holds seconds or an HTTP date. Returns 0 if it is invalid."""
+    """Parse a `Retry-After` header, which holds seconds or an HTTP date. Return 0 if it is invalid."""
     try:
         date = parsedate_tz(retry_after)
         seconds = int(retry_after) if date is None else mktime_tz(date) - now_seconds
@@ -143,6 +146,6 @@ def _delay_seconds(retry_after: str, now_seconds: int) -> int:
 
 
 def signature(secret: bytes, message_id: str, at_seconds: int, body: bytes) -> str:
-    """What proves to the receiver who has sent the message, and when."""
+    """Return the Standard Webhooks signature of a message's id, timestamp and body."""
     signed = hmac.digest(secret, f"{message_id}.{at_seconds}.".encode() + body, "sha256")
     return f"v1,{base64.b64encode(signed).decode()}"

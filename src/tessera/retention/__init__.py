@@ -1,1 +1,1 @@
-"""How long things are kept: terms, the removal of what is older, and the proof of what was there."""
+"""Data retention: retention periods, removal of expired data, and proofs of removed tasks' receipts."""

@@ -1,7 +1,7 @@
-"""A tree of hashes over a list that only grows, as RFC 9162 (section 2.1) has it.
+"""An append-only Merkle tree, as specified in RFC 9162, section 2.1.
 
-Pure: bytes in, bytes out. The list is kept as its peaks, the roots of its full subtrees from the largest to
-the smallest, so adding a leaf needs no leaf before it.
+The tree is represented by its peaks: the roots of its complete subtrees, from largest to smallest. Appending
+a leaf therefore does not need the earlier leaves. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -11,85 +11,69 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 HASH_BYTES: Final = 32
-LEVEL_BITS: Final = 8  # a node is kept for each 256 leaves, for each 65,536, and so on
+LEVEL_BITS: Final = 8  # a node is stored for every 256 leaves, every 65,536 leaves, and so on
 
-# The hash of the full subtree with 2**height leaves that is number `place` of its size.
+# Given (height, index), returns the hash of that complete subtree of 2**height leaves.
 Node = Callable[[int, int], bytes]
 
 
 def leaf_hash(entry: bytes) -> bytes:
-    """The hash of one leaf."""
+    """Return the hash of a leaf."""
     return hashlib.sha256(b"\0" + entry).digest()
 
 
 def node_hash(left: bytes, right: bytes) -> bytes:
-    """The hash of two subtrees, one beside the other."""
+    """Return the hash of the parent of two subtrees."""
     return hashlib.sha256(b"\1" + left + right).digest()
 
 
 class Tree:
-    """A tree that grows: its size and its peaks."""
+    """An append-only Merkle tree, represented by its size and its peaks."""
 
     __slots__ = ("peaks", "size")
 
     def __init__(self, size: int = 0, peaks: bytes = b"") -> None:
         self.size = size
-        self.peaks = [peaks[at : at + HASH_BYTES] for at in range(0, len(peaks), HASH_BYTES)]
+        self.peaks = [peaks[start : start + HASH_BYTES] for start in range(0, len(peaks), HASH_BYTES)]
 
     def add(self, entry: bytes) -> Iterator[tuple[int, int, bytes]]:
-        """Add a leaf. Gives the level, place and hash of each subtree that is full with it and is kept."""
-        found, height = leaf_hash(entry), 0
+        """Append a leaf, and yield the level, index and hash of each new node to store."""
+        digest, height = leaf_hash(entry), 0
         while self.size >> height & 1:
-            found = node_hash(self.peaks.pop(), found)
+            digest = node_hash(self.peaks.pop(), digest)
             height += 1
             if height % LEVEL_BITS == 0:
-                yield height // LEVEL_BITS, self.size >> height, found
-        self.peaks.append(found)
+                yield height // LEVEL_BITS, self.size >> height, digest
+        self.peaks.append(digest)
         self.size += 1
 
     def root(self) -> bytes:
-        """The hash of the whole tree."""
+        """Return the root hash."""
         return root_of(self.peaks)
 
 
 def root_of(peaks: Sequence[bytes]) -> bytes:
-    """The root above some peaks."""
+    """Return the root hash of a tree with the given peaks."""
     if not peaks:
         return hashlib.sha256(b"").digest()
-    *others, found = peaks
+    *others, digest = peaks
     for peak in reversed(others):
-        found = node_hash(peak, found)
-    return found
+        digest = node_hash(peak, digest)
+    return digest
 
 
 def peaks_of(size: int) -> list[tuple[int, int]]:
-    """The height and place of each full subtree of the first `size` leaves, the largest first."""
+    """Return the height and index of each peak of a tree with `size` leaves, largest first."""
     return [
         (height, (size >> height) - 1) for height in reversed(range(size.bit_length())) if size >> height & 1
     ]
 
 
 def proof(leaf: int, size: int, node: Node) -> list[bytes]:
-    """The hashes beside the way from a leaf to the root of the first `size` leaves, the lowest first."""
+    """Return a leaf's inclusion proof in the first `size` leaves: the sibling hashes from the bottom up."""
     peaks = peaks_of(size)
-    own = next(place for place, (height, number) in enumerate(peaks) if leaf >> height == number)
-    found = [node(height, leaf >> height ^ 1) for height in range(peaks[own][0])]
-    if right := peaks[own + 1 :]:
-        found.append(root_of([node(*peak) for peak in right]))
-    return found + [node(*peak) for peak in reversed(peaks[:own])]
-
-
-def root_by(entry: bytes, leaf: int, size: int, beside: Sequence[bytes]) -> bytes | None:
-    """The root that a proof leads to from a leaf's entry; None if it is no proof for that place."""
-    found, place, last = leaf_hash(entry), leaf, size - 1
-    for one in beside:
-        if last == 0:
-            return None
-        if place & 1 or place == last:
-            found = node_hash(one, found)
-            while place and not place & 1:
-                place, last = place >> 1, last >> 1
-        else:
-            found = node_hash(found, one)
-        place, last = place >> 1, last >> 1
-    return found if last == 0 and leaf < size else None
+    own_peak = next(place for place, (height, number) in enumerate(peaks) if leaf >> height == number)
+    path = [node(height, leaf >> height ^ 1) for height in range(peaks[own_peak][0])]
+    if right := peaks[own_peak + 1 :]:
+        path.append(root_of([node(*peak) for peak in right]))
+    return path + [node(*peak) for peak in reversed(peaks[:own_peak])]

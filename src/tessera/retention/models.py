@@ -1,4 +1,4 @@
-"""How long things are kept, what removal would take, and the proof of what was there."""
+"""Request and response models for data retention."""
 
 from __future__ import annotations
 
@@ -15,8 +15,10 @@ Days = Annotated[float, Meta(ge=RETENTION_DAYS_MIN, le=RETENTION_DAYS_MAX)]
 
 
 class SetRetention(Model, frozen=True):
-    """How many days to keep things of one sort, by the name of their queue, feed, store or bucket; `*` is
-    each that has no term of its own. Null keeps them for good.
+    """A request to set a retention period.
+
+    `what` is the type of data, and `name` is its queue, feed, record store or bucket. The name `*` sets the
+    default for all names without their own period. If `days` is null, the data is kept forever.
     """
 
     what: What
@@ -25,7 +27,7 @@ class SetRetention(Model, frozen=True):
 
 
 class AskExpired(Model, frozen=True):
-    """The same as a question: what a term would remove now."""
+    """A request to preview how much a retention period would remove now."""
 
     what: What
     name: NameOrAll
@@ -33,7 +35,10 @@ class AskExpired(Model, frozen=True):
 
 
 class Term(Answer, frozen=True):
-    """How many days things of one sort are kept; null is for good. `removed` counts those that went."""
+    """A retention period for one type of data.
+
+    `days` is null if the data is kept forever. `removed` counts the items removed so far.
+    """
 
     what: What
     name: str
@@ -43,8 +48,10 @@ class Term(Answer, frozen=True):
 
 
 class Retention(Answer, frozen=True):
-    """Every term, and the tree that holds the receipts of removed tasks: how many leaves it has, its signed
-    root and the public key to check it with. Both are null until a task was removed.
+    """All retention periods, and the state of the Merkle tree that holds the receipts of removed tasks.
+
+    `receipts` is the number of leaves. `signed_root` and `public_key`, which verifies it, are null until a
+    task has been removed.
     """
 
     terms: list[Term]
@@ -54,8 +61,10 @@ class Retention(Answer, frozen=True):
 
 
 class Expired(Answer, frozen=True):
-    """How many things a term would remove now at most, and since when the oldest of them is there. Those
-    that something unfinished needs stay until it has ended.
+    """A preview of what a retention period would remove now.
+
+    `number` is an upper bound, because data that unfinished tasks need is kept until they finish. `oldest_at`
+    is the time of the oldest item.
     """
 
     what: What
@@ -66,22 +75,24 @@ class Expired(Answer, frozen=True):
 
 
 class Removed(Answer, frozen=True):
-    """How many things were removed; with `more` there are others, for the next call."""
+    """The number of items removed. If `more` is true, call again to remove the rest."""
 
     removed: int
     more: bool
 
 
 class RemovedRef(Model, frozen=True):
-    """Names a task that was removed, and the root to prove it by."""
+    """A request for a removed task's receipts and their proofs."""
 
     task_id: KnownId
-    size: Leaves | None = None  # how many leaves an earlier root is of, as its second line says; today's
+    size: Leaves | None = None  # leaf count of an earlier root (its second line); default: the current root
 
 
 class KeptReceipt(Answer, frozen=True):
-    """One result of a removed task, or its end where that was none: then `sha256` is null. `proof` leads from
-    its `leaf` to the root of the tree.
+    """The receipt of one result of a removed task, with its inclusion proof.
+
+    `sha256` is null if the task ended without a result. `proof` lists the hashes that lead from `leaf` to the
+    tree's root.
     """
 
     fencing_token: int
@@ -93,7 +104,7 @@ class KeptReceipt(Answer, frozen=True):
 
 
 class RemovedTaskView(Answer, frozen=True):
-    """What stays of a removed task, and what proves it: the signed root of the tree, and the public key."""
+    """The remaining data of a removed task, with the signed root and public key that prove its receipts."""
 
     task_id: str
     queue: str

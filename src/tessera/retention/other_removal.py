@@ -1,4 +1,4 @@
-"""The removal of lines of the log, items of feeds, and replaced versions of records and objects."""
+"""Remove expired events, feed items, and old versions of records and objects."""
 
 from __future__ import annotations
 
@@ -9,42 +9,43 @@ from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import REMOVED_ROWS_PAGE, REMOVED_TASKS_PAGE
 from tessera.core.names import EVENT_NUMBER
 from tessera.retention import sweeps
-from tessera.retention.rows import BlobLeft, OldEvent, OldFeed, Replaced
+from tessera.retention.rows import OldEvent, OldFeed, UnreferencedBlob, VersionRange
 from tessera.retention.sweeps import Sweep
 from tessera.storage.port import Transaction
 
-KEPT_EVENT: Final = EVENT_NUMBER["store_restored"]  # it explains the gap in the numbers before it
+KEPT_EVENT: Final = EVENT_NUMBER["store_restored"]  # `verify` needs it to explain the gap in sequence numbers
 
 
 def remove_events(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
-    """Remove the old lines of a page of the log that are about one queue, or about none. The last line stays,
-    for the next number follows from it.
+    """Remove the expired events of the sweep's queue from one page of the event log.
+
+    The latest event is always kept, because the next sequence number is derived from it.
     """
     cutoff = sweep.cutoff(tx.now)
     page: list[OldEvent] = tx.all("old_events", after=int(sweep.place or 0), limit=REMOVED_ROWS_PAGE)
     last: int = tx.one("last_seq").value or 0
-    old = [line for line in page if line.at <= cutoff and line.seq < last]
-    gone = [line.seq for line in old if (line.queue or 0) == sweep.number and line.type != KEPT_EVENT]
+    old = [event for event in page if event.at <= cutoff and event.seq < last]
+    expired = [event.seq for event in old if (event.queue or 0) == sweep.number and event.type != KEPT_EVENT]
     runtime.reach("remove_events.read")
 
-    if gone:
-        tx.write("remove_events", seqs=json_text(gone))
-        _tell(tx, sweep, len(gone))
+    if expired:
+        tx.write("remove_events", seqs=json_text(expired))
+        _log_removal(tx, sweep, len(expired))
     place = str(old[-1].seq) if old else sweep.place
-    sweeps.move_on(tx, sweep, place, len(gone), is_over=len(old) < REMOVED_ROWS_PAGE)
+    sweeps.save_progress(tx, sweep, place, len(expired), is_finished=len(old) < REMOVED_ROWS_PAGE)
     runtime.reach("remove_events.written")
-    return len(gone)
+    return len(expired)
 
 
 def remove_items(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
-    """Remove old items of the next feed that has some. The last item of a feed stays."""
-    known = sweeps.terms(tx)
+    """Remove expired items from the next feed that has any. A feed's latest item is always kept."""
+    periods = sweeps.periods(tx)
     place = int(sweep.place or 0)
     page: list[OldFeed] = tx.all("feeds_by_age", after=place, limit=REMOVED_ROWS_PAGE)
     cursors: list[int] = []
     for feed in page:
         place = feed.feed
-        keep_us = known.of("items", feed.name)
+        keep_us = periods.period_us("items", feed.name)
         if keep_us is None or feed.oldest_at is None or feed.oldest_at > tx.now - keep_us:
             continue
         rows = tx.all("old_items", feed=feed.feed, until=tx.now - keep_us, limit=REMOVED_ROWS_PAGE)
@@ -55,92 +56,99 @@ def remove_items(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
 
     if cursors:
         tx.write("remove_items", feed=place, cursor=cursors[-1])
-        _tell(tx, sweep, len(cursors))
-        place -= len(cursors) == REMOVED_ROWS_PAGE  # the feed has more of them
-    is_over = not cursors and len(page) < REMOVED_ROWS_PAGE
-    sweeps.move_on(tx, sweep, sweeps.START if is_over else str(place), len(cursors), is_over=is_over)
+        _log_removal(tx, sweep, len(cursors))
+        place -= len(cursors) == REMOVED_ROWS_PAGE  # revisit this feed, which may have more
+    is_finished = not cursors and len(page) < REMOVED_ROWS_PAGE
+    sweeps.save_progress(
+        tx, sweep, sweeps.START if is_finished else str(place), len(cursors), is_finished=is_finished
+    )
     runtime.reach("remove_items.written")
     return len(cursors)
 
 
 def remove_records(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
-    """Remove versions of a page of a store's records that were replaced long enough ago."""
-    page: list[Replaced] = tx.all(
+    """Remove expired old versions from one page of a record store."""
+    page: list[VersionRange] = tx.all(
         "replaced_records",
         store=sweep.name,
         after=sweep.place,
         until=sweep.cutoff(tx.now),
         limit=REMOVED_TASKS_PAGE,
     )
-    found = _some(page)
+    selected = _select_removable(page)
     runtime.reach("remove_records.read")
 
-    for one in found:
-        tx.write("remove_record_versions", store=sweep.name, key=one.key, version=one.latest)
-    number = _move_on(tx, sweep, page, found)
+    for entry in selected:
+        tx.write("remove_record_versions", store=sweep.name, key=entry.key, version=entry.latest)
+    number = _save_progress(tx, sweep, page, selected)
     runtime.reach("remove_records.written")
     return number
 
 
 def remove_objects(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
-    """Remove versions of a page of a bucket's objects that were replaced long enough ago. Their bytes go with
-    them, unless another version has them or they were stored as a blob of their own.
+    """Remove expired old versions from one page of a bucket.
+
+    Their blobs are removed too, unless another version uses them or they were also stored as standalone
+    blobs.
     """
-    page: list[Replaced] = tx.all(
+    page: list[VersionRange] = tx.all(
         "replaced_objects",
         bucket=sweep.number,
         after=sweep.place,
         until=sweep.cutoff(tx.now),
         limit=REMOVED_TASKS_PAGE,
     )
-    found = _some(page)[:1]  # the bytes of two could be the same
-    blobs: list[BlobLeft] = []
-    for one in found:
-        of = dict(bucket=sweep.number, key=one.key, version=one.latest)
-        left: list[BlobLeft] = tx.all("blobs_of_versions_only", **of)
-        blobs += [blob for blob in left if tx.one("blob_named", sha256=blob.sha256) is not None]
+    selected = _select_removable(page)[:1]  # one object at a time, because two could share a blob
+    blobs: list[UnreferencedBlob] = []
+    for entry in selected:
+        params = dict(bucket=sweep.number, key=entry.key, version=entry.latest)
+        unreferenced: list[UnreferencedBlob] = tx.all("blobs_of_versions_only", **params)
+        blobs += [blob for blob in unreferenced if tx.one("blob_named", sha256=blob.sha256) is not None]
     runtime.reach("remove_objects.read")
 
-    for one in found:
-        tx.write("remove_object_versions", bucket=sweep.number, key=one.key, version=one.latest)
+    for entry in selected:
+        tx.write("remove_object_versions", bucket=sweep.number, key=entry.key, version=entry.latest)
     for blob in blobs:
         tx.write("remove_blob", sha256=blob.sha256)
         if blob.upload is not None:
             tx.write("begin_upload", upload=blob.upload, chunks=0, size=0, expires_at=tx.now)
-    number = _move_on(tx, sweep, page, found)
+    number = _save_progress(tx, sweep, page, selected)
     runtime.reach("remove_objects.written")
     return number
 
 
-def _some(page: list[Replaced]) -> list[Replaced]:
-    """Those of a page that have versions to remove, as many as one transaction should."""
-    found, number = [], 0
-    for one in page:
-        if one.latest is not None and one.latest > one.oldest and number < REMOVED_ROWS_PAGE:
-            found.append(one)
-            number += one.latest - one.oldest
-    return found
+def _select_removable(page: list[VersionRange]) -> list[VersionRange]:
+    """Select the entries of a page that have versions to remove, up to the limit for one transaction."""
+    selected, number = [], 0
+    for entry in page:
+        if entry.latest is not None and entry.latest > entry.oldest and number < REMOVED_ROWS_PAGE:
+            selected.append(entry)
+            number += entry.latest - entry.oldest
+    return selected
 
 
-def _move_on(tx: Transaction, sweep: Sweep, page: list[Replaced], found: list[Replaced]) -> int:
-    """Go on with the last of what was found, for it may have more versions; else behind the page. Returns how
-    many versions went.
+def _save_progress(
+    tx: Transaction, sweep: Sweep, page: list[VersionRange], selected: list[VersionRange]
+) -> int:
+    """Save the sweep's position and return the number of versions removed.
+
+    The sweep resumes at the last entry processed, which may have more versions, or else after the page.
     """
-    number = sum(one.latest - one.oldest for one in found if one.latest is not None)
-    if found:
-        before = page.index(found[-1]) - 1
+    number = sum(entry.latest - entry.oldest for entry in selected if entry.latest is not None)
+    if selected:
+        before = page.index(selected[-1]) - 1
         place = page[before].key if before >= 0 else sweep.place
-        _tell(tx, sweep, number, name=sweep.name)
+        _log_removal(tx, sweep, number, name=sweep.name)
     else:
         place = page[-1].key if page else sweeps.START
-    is_over = not found and len(page) < REMOVED_TASKS_PAGE
-    sweeps.move_on(tx, sweep, sweeps.START if is_over else place, number, is_over=is_over)
+    is_finished = not selected and len(page) < REMOVED_TASKS_PAGE
+    sweeps.save_progress(tx, sweep, sweeps.START if is_finished else place, number, is_finished=is_finished)
     return number
 
 
-def _tell(tx: Transaction, sweep: Sweep, number: int, **more: str) -> None:
+def _log_removal(tx: Transaction, sweep: Sweep, number: int, **more: str) -> None:
     tx.event(
         "removed",
-        queue=sweep.number if sweep.what in sweeps.OF_QUEUES and sweep.number else None,
+        queue=sweep.number if sweep.what in sweeps.QUEUE_DATA_TYPES and sweep.number else None,
         data=json_text({"what": sweep.what, "number": number, **more}),
     )

@@ -1,4 +1,4 @@
-"""removed_task: what stays of a task that retention has removed, with its proof."""
+"""The `removed_task` operation, which returns a removed task's receipts with their proofs."""
 
 from __future__ import annotations
 
@@ -14,34 +14,35 @@ from tessera.queue import removed_tasks
 from tessera.queue.rows import RemovedTask
 from tessera.retention import merkle, receipt_log
 from tessera.retention.models import KeptReceipt, RemovedRef, RemovedTaskView
-from tessera.retention.receipt_log import Nodes
+from tessera.retention.receipt_log import NodeReader
 from tessera.retention.rows import ReceiptLog
 from tessera.storage.port import Transaction
 
 
-def removed_task(tx: Transaction, runtime: Runtime, caller: Caller, ask: RemovedRef) -> RemovedTaskView:
-    """The receipts of a removed task, and for each the way to the signed root. Anybody can check it offline:
-    `tessera retention verifier` prints a program of one file for that.
+def removed_task(tx: Transaction, runtime: Runtime, caller: Caller, request: RemovedRef) -> RemovedTaskView:
+    """Return a removed task's receipts, each with an inclusion proof for the signed root.
+
+    Anyone can check the proofs offline with the script that `tessera retention verifier` prints.
     """
-    rows: list[RemovedTask] = removed_tasks.of_tasks(tx, [ask.task_id]).get(ask.task_id, [])
+    rows: list[RemovedTask] = removed_tasks.of_tasks(tx, [request.task_id]).get(request.task_id, [])
     if not rows or not grants.sees_workspace(caller, rows[-1].workspace_id):
-        raise NotFound("no such task was removed by retention")
+        raise NotFound("retention has not removed a task with this id")
     grants.covers_queue(caller, rows[-1].queue_name)
     log: ReceiptLog = tx.one("receipt_log")
-    nodes = Nodes(tx, log.size)
-    if ask.size is not None:
-        if ask.size > log.size:
+    nodes = NodeReader(tx, log.size)
+    if request.size is not None:
+        if request.size > log.size:
             raise NotFound(
-                f"size: the tree has {log.size} leaves: that root is of another store, or a later one"
+                f"size: the tree has only {log.size} leaves: that root is newer or from another store"
             )
-        rows = [row for row in rows if row.leaf < ask.size]
+        rows = [row for row in rows if row.leaf < request.size]
         if not rows:
-            raise NotFound("size: the task was removed after that root was signed: take a later one")
-        peaks = b"".join(nodes.node(*peak) for peak in merkle.peaks_of(ask.size))
-        log = replace(log, size=ask.size, peaks=peaks)
+            raise NotFound("size: the task was removed after that root was signed: use a later root")
+        peaks = b"".join(nodes.node(*peak) for peak in merkle.peaks_of(request.size))
+        log = replace(log, size=request.size, peaks=peaks)
     root, key = receipt_log.root_of(tx, log)
     return RemovedTaskView(
-        task_id=ask.task_id,
+        task_id=request.task_id,
         queue=rows[-1].queue_name,
         kind=rows[-1].kind,
         removed_on=removed_tasks.day_text(rows[-1].removed_on),
@@ -52,7 +53,7 @@ def removed_task(tx: Transaction, runtime: Runtime, caller: Caller, ask: Removed
                 at=rfc3339(row.at),
                 sha256=None if row.sha256 is None else row.sha256.hex(),
                 leaf=row.leaf,
-                proof=[one.hex() for one in merkle.proof(row.leaf, log.size, nodes.node)],
+                proof=[digest.hex() for digest in merkle.proof(row.leaf, log.size, nodes.node)],
             )
             for row in rows
         ],

@@ -1,4 +1,4 @@
-"""The signed tree, computed again from its leaves and held against the roots that somebody kept."""
+"""Recompute the receipt tree from its leaves, and compare it with saved signed roots."""
 
 from __future__ import annotations
 
@@ -15,46 +15,52 @@ from tessera.storage.port import Transaction
 _ROOT: Final = "signed root"
 
 
-def wrong(tx: Transaction, roots: Sequence[str], at: Callable[[int], None]) -> Iterator[tuple[str, str]]:
-    """What is wrong with the tree, and which of the kept roots it does not lead to. Refuses a text that is no
-    root of this store's with `invalid_request`. `at` hears how many leaves are looked at.
+def problems(
+    tx: Transaction, roots: Sequence[str], on_progress: Callable[[int], None]
+) -> Iterator[tuple[str, str]]:
+    """Yield inconsistencies in the tree, and the saved roots that it does not match.
+
+    Raises `InvalidRequest` if a root was not signed by this store. `on_progress` receives the number of
+    leaves checked so far.
     """
     log: ReceiptLog | None = tx.one("receipt_log")
     if log is None:
         if roots:
-            raise InvalidRequest("this store has signed no root: retention has removed no task")
+            raise InvalidRequest("this store has no signed root, because retention has not removed any tasks")
         return
-    kept = sorted((signed_roots.opened(note, log.secret) for note in roots), key=lambda root: root.size)
+    saved_roots = sorted(
+        (signed_roots.verified_root(note, log.secret) for note in roots), key=lambda root: root.size
+    )
     tree = Tree()
     while rows := tx.all("receipt_leaves", first=tree.size, until=tree.size + VERIFY_ROWS_PAGE):
-        found: list[NodeRow] = []
+        nodes: list[NodeRow] = []
         for row in rows:
             if row.leaf != tree.size:
                 yield f"leaf {tree.size}", "is missing"
                 return
-            found += [NodeRow(*node) for node in tree.add(receipt_log.entry_of(row))]
-            while kept and kept[0].size == tree.size:
-                if kept.pop(0).hash != tree.root():
+            nodes += [NodeRow(*node) for node in tree.add(receipt_log.entry_of(row))]
+            while saved_roots and saved_roots[0].size == tree.size:
+                if saved_roots.pop(0).hash != tree.root():
                     yield (
                         _ROOT,
-                        f"of {tree.size} leaves is another: receipts were changed since it was signed",
+                        f"of {tree.size} leaves does not match: receipts have changed since it was signed",
                     )
-        yield from _nodes_wrong(tx, found)
-        at(tree.size)
+        yield from _check_nodes(tx, nodes)
+        on_progress(tree.size)
     if (tree.size, b"".join(tree.peaks)) != (log.size, log.peaks):
-        yield "tree", f"has {tree.size} leaves of another root than the {log.size} that are kept"
-    for root in kept:
+        yield "tree", f"has {tree.size} leaves that do not match its stored root of {log.size} leaves"
+    for root in saved_roots:
         yield (
             _ROOT,
-            f"is of {root.size} leaves, there are {tree.size}: this is an older copy, or some are gone",
+            f"covers {root.size} leaves, but the store has {tree.size}: it is an old copy or lost data",
         )
 
 
-def _nodes_wrong(tx: Transaction, found: Sequence[NodeRow]) -> Iterator[tuple[str, str]]:
-    for level in sorted({node.level for node in found}):
-        computed = {node.place: node.hash for node in found if node.level == level}
+def _check_nodes(tx: Transaction, nodes: Sequence[NodeRow]) -> Iterator[tuple[str, str]]:
+    for level in sorted({node.level for node in nodes}):
+        computed = {node.place: node.hash for node in nodes if node.level == level}
         stored: list[NodeRow] = tx.all(
             "receipt_nodes", level=level, first=min(computed), until=max(computed) + 1
         )
         if {node.place: node.hash for node in stored} != computed:
-            yield f"nodes of level {level}", f"from {min(computed)} on are not those of their leaves"
+            yield f"nodes of level {level}", f"from index {min(computed)} do not match their leaves"

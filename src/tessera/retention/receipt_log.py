@@ -1,6 +1,6 @@
-"""The signed tree in the store: each result of a removed task is a leaf, and none ever changes.
+"""The stored Merkle tree of receipts. Each result of a removed task is an immutable leaf.
 
-Why: docs/decisions/retention.md#receipts-become-leaves-of-a-signed-tree
+See docs/decisions/retention.md#receipts-become-leaves-of-a-signed-tree
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from tessera.retention.rows import LeafRow, NodeRow, ReceiptLog
 from tessera.retention.signed_roots import Root
 from tessera.storage.port import Transaction
 
-_NONE: Final = "-"  # stands for the hash of an end that no result brought
+_NO_RECEIPT: Final = "-"  # replaces the receipt of a task that ended without a result
 
 
 class KeptTask(Struct, frozen=True):
-    """A row of `removed_tasks` as it is written."""
+    """A row to insert into `removed_tasks`."""
 
     leaf: int
     task: str
@@ -39,14 +39,14 @@ class KeptTask(Struct, frozen=True):
 
 
 class KeptKey(Struct, frozen=True):
-    """A row of `removed_keys` as it is written."""
+    """A row to insert into `removed_keys`."""
 
     key: str
     leaf: int
 
 
-class Additions:
-    """Leaves that one transaction adds: read the tree, add, then write."""
+class ReceiptWriter:
+    """A buffer for the leaves that one transaction appends to the tree. Call `add` for each, then `write`."""
 
     def __init__(self, tx: Transaction) -> None:
         self._log: ReceiptLog | None = tx.one("receipt_log")
@@ -67,7 +67,7 @@ class Additions:
         sha256: str | None = None,
         idempotency_key: str | None = None,
     ) -> None:
-        """Add one result, or the end of a task that no result brought."""
+        """Add a leaf for a result, or for the final state of a task that ended without one."""
         key_hash = removed_tasks.key_hash(task_id, fencing_token, idempotency_key)
         self.add_kept(task_id, lane, fencing_token, state, at, sha256, key_hash, self._day)
 
@@ -94,14 +94,14 @@ class Additions:
             self._nodes.append(NodeRow(level, place, digest))
 
     @property
-    def told(self) -> dict[str, object]:
-        """What the log says of the tree."""
+    def event_data(self) -> dict[str, object]:
+        """The tree's size and root, for the `removed` event."""
         return {"receipts": self._tree.size, "root": self._tree.root().hex()}
 
     def write(self, tx: Transaction) -> None:
-        """Write what was added. The tree must be as it was read, else the race is lost.
+        """Write the new leaves. The transaction conflicts if the tree has changed since it was read.
 
-        This also reads, so it must be the first write of its transaction.
+        This method also reads, so it must be the first write of its transaction.
         """
         if not self._rows:
             return
@@ -118,9 +118,10 @@ class Additions:
             tx.save_all("add_receipt_node", self._nodes)
 
     def _drop_taken_keys(self, tx: Transaction) -> None:
-        """Leave an idempotency key with the removed task that has it already.
+        """Drop the idempotency keys that already belong to another removed task.
 
-        An import knows the keys of removed tasks only by hash, so it cannot see that a live result uses one.
+        An import knows the keys of removed tasks only by hash, so it cannot detect that a live result uses
+        one.
         """
         taken = removed_tasks.taken_hashes(tx, [key.key for key in self._keys])
         leaves = {key.leaf for key in self._keys if key.key in taken}
@@ -129,19 +130,21 @@ class Additions:
 
 
 def entry(task_id: str, fencing_token: int, state: int, at: int, sha256: str | None) -> bytes:
-    """What a leaf is the hash of: five words that anybody can put together."""
-    return f"{task_id} {fencing_token} {STATES[state]} {rfc3339(at)} {sha256 or _NONE}".encode()
+    """Return the bytes that a leaf hashes: task id, token, state, time and receipt, separated by spaces."""
+    return f"{task_id} {fencing_token} {STATES[state]} {rfc3339(at)} {sha256 or _NO_RECEIPT}".encode()
 
 
 def entry_of(row: LeafRow) -> bytes:
-    """The same of a stored leaf."""
+    """Return the bytes that a stored leaf hashes."""
     sha256 = None if row.sha256 is None else row.sha256.hex()
     return entry(removed_tasks.unpacked(row.task), row.fencing_token, row.state, row.at, sha256)
 
 
 def origin_of(tx: Transaction) -> str:
-    """What the tree is called in its signed roots. After a restore it goes on under another name, for the
-    store that the backup was made of may have signed other leaves since.
+    """Return the tree's name in signed roots.
+
+    The name changes after a restore, because the original store may have signed different leaves since the
+    backup.
     """
     store_id: Text = tx.one("own_id")
     epoch: int = tx.one("epoch").value
@@ -149,35 +152,35 @@ def origin_of(tx: Transaction) -> str:
 
 
 def root_of(tx: Transaction, log: ReceiptLog) -> tuple[str, str]:
-    """The signed root, and the public key to check it with."""
+    """Return the signed root and the public key that verifies it."""
     origin = origin_of(tx)
     root = Root(origin, log.size, Tree(log.size, log.peaks).root())
     return signed_roots.signed(root, log.secret), signed_roots.public_key(log.secret, origin)
 
 
-class Nodes:
-    """The nodes of the tree, read as they are asked for: 256 of a level at a time."""
+class NodeReader:
+    """A caching reader of tree nodes, which loads 256 nodes of a level at a time."""
 
     def __init__(self, tx: Transaction, size: int) -> None:
         self._tx = tx
         self._size = size
-        self._known: dict[tuple[int, int], bytes] = {}
+        self._cache: dict[tuple[int, int], bytes] = {}
 
     def node(self, height: int, place: int) -> bytes:
-        """The hash of a full subtree."""
+        """Return the hash of a complete subtree."""
         level, above = divmod(height, LEVEL_BITS)
         if above:
             left = self.node(height - 1, 2 * place)
             return merkle.node_hash(left, self.node(height - 1, 2 * place + 1))
-        if (level, place) not in self._known:
+        if (level, place) not in self._cache:
             self._read(level, place >> LEVEL_BITS << LEVEL_BITS)
-        return self._known[level, place]
+        return self._cache[level, place]
 
     def _read(self, level: int, first: int) -> None:
         until = min(first + (1 << LEVEL_BITS), self._size >> level * LEVEL_BITS)
         if level == 0:
             rows: Sequence[LeafRow] = self._tx.all("receipt_leaves", first=first, until=until)
-            self._known |= {(0, row.leaf): merkle.leaf_hash(entry_of(row)) for row in rows}
+            self._cache |= {(0, row.leaf): merkle.leaf_hash(entry_of(row)) for row in rows}
         else:
             nodes: Sequence[NodeRow] = self._tx.all("receipt_nodes", level=level, first=first, until=until)
-            self._known |= {(level, row.place): row.hash for row in nodes}
+            self._cache |= {(level, row.place): row.hash for row in nodes}

@@ -1,4 +1,4 @@
-"""remove_expired: remove what is older than its term. The reaper does the same, a little at a time."""
+"""The `remove_expired` operation, and the incremental removal that the reaper runs."""
 
 from __future__ import annotations
 
@@ -23,36 +23,35 @@ _REMOVALS: Final[dict[str, Callable[[Transaction, Runtime, Sweep], int]]] = {
 }  # fmt: skip
 
 
-def remove_expired(tx: Transaction, runtime: Runtime, caller: Caller, ask: Nothing) -> Removed:
-    """Remove what is older than its term, in small transactions before this one. Without a term nothing is
-    removed.
+def remove_expired(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> Removed:
+    """Remove data that is past its retention period. Data without a retention period is never removed.
+
+    The work is done in small transactions before this one.
     """
     grants.is_admin(caller)
     if not tx.settled:
-        raise Overdue(_begin)
+        raise Overdue(_restart_sweeps)
     removed = tx.settled - 1
     if removed >= REMOVED_PER_CALL_MAX:
         return Removed(removed=removed, more=True)
     if sweeps.next_sweep(tx) is not None:
-        raise Overdue(_remove_counted)
+        raise Overdue(_remove_page)
     return Removed(removed=removed, more=False)
 
 
 def remove_next(tx: Transaction, runtime: Runtime) -> int:
-    """Remove one page of what is older than its term. A settle; nothing that it does counts as reaped."""
-    sweep = sweeps.next_sweep(tx)
-    if sweep is not None:
-        _REMOVALS[sweep.what](tx, runtime, sweep)
+    """Remove one page of expired data for the reaper. Return 0, because removals do not count as reaped."""
+    _remove_page(tx, runtime)
     return 0
 
 
 def is_due(tx: Transaction) -> bool:
-    """Whether something is to be looked at for removal."""
+    """Return True if a retention sweep is due."""
     return sweeps.next_sweep(tx) is not None
 
 
-def _begin(tx: Transaction, runtime: Runtime) -> int:
-    """Let every sweep begin with the oldest now. It counts as one thing settled, so that it is done once."""
+def _restart_sweeps(tx: Transaction, runtime: Runtime) -> int:
+    """Restart every sweep from the oldest data. Return 1, so that the caller can tell that this has run."""
     progress = tx.all("retention_progress")
     runtime.reach("remove_expired.read")
 
@@ -62,6 +61,7 @@ def _begin(tx: Transaction, runtime: Runtime) -> int:
     return 1
 
 
-def _remove_counted(tx: Transaction, runtime: Runtime) -> int:
+def _remove_page(tx: Transaction, runtime: Runtime) -> int:
+    """Remove one page of expired data and return the number of items removed."""
     sweep = sweeps.next_sweep(tx)
     return 0 if sweep is None else _REMOVALS[sweep.what](tx, runtime, sweep)

@@ -1,4 +1,4 @@
-"""What the statements of retention answer with."""
+"""Row types for the retention SQL statements."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 
 
 class TermRow(Row, frozen=True):
-    """How long things are kept."""
+    """A stored retention period."""
 
     what: str
     name: str
@@ -15,7 +15,7 @@ class TermRow(Row, frozen=True):
 
 
 class SweepRow(Row, frozen=True):
-    """How far the removal of some things has come."""
+    """A sweep's progress: its cursor (`place`), next run (`look_at`), start time and total removed."""
 
     what: str
     name: str
@@ -26,7 +26,7 @@ class SweepRow(Row, frozen=True):
 
 
 class EndedTask(Row, frozen=True):
-    """A task that has ended. `generation` counts from the task whose family it was found in."""
+    """A finished task. `generation` is its depth below the task whose descendants were queried."""
 
     serial: int
     revision: int
@@ -44,8 +44,8 @@ class EndedTask(Row, frozen=True):
     generation: int
 
 
-class Waiting(Row, frozen=True):
-    """Similar parents and dependents of the task `serial`, and when the last of them changed."""
+class WaiterRow(Row, frozen=True):
+    """The parents or dependents of task `serial` that share a queue and state, with their latest update."""
 
     serial: int
     queue: int
@@ -55,7 +55,7 @@ class Waiting(Row, frozen=True):
 
 
 class KeptResult(Row, frozen=True):
-    """A result, without its output."""
+    """A result without its output."""
 
     result: int
     serial: int
@@ -64,11 +64,11 @@ class KeptResult(Row, frozen=True):
     state: int
     sha256: str
     submitted_at: int
-    is_empty: int  # 1: its output was removed before, and its receipt is in the tree
+    is_empty: int  # 1 if its output was already removed, so its receipt is in the tree
 
 
-class Belongings(Row, frozen=True):
-    """How many rows of each table belong to some tasks."""
+class TaskRowCounts(Row, frozen=True):
+    """The number of rows in each table that belong to a set of tasks."""
 
     briefs: int
     results: int
@@ -88,8 +88,9 @@ class Belongings(Row, frozen=True):
 
 
 class Neighbour(Row, frozen=True):
-    """A task that stays, and how many of the tasks that go are its children, its dependencies and its
-    dependents; `is_orphaned` is 1 if one of them is what it was requeued from.
+    """A surviving task, with the numbers of its children, dependencies and dependents that are being removed.
+
+    `is_orphaned` is 1 if the task that it was requeued from is being removed.
     """
 
     serial: int
@@ -101,7 +102,7 @@ class Neighbour(Row, frozen=True):
 
 
 class CostRow(Row, frozen=True):
-    """What the model jobs of a day have cost, of one queue, worker and model."""
+    """The cost of one day's model jobs for one queue, worker and model."""
 
     day: int
     queue: int
@@ -113,7 +114,7 @@ class CostRow(Row, frozen=True):
 
 
 class ReceiptLog(Row, frozen=True):
-    """The signed tree: its size, its peaks, and the secret that its roots are signed with."""
+    """The receipt tree's size, peaks and signing key."""
 
     size: int
     peaks: bytes
@@ -121,7 +122,7 @@ class ReceiptLog(Row, frozen=True):
 
 
 class NodeRow(Row, frozen=True):
-    """A subtree that is full."""
+    """The stored hash of a complete subtree."""
 
     level: int
     place: int
@@ -129,7 +130,7 @@ class NodeRow(Row, frozen=True):
 
 
 class LeafRow(Row, frozen=True):
-    """What a leaf of the tree is made of."""
+    """The stored fields that a leaf hashes."""
 
     leaf: int
     task: bytes
@@ -140,7 +141,7 @@ class LeafRow(Row, frozen=True):
 
 
 class OldEvent(Row, frozen=True):
-    """A line of the log, as far as removal asks."""
+    """The fields of an event that determine whether it is removed."""
 
     seq: int
     at: int
@@ -149,7 +150,7 @@ class OldEvent(Row, frozen=True):
 
 
 class OldFeed(Row, frozen=True):
-    """A feed, and when its oldest item was published."""
+    """A feed and the publication time of its oldest item."""
 
     feed: int
     name: str
@@ -157,23 +158,23 @@ class OldFeed(Row, frozen=True):
     oldest_at: int | None
 
 
-class Replaced(Row, frozen=True):
-    """A record or an object: its oldest version, and the latest one that is older than an instant."""
+class VersionRange(Row, frozen=True):
+    """The oldest version of a record or object, and its latest version created before the cutoff."""
 
     key: str
     oldest: int
     latest: int | None
 
 
-class Expiring(Row, frozen=True):
-    """How many things a term would remove, and since when the first is there."""
+class ExpiredCount(Row, frozen=True):
+    """The number of items that a retention period would remove, and the time of the oldest."""
 
     number: int
     oldest_at: int | None
 
 
-class BlobLeft(Row, frozen=True):
-    """A blob that nothing names any more."""
+class UnreferencedBlob(Row, frozen=True):
+    """A blob that no remaining object version refers to."""
 
     sha256: str
     upload: str | None

@@ -1,12 +1,13 @@
-"""Signed roots of the tree, in the form that transparency logs use: a checkpoint (C2SP tlog-checkpoint) with
-an Ed25519 signature (C2SP signed-note).
+"""Sign and verify roots of the receipt tree.
+
+The format is that of transparency logs: a checkpoint (C2SP tlog-checkpoint) with an Ed25519 signature (C2SP
+signed-note).
 """
 
 from __future__ import annotations
 
 import hashlib
 from base64 import b64decode, b64encode
-from binascii import Error as NoBase64
 from typing import Final
 
 from msgspec import Struct
@@ -14,12 +15,12 @@ from msgspec import Struct
 from tessera.core.errors import InvalidRequest
 from tessera.retention.merkle import HASH_BYTES
 
-_ED25519: Final = b"\1"  # the kind of key, in a key's id and in its text
+_ED25519: Final = b"\1"  # the key type byte, used in key ids and encoded public keys
 _DASH: Final = "\u2014"
 
 
 class Root(Struct, frozen=True):
-    """What a signed root says: whose tree it is, how many leaves that had, and its hash."""
+    """The contents of a signed root: the tree's name, its number of leaves and its root hash."""
 
     origin: str
     size: int
@@ -27,30 +28,30 @@ class Root(Struct, frozen=True):
 
 
 def new_secret() -> bytes:
-    """A secret to sign with, of 32 bytes."""
+    """Generate a 32-byte Ed25519 private key."""
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
     return Ed25519PrivateKey.generate().private_bytes_raw()
 
 
 def public_key(secret: bytes, origin: str) -> str:
-    """What others check signatures with, as text: the origin, the key's id and the key."""
+    """Return the public key in text form: the origin, key id and key, joined by `+`."""
     public = _public(secret)
     return f"{origin}+{_key_id(origin, public).hex()}+{b64encode(_ED25519 + public).decode()}"
 
 
 def signed(root: Root, secret: bytes) -> str:
-    """A root with its signature."""
+    """Return a root as a signed note."""
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
     body = f"{root.origin}\n{root.size}\n{b64encode(root.hash).decode()}\n"
     signature = Ed25519PrivateKey.from_private_bytes(secret).sign(body.encode())
-    told = b64encode(_key_id(root.origin, _public(secret)) + signature).decode()
-    return f"{body}\n{_DASH} {root.origin} {told}\n"
+    encoded = b64encode(_key_id(root.origin, _public(secret)) + signature).decode()
+    return f"{body}\n{_DASH} {root.origin} {encoded}\n"
 
 
-def opened(note: str, secret: bytes) -> Root:
-    """What a signed root says, if the holder of the secret has signed it; else `invalid_request`."""
+def verified_root(note: str, secret: bytes) -> Root:
+    """Parse a signed root. Raise `InvalidRequest` unless it was signed with `secret`."""
     from cryptography.exceptions import InvalidSignature
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
@@ -60,15 +61,17 @@ def opened(note: str, secret: bytes) -> Root:
         origin, size, digest = body.split("\n")
         root = Root(origin, int(size), b64decode(digest, validate=True))
         for line in signatures.splitlines():
-            dash, name, told = line.split(" ")
-            raw = b64decode(told, validate=True)
+            dash, name, encoded = line.split(" ")
+            raw = b64decode(encoded, validate=True)
             if (dash, name, raw[:4]) == (_DASH, origin, _key_id(origin, public)):
                 Ed25519PublicKey.from_public_bytes(public).verify(raw[4:], f"{body}\n".encode())
                 if len(root.hash) == HASH_BYTES and root.size >= 0:
                     return root
-    except (ValueError, NoBase64, InvalidSignature):
+    except (ValueError, InvalidSignature):
         pass
-    raise InvalidRequest("this is no root that the store has signed: `tessera retention root` prints one")
+    raise InvalidRequest(
+        "the root was not signed by this store: expected the output of `tessera retention root`"
+    )
 
 
 def _public(secret: bytes) -> bytes:

@@ -1,6 +1,6 @@
 -- name: ended_tasks
 -- row: EndedTask
--- A page of a queue's tasks that have ended, oldest first. Each lane gives as many as the page has room for.
+-- A page of a queue's finished tasks, oldest first. Each lane contributes at most one page of candidates.
 select t.serial, t.revision, t.task_id, t.queue, t.lane, t.state, t.fencing_token, t.created_at, t.updated_at,
   t.parent,
   t.children, t.dependencies, t.dependents, 0::bigint as generation
@@ -15,8 +15,8 @@ order by t.serial;
 
 -- name: family_to_keep
 -- row: Scalar
--- How many descendants of a task are to be kept: `cutoffs` is a JSON array of pairs, a queue and the instant before
--- which its tasks may go.
+-- The number of a task's descendants that have not expired. :cutoffs is a JSON array of [queue, time up to
+-- which its tasks have expired].
 with recursive family (serial, generation) as (
   select serial, 1 from tasks where parent = :serial
   union all select t.serial, f.generation + 1 from family f join tasks t on t.parent = f.serial
@@ -27,8 +27,9 @@ where not exists (select 1 from json_array_elements(cast(:cutoffs as json)) c (v
 
 -- name: tasks_referenced
 -- row: Scalar
--- Those of some ended tasks (a JSON array of serials) that cannot go yet: an alert about them is open, a claim of a
--- workspace proves them, they stand for a unique key, or the next numbers follow from theirs.
+-- The given finished tasks (a JSON array of serials) that cannot be removed yet: they have an open alert,
+-- back a workspace claim, hold a unique key, or have the highest task or result number, from which the next
+-- is derived.
 select c.serial as value from json_array_elements_text(cast(:serials as json)) j (value)
   join claims c on c.serial = j.value::bigint
 union select u.serial from json_array_elements_text(cast(:serials as json)) j (value)
@@ -40,8 +41,9 @@ union select max(serial) from tasks
 union select serial from results where result = (select max(result) from results);
 
 -- name: still_waiting
--- row: Waiting
--- The parents and dependents of some tasks (a JSON array of serials) that are unfinished, or failed and not requeued.
+-- row: WaiterRow
+-- The parents and dependents of the given tasks (a JSON array of serials) that are unfinished, or failed and
+-- not requeued.
 select w.serial, t.queue, t.state, (t.cancel_reason is not null)::int as is_dismissed,
   max(t.updated_at) as updated_at
 from (
@@ -57,15 +59,15 @@ group by 1, 2, 3, 4;
 
 -- name: results_to_remove
 -- row: KeptResult
--- The results of some tasks (a JSON array of serials), oldest first, without their outputs.
+-- The results of the given tasks (a JSON array of serials), oldest first, without their outputs.
 select r.result, r.serial, r.idempotency_key, r.fencing_token, r.state, r.sha256, r.submitted_at,
   case when r.output = '' then 1 else 0 end as is_empty
 from json_array_elements_text(cast(:serials as json)) j (value) join results r on r.serial = j.value::bigint
   order by r.result;
 
 -- name: belongings_of_tasks
--- row: Belongings
--- How many rows of each table belong to some tasks (a JSON array of serials).
+-- row: TaskRowCounts
+-- The number of rows in each table that belong to the given tasks (a JSON array of serials).
 select (select count(*) from json_array_elements_text(cast(:serials as json)) j (value) join briefs b
   on b.serial = j.value::bigint) as briefs,
   (select count(*) from json_array_elements_text(cast(:serials as json)) j (value) join results b
@@ -100,68 +102,68 @@ select (select count(*) from json_array_elements_text(cast(:serials as json)) j 
      as dependencies;
 
 -- name: remove_briefs
--- Those of removed tasks: a JSON array of serials.
+-- Delete the briefs of the given tasks (a JSON array of serials).
 delete from briefs where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
 -- name: remove_results
--- Those of removed tasks: a JSON array of serials.
+-- Delete the results of the given tasks (a JSON array of serials).
 delete from results where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
 -- name: remove_task_inputs
--- Those of removed tasks: a JSON array of serials.
+-- Delete the inputs of the given tasks (a JSON array of serials).
 delete from task_inputs where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
 -- name: remove_park_schemas
--- Those of removed tasks: a JSON array of serials.
+-- Delete the park schemas of the given tasks (a JSON array of serials).
 delete from park_schemas where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
 -- name: remove_jobs
--- Those of removed tasks: a JSON array of serials.
+-- Delete the model jobs of the given tasks (a JSON array of serials).
 delete from jobs where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
 -- name: remove_notes
--- Those of removed tasks: a JSON array of serials.
+-- Delete the notes of the given tasks (a JSON array of serials).
 delete from notes where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
 -- name: remove_questions
--- Those of removed tasks: a JSON array of serials.
+-- Delete the questions of the given tasks (a JSON array of serials).
 delete from questions where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
 -- name: remove_progress
--- Those of removed tasks: a JSON array of serials.
+-- Delete the progress and checkpoints of the given tasks (a JSON array of serials).
 delete from progress where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
 -- name: remove_alert_tasks
--- Those of removed tasks: a JSON array of serials.
+-- Delete the alert links of the given tasks (a JSON array of serials).
 delete from alert_tasks where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
 -- name: remove_unique_keys
--- Those of removed tasks: a JSON array of serials.
+-- Release the unique keys held by the given tasks (a JSON array of serials).
 delete from unique_keys where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
 -- name: remove_task_edits
--- Those of removed tasks: a JSON array of serials.
+-- Delete the edits of the given tasks (a JSON array of serials).
 delete from task_edits where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
 -- name: remove_task_keys
--- Those of removed tasks: a JSON array of serials.
+-- Delete the unique keys that the given tasks (a JSON array of serials) were enqueued with.
 delete from task_keys where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
 -- name: remove_missing_inputs
--- Those of removed tasks: a JSON array of serials.
+-- Delete the missing-input markers of the given tasks (a JSON array of serials).
 delete from missing_inputs where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
 -- name: remove_dependents
--- What depended on removed tasks (a JSON array of serials) does so no more.
+-- Delete other tasks' dependencies on the given tasks (a JSON array of serials).
 delete from task_deps where dependency = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
 -- name: remove_dependencies
--- Removed tasks depend on nothing.
+-- Delete the dependencies of the given tasks (a JSON array of serials).
 delete from task_deps where dependent = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
 -- name: neighbours_of_removed
 -- row: Neighbour
--- The tasks that stay beside some that go (a JSON array of serials), and what each of them loses.
+-- The surviving relatives of the given tasks (a JSON array of serials), and how many links each loses.
 select n.serial, sum(n.children)::bigint as children, sum(n.dependencies)::bigint as dependencies,
   sum(n.dependents) as dependents,
   max(n.is_orphaned) as is_orphaned,
@@ -185,7 +187,7 @@ from (
 
 -- name: remove_task
 -- rows: as arrays
--- A task that goes, if nobody has changed it since it was read.
+-- Delete a task, unless it has changed since it was read.
 with changed as (
   delete from tasks t using unnest(:serial::bigint[], :revision::bigint[]) v (serial, revision)
   where t.serial = v.serial and t.revision = v.revision returning 1)
@@ -193,7 +195,7 @@ select 1 / (count(*) = cardinality(:serial::bigint[]))::int as all_of_them from 
 
 -- name: keep_removed_task
 -- rows: as arrays
--- What stays of a removed task: one of its results, or its end. Id and hash are in hex.
+-- Insert a leaf for a removed task's result or final state. The id and hash are given in hex.
 with changed as (
   insert into removed_tasks (leaf, task, lane, fencing_token, state, at, sha256, removed_on, has_own_key)
   select leaf, decode(task, 'hex'), lane, fencing_token, state, at, decode(sha256, 'hex'), removed_on, has_own_key
@@ -205,19 +207,19 @@ select 1 / (count(*) = cardinality(:leaf::bigint[]))::int as all_of_them from ch
 
 -- name: keep_removed_key
 -- rows: as arrays
--- An idempotency key of a removed task's result, in hex.
+-- Insert the hashed idempotency key of a removed task's result, given in hex.
 with changed as (
   insert into removed_keys (key, leaf) select decode(key, 'hex'), leaf
   from unnest(:key::text[], :leaf::bigint[]) v (key, leaf) returning 1)
 select 1 / (count(*) = cardinality(:leaf::bigint[]))::int as all_of_them from changed;
 
 -- name: date_removed_task
--- The day on which a task went whose outputs went before.
+-- Update the removal day of a task whose outputs were removed earlier.
 update removed_tasks set removed_on = :day where task = decode(:task, 'hex');
 
 -- name: costs_to_keep
 -- row: CostRow
--- What the model jobs of some tasks (a JSON array of serials) have cost, by day, queue, worker and model.
+-- The cost of the given tasks' model jobs (a JSON array of serials), by day, queue, worker and model.
 select j.created_at / 86400000000 as day, t.queue, coalesce(j.worker,
     (select r.worker from results r where r.serial = j.serial and r.fencing_token = j.fencing_token limit 1), '')
       as worker,
@@ -228,24 +230,24 @@ from json_array_elements_text(cast(:serials as json)) s (value) join jobs j on j
 group by 1, 2, 3, 4 order by 1, 2, 3, 4;
 
 -- name: empty_results
--- Results (a JSON array of numbers) without their outputs and errors. No output is an empty text otherwise.
+-- Clear the outputs and errors of the given results (a JSON array of numbers). A real output is never empty.
 update results set output = '', error = null where result = any
   (array(select json_array_elements_text(cast(:results as json))::bigint));
 
 -- name: remove_events
--- Lines of the log that go: a JSON array of numbers.
+-- Delete the given events (a JSON array of sequence numbers).
 delete from events where seq = any (array(select json_array_elements_text(cast(:seqs as json))::bigint));
 
 -- name: count_ended_tasks
--- row: Expiring
--- How many tasks of a queue ended up to an instant, and when the first of them did.
+-- row: ExpiredCount
+-- The number of a queue's tasks that finished up to :until, and the earliest finish time.
 select count(*) as number, min(t.updated_at) as oldest_at
 from lanes a join unnest(array[3, 4, 5]) s (state) on true join tasks t on t.lane = a.lane and t.state = s.state
 where a.queue = :queue and t.updated_at <= :until;
 
 -- name: count_old_outputs
--- row: Expiring
--- How many outputs a queue has of tasks that ended up to an instant, and when the first was handed in.
+-- row: ExpiredCount
+-- The number of outputs of a queue's tasks that finished up to :until, and the earliest submit time.
 select count(*) as number, min(r.submitted_at) as oldest_at
 from lanes a join unnest(array[3, 4, 5]) s (state) on true join tasks t on t.lane = a.lane and t.state = s.state
   join results r on r.serial = t.serial and r.output <> ''

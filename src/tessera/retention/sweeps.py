@@ -1,7 +1,8 @@
-"""Which things have terms, which of them is looked at next, and how far that has come.
+"""Schedule retention sweeps and track their progress.
 
-A sweep goes over the things of one queue, store or bucket, oldest first, a page in each transaction. Behind
-its last page it rests; now and then it begins with the oldest again, for what was still needed the last time.
+A sweep scans the data of one queue, record store or bucket, oldest first, one page per transaction. After the
+last page it sleeps. It periodically restarts from the oldest data, to remove anything that was still needed
+last time.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from tessera.core.limits import PAGE_MAX, REMOVAL_LOOK_SECONDS, REMOVAL_RESTART_SECONDS, SECOND_US
 from tessera.core.names import ALL
@@ -18,13 +20,15 @@ from tessera.queue.rows import QueueRow
 from tessera.retention.rows import SweepRow, TermRow
 from tessera.storage.port import Transaction
 
-OF_QUEUES: Final = ("outputs", "tasks", "events")
-START: Final = ""  # the place before the oldest
+QUEUE_DATA_TYPES: Final = ("outputs", "tasks", "events")
+START: Final = ""  # the cursor before the oldest item
 
 
 class Sweep(Struct, frozen=True):
-    """What one removal goes over. `number` is that of its queue or bucket; the lines of the log about no
-    queue have no name and number 0.
+    """A scan over one type of data in one queue, record store or bucket.
+
+    `number` identifies the queue or bucket. The sweep of events without a queue has an empty name and number
+    0.
     """
 
     what: str
@@ -35,99 +39,94 @@ class Sweep(Struct, frozen=True):
     begun_at: int = 0
 
     def cutoff(self, now: int) -> int:
-        """What is no younger than this may go."""
+        """Return the time up to which data has expired."""
         return now - self.keep_us
 
 
-class Terms:
-    """How long things are kept, by sort and name."""
+class RetentionPeriods:
+    """The retention periods, by data type and name."""
 
     def __init__(self, rows: Sequence[TermRow]) -> None:
-        self._kept = {(row.what, row.name): row.keep_seconds * SECOND_US for row in rows}
-        self.sorts = {row.what for row in rows}
+        self._periods = {(row.what, row.name): row.keep_seconds * SECOND_US for row in rows}
+        self.data_types = {row.what for row in rows}
 
     def has(self, what: str, name: str) -> bool:
-        """Whether things of a name have a term of their own."""
-        return (what, name) in self._kept
+        """Return True if `name` has its own retention period for this type of data."""
+        return (what, name) in self._periods
 
-    def of(self, what: str, name: str) -> int | None:
-        """How many microseconds things are kept; None is for good."""
-        return self._kept.get((what, name), self._kept.get((what, ALL)))
-
-
-def terms(tx: Transaction) -> Terms:
-    """Every term there is."""
-    return Terms(tx.all("retention_terms"))
+    def period_us(self, what: str, name: str) -> int | None:
+        """Return the retention period in microseconds, or None if the data is kept forever."""
+        return self._periods.get((what, name), self._periods.get((what, ALL)))
 
 
-def all_sweeps(tx: Transaction, known: Terms) -> Iterator[Sweep]:
-    """A sweep for each thing that has a term."""
-    for what, name, number in _named(tx, known.sorts):
-        keep_us = 0 if what == "items" else known.of(what, name)  # each feed has its own
+def periods(tx: Transaction) -> RetentionPeriods:
+    """Load all retention periods."""
+    return RetentionPeriods(tx.all("retention_terms"))
+
+
+def all_sweeps(tx: Transaction, configured: RetentionPeriods) -> Iterator[Sweep]:
+    """Yield a sweep for everything that has a retention period."""
+    for what, name, number in _targets(tx, configured.data_types):
+        keep_us = 0 if what == "items" else configured.period_us(what, name)  # each feed has its own period
         if keep_us is not None:
             yield Sweep(what, name, number, keep_us)
 
 
 def next_sweep(tx: Transaction) -> Sweep | None:
-    """The sweep whose turn it is, at its place; None if nothing is to be looked at now."""
-    known = terms(tx)
-    if not known.sorts:
+    """Return the sweep that has been due longest, at its saved position, or None if no sweep is due."""
+    configured = periods(tx)
+    if not configured.data_types:
         return None
     progress = {(row.what, row.name): row for row in tx.all("retention_progress")}
     waiting = [
-        (row.look_at if (row := progress.get((one.what, one.name))) else 0, one)
-        for one in all_sweeps(tx, known)
+        (row.look_at if (row := progress.get((sweep.what, sweep.name))) else 0, sweep)
+        for sweep in all_sweeps(tx, configured)
     ]
-    look_at, found = min(waiting, key=lambda pair: pair[0], default=(tx.now + 1, None))
-    if found is None or look_at > tx.now:
+    look_at, due = min(waiting, key=lambda pair: pair[0], default=(tx.now + 1, None))
+    if due is None or look_at > tx.now:
         return None
-    return _at_its_place(found, progress, tx.now)
+    return _resume(due, progress, tx.now)
 
 
-def move_on(tx: Transaction, sweep: Sweep, place: str, removed: int, *, is_over: bool) -> None:
-    """Write how far a sweep has come. One that is over rests; another one has its next turn after those that
-    wait.
-    """
-    rest_us = REMOVAL_LOOK_SECONDS * SECOND_US if is_over else 0
+def save_progress(tx: Transaction, sweep: Sweep, place: str, removed: int, *, is_finished: bool) -> None:
+    """Save a sweep's position and schedule its next run, with a delay if it is finished."""
+    sleep_us = REMOVAL_LOOK_SECONDS * SECOND_US if is_finished else 0
     tx.write(
         "put_retention_progress",
         what=sweep.what,
         name=sweep.name,
         place=place,
-        look_at=tx.now + rest_us,
+        look_at=tx.now + sleep_us,
         begun_at=sweep.begun_at,
         removed=removed,
     )
 
 
-def _at_its_place(sweep: Sweep, progress: Mapping[tuple[str, str], SweepRow], now: int) -> Sweep:
+def _resume(sweep: Sweep, progress: Mapping[tuple[str, str], SweepRow], now: int) -> Sweep:
     row = progress.get((sweep.what, sweep.name))
     if row is None or now - row.begun_at >= REMOVAL_RESTART_SECONDS * SECOND_US:
-        return Sweep(sweep.what, sweep.name, sweep.number, sweep.keep_us, START, now)
-    return Sweep(sweep.what, sweep.name, sweep.number, sweep.keep_us, row.place, row.begun_at)
+        return replace(sweep, place=START, begun_at=now)
+    return replace(sweep, place=row.place, begun_at=row.begun_at)
 
 
-def _named(tx: Transaction, sorts: set[str]) -> Iterator[tuple[str, str, int]]:
-    """What can have a term, of some sorts: its sort, its name, its number."""
-    if not sorts.isdisjoint(OF_QUEUES):
-        # Above 1, an import holds the queue. The tasks that it has yet to bring may need those that are here.
+def _targets(tx: Transaction, data_types: set[str]) -> Iterator[tuple[str, str, int]]:
+    """Yield the data type, name and number of everything that a retention period could apply to."""
+    if not data_types.isdisjoint(QUEUE_DATA_TYPES):
+        # Skip queues that an import has paused (above 1), because tasks not yet imported may need existing
+        # ones.
         queues: list[QueueRow] = [queue for queue in tx.all("all_queues") if queue.paused <= 1]
-        for what in OF_QUEUES:
-            if what in sorts:
+        for what in QUEUE_DATA_TYPES:
+            if what in data_types:
                 yield from ((what, queue.name, queue.queue) for queue in queues)
-    if "events" in sorts:
+    if "events" in data_types:
         yield "events", "", 0
-    if "items" in sorts:
-        yield "items", ALL, 0  # one sweep over all feeds, each with its term
-    if "records" in sorts:
-        yield from (("records", store, 0) for store in _pages(tx, "stores_page", "value"))
-    if "objects" in sorts:
+    if "items" in data_types:
+        yield "items", ALL, 0  # one sweep covers all feeds
+    if "records" in data_types:
+        after = ""
+        while stores := [row.value for row in tx.all("stores_page", after=after, limit=PAGE_MAX)]:
+            yield from (("records", store, 0) for store in stores)
+            after = stores[-1]
+    if "objects" in data_types:
         buckets: list[BucketRow] = tx.all("buckets_page", after="", limit=PAGE_MAX)
         yield from (("objects", bucket.name, bucket.bucket) for bucket in buckets)
-
-
-def _pages(tx: Transaction, statement: str, column: str) -> Iterator[str]:
-    after = ""
-    while rows := tx.all(statement, after=after, limit=PAGE_MAX):
-        yield from (getattr(row, column) for row in rows)
-        after = getattr(rows[-1], column)

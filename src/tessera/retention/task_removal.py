@@ -1,6 +1,6 @@
-"""The removal of tasks with all that belongs to them, and of outputs alone.
+"""Remove expired tasks with all their data, or only their outputs.
 
-Why: docs/decisions/retention.md#what-goes-with-a-task
+See docs/decisions/retention.md#what-goes-with-a-task
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from tessera.core.states import ENDED
 from tessera.lineage.lineages import Lineages
 from tessera.queue import removed_tasks
 from tessera.retention import sweeps
-from tessera.retention.needed_tasks import Needs
-from tessera.retention.receipt_log import Additions
-from tessera.retention.rows import Belongings, CostRow, EndedTask, KeptResult, Neighbour
+from tessera.retention.needed_tasks import NeededTasks
+from tessera.retention.receipt_log import ReceiptWriter
+from tessera.retention.rows import CostRow, EndedTask, KeptResult, Neighbour, TaskRowCounts
 from tessera.retention.sweeps import Sweep
 from tessera.storage.port import Transaction
 
-# What is deleted with tasks, and the statement for it. Those that other rows refer to come last.
-_BELONGINGS: Final = {
+# The tables to clear when tasks are removed, each with its statement. Referenced tables come last.
+_TASK_TABLES: Final = {
     "briefs": "remove_briefs", "task_inputs": "remove_task_inputs", "park_schemas": "remove_park_schemas",
     "jobs": "remove_jobs", "notes": "remove_notes", "questions": "remove_questions",
     "progress": "remove_progress", "alert_tasks": "remove_alert_tasks", "unique_keys": "remove_unique_keys",
@@ -33,40 +33,47 @@ _BELONGINGS: Final = {
 
 
 def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
-    """Remove a page of a queue's tasks that ended long enough ago, each with its family. A family goes when
-    every task in it may.
+    """Remove one page of a queue's expired tasks, together with their descendants.
+
+    A task is only removed if all of its descendants can be removed too.
     """
-    page, place, is_over = _page(tx, sweep)
+    page, place, is_finished = _page(tx, sweep)
     roots = [task for task in page if task.parent is None]
-    needs = Needs(tx, sweep)
+    needs = NeededTasks(tx, sweep)
     needed = needs.tasks(roots)
-    gone: list[EndedTask] = []
+    to_remove: list[EndedTask] = []
     removed: set[int] = set()
     for root in roots:
         if root.serial in needed:
             continue
         family = _family(tx, needs, root) if root.children else [root]
-        going = removed | {task.serial for task in family}
-        if any(needs.resolves_remaining_task(task.serial, going) for task in family):
+        removed_after = removed | {task.serial for task in family}
+        if any(needs.resolves_remaining_task(task.serial, removed_after) for task in family):
             continue
-        if len(gone) + len(family) > REMOVED_TASKS_PAGE and gone:
-            place, is_over = str(root.serial - 1), False  # the next page begins with it
+        if len(to_remove) + len(family) > REMOVED_TASKS_PAGE and to_remove:
+            place, is_finished = str(root.serial - 1), False  # start the next page with this task
             break
-        gone += family
-        removed = going
+        to_remove += family
+        removed = removed_after
         if root not in family and family:
-            place, is_over = str(root.serial - 1), False  # the rest of a large family comes next
+            place, is_finished = str(root.serial - 1), False  # continue this large family on the next page
             break
-    additions = Additions(tx)
-    results: list[KeptResult] = tx.all("results_to_remove", serials=_serials(gone)) if gone else []
-    emptied = _keep(additions, gone, results)
-    have: Belongings | None = tx.one("belongings_of_tasks", serials=_serials(gone)) if gone else None
-    costs: list[CostRow] = tx.all("costs_to_keep", serials=_serials(gone)) if have and have.jobs else []
-    beside: list[Neighbour] = tx.all("neighbours_of_removed", serials=_serials(gone)) if gone else []
+    receipts = ReceiptWriter(tx)
+    results: list[KeptResult] = tx.all("results_to_remove", serials=_serials(to_remove)) if to_remove else []
+    emptied = _save_receipts(receipts, to_remove, results)
+    row_counts: TaskRowCounts | None = (
+        tx.one("belongings_of_tasks", serials=_serials(to_remove)) if to_remove else None
+    )
+    costs: list[CostRow] = (
+        tx.all("costs_to_keep", serials=_serials(to_remove)) if row_counts and row_counts.jobs else []
+    )
+    neighbours: list[Neighbour] = (
+        tx.all("neighbours_of_removed", serials=_serials(to_remove)) if to_remove else []
+    )
     runtime.reach("remove_tasks.read")
 
-    if have is not None:
-        additions.write(tx)
+    if row_counts is not None:
+        receipts.write(tx)
         for task_id in emptied:
             tx.write(
                 "date_removed_task",
@@ -75,46 +82,47 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
             )
         if costs:
             tx.save_all("keep_removed_cost", costs)
-        for table, statement in _BELONGINGS.items():
-            if getattr(have, table):
-                tx.write(statement, serials=_serials(gone))
-        _unlink(tx, beside, needs.lineages, removed)
-        tx.save_all("remove_task", gone)
-        for task in gone:
+        for table, statement in _TASK_TABLES.items():
+            if getattr(row_counts, table):
+                tx.write(statement, serials=_serials(to_remove))
+        _unlink(tx, neighbours, needs.lineages, removed)
+        tx.save_all("remove_task", to_remove)
+        for task in to_remove:
             tx.count(task.queue, task.state, None)
-        _tell(tx, sweep, len(gone), additions)
-    sweeps.move_on(tx, sweep, place, len(gone), is_over=is_over)
+        _log_removal(tx, sweep, len(to_remove), receipts)
+    sweeps.save_progress(tx, sweep, place, len(to_remove), is_finished=is_finished)
     runtime.reach("remove_tasks.written")
-    return len(gone)
+    return len(to_remove)
 
 
 def remove_outputs(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
-    """Remove what a page of a queue's tasks handed in, if they ended long enough ago and no task may still
-    be given it. The tasks stay, and so do their receipts.
+    """Remove the outputs of one page of a queue's expired tasks, unless another task may still need them.
+
+    The tasks and their receipts are kept.
     """
-    page, place, is_over = _page(tx, sweep)
-    needed = Needs(tx, sweep).outputs(page)
-    free = {task.serial: task for task in page if task.serial not in needed}
-    found: list[KeptResult] = tx.all("results_to_remove", serials=_serials(free.values())) if free else []
+    page, place, is_finished = _page(tx, sweep)
+    needed = NeededTasks(tx, sweep).outputs(page)
+    removable = {task.serial: task for task in page if task.serial not in needed}
+    found: list[KeptResult] = (
+        tx.all("results_to_remove", serials=_serials(removable.values())) if removable else []
+    )
     results = [result for result in found if not result.is_empty]
-    additions = Additions(tx)
+    receipts = ReceiptWriter(tx)
     for result in results:
-        _add(additions, free[result.serial], result)
+        _add_receipt(receipts, removable[result.serial], result)
     runtime.reach("remove_outputs.read")
 
     if results:
-        additions.write(tx)
+        receipts.write(tx)
         tx.write("empty_results", results=json_text([result.result for result in results]))
-        _tell(tx, sweep, len(results), additions)
-    sweeps.move_on(tx, sweep, place, len(results), is_over=is_over)
+        _log_removal(tx, sweep, len(results), receipts)
+    sweeps.save_progress(tx, sweep, place, len(results), is_finished=is_finished)
     runtime.reach("remove_outputs.written")
     return len(results)
 
 
 def _page(tx: Transaction, sweep: Sweep) -> tuple[list[EndedTask], str, bool]:
-    """The tasks of a page that ended long enough ago, the place behind it, and whether what follows is too
-    young.
-    """
+    """Return the expired tasks of the next page, the cursor after it, and whether the sweep is finished."""
     cutoff = sweep.cutoff(tx.now)
     page: list[EndedTask] = tx.all(
         "ended_tasks", queue=sweep.number, after=int(sweep.place or 0), limit=REMOVED_TASKS_PAGE
@@ -124,42 +132,47 @@ def _page(tx: Transaction, sweep: Sweep) -> tuple[list[EndedTask], str, bool]:
     return [task for task in old if task.updated_at <= cutoff], place, len(old) < REMOVED_TASKS_PAGE
 
 
-def _family(tx: Transaction, needs: Needs, root: EndedTask) -> list[EndedTask]:
-    """A task with all below it, the youngest generation first; without the eldest if there are very many;
-    nobody if one of them has to stay.
+def _family(tx: Transaction, needs: NeededTasks, root: EndedTask) -> list[EndedTask]:
+    """Return a task's descendants, deepest first, followed by the task itself.
+
+    The task and its upper descendants are omitted if they do not fit on one page. The list is empty if any
+    descendant must be kept.
     """
     cutoffs = sorted(needs.cutoffs.items())
     if tx.one("family_to_keep", serial=root.serial, cutoffs=json_text(cutoffs)).value:
         return []
-    below: list[EndedTask] = tx.all("family_to_remove", serial=root.serial, limit=REMOVED_TASKS_PAGE)
-    if needs.tasks(below):
+    descendants: list[EndedTask] = tx.all("family_to_remove", serial=root.serial, limit=REMOVED_TASKS_PAGE)
+    if needs.tasks(descendants):
         return []
-    return below if len(below) == REMOVED_TASKS_PAGE else [*below, root]
+    return descendants if len(descendants) == REMOVED_TASKS_PAGE else [*descendants, root]
 
 
-def _keep(additions: Additions, gone: Sequence[EndedTask], results: Sequence[KeptResult]) -> list[str]:
-    """Let the receipts of some tasks be leaves of the tree, and the end of a task that its last result does
-    not tell. Returns the tasks of which some are leaves already.
+def _save_receipts(
+    receipts: ReceiptWriter, to_remove: Sequence[EndedTask], results: Sequence[KeptResult]
+) -> list[str]:
+    """Add the tasks' receipts to the tree, plus a leaf for each final state that no result records.
+
+    Returns the ids of the tasks that already have leaves, because their outputs were removed earlier.
     """
-    of_task: dict[int, list[KeptResult]] = {}
+    by_task: dict[int, list[KeptResult]] = {}
     for result in results:
-        of_task.setdefault(result.serial, []).append(result)
+        by_task.setdefault(result.serial, []).append(result)
     emptied = []
-    for task in gone:
+    for task in to_remove:
         assert task.state in ENDED
-        handed_in = of_task.get(task.serial, [])
-        for result in handed_in:
+        task_results = by_task.get(task.serial, [])
+        for result in task_results:
             if not result.is_empty:
-                _add(additions, task, result)
-        if any(result.is_empty for result in handed_in):
+                _add_receipt(receipts, task, result)
+        if any(result.is_empty for result in task_results):
             emptied.append(task.task_id)
-        if not handed_in or handed_in[-1].state != task.state:
-            additions.add(task.task_id, task.lane, task.fencing_token, task.state, task.updated_at)
+        if not task_results or task_results[-1].state != task.state:
+            receipts.add(task.task_id, task.lane, task.fencing_token, task.state, task.updated_at)
     return emptied
 
 
-def _add(additions: Additions, task: EndedTask, result: KeptResult) -> None:
-    additions.add(
+def _add_receipt(receipts: ReceiptWriter, task: EndedTask, result: KeptResult) -> None:
+    receipts.add(
         task.task_id,
         task.lane,
         result.fencing_token,
@@ -170,22 +183,24 @@ def _add(additions: Additions, task: EndedTask, result: KeptResult) -> None:
     )
 
 
-def _tell(tx: Transaction, sweep: Sweep, number: int, additions: Additions) -> None:
-    data = {"what": sweep.what, "number": number, **additions.told}
+def _log_removal(tx: Transaction, sweep: Sweep, number: int, receipts: ReceiptWriter) -> None:
+    data = {"what": sweep.what, "number": number, **receipts.event_data}
     tx.event("removed", queue=sweep.number, data=json_text(data))
 
 
-def _unlink(tx: Transaction, beside: Sequence[Neighbour], lineages: Lineages, removed: set[int]) -> None:
-    """Update the tasks that stay when their relatives are removed."""
-    if not beside:
+def _unlink(tx: Transaction, neighbours: Sequence[Neighbour], lineages: Lineages, removed: set[int]) -> None:
+    """Update the surviving relatives of removed tasks."""
+    if not neighbours:
         return
-    tx.save_all("unlink_task", beside)
-    for one in beside:
-        if one.may_rerun and (one.children or one.dependencies):
-            tx.write("note_missing_input", serial=one.serial)
-        if one.is_orphaned:
-            earlier = [s for s in lineages.serials(one.serial) if s < one.serial and s not in removed]
-            tx.write("relink_successor", serial=one.serial, requeued_from=max(earlier, default=None))
+    tx.save_all("unlink_task", neighbours)
+    for neighbour in neighbours:
+        if neighbour.may_rerun and (neighbour.children or neighbour.dependencies):
+            tx.write("note_missing_input", serial=neighbour.serial)
+        if neighbour.is_orphaned:
+            earlier = [
+                s for s in lineages.serials(neighbour.serial) if s < neighbour.serial and s not in removed
+            ]
+            tx.write("relink_successor", serial=neighbour.serial, requeued_from=max(earlier, default=None))
 
 
 def _serials(tasks: Iterable[EndedTask]) -> str:

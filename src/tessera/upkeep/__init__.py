@@ -1,1 +1,1 @@
-"""A store as a whole: verify, backup, restore, doctor, moving it."""
+"""Store maintenance: verify, backup, restore, doctor, migration, export and import."""

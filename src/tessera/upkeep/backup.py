@@ -1,6 +1,6 @@
-"""What is done to a store's file as a whole: back it up, bring it back, look it over. (Contract §1.)
+"""Back up, restore and verify a whole store.
 
-Each takes a path, may take long, and tells how far it is: `tell(what, done, of)`.
+These operations can take a long time, so they report progress by calling `tell(step, done, total)`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import NoReturn
 
 from tessera.access.grants import OWNER
 from tessera.core.clock_and_chance import Runtime
-from tessera.core.errors import InvalidRequest, NotFound, Unavailable
+from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.progress import Tell, quietly
 from tessera.core.rows import Numbers
 from tessera.core.settings import log_from_environ
@@ -29,35 +29,35 @@ from tessera.storage.sqlite.readers import look_at_file
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.upkeep.models import BackedUp, Epoch, Restored, Verified
 from tessera.upkeep.new_epoch import store_restored
-from tessera.upkeep.verify import verify
+from tessera.upkeep.verify import verification_error, verify
 
 
-class AnyKeeper:
-    """What is done alike for a store in a file and on a database."""
+class BaseKeeper:
+    """Maintenance operations that work the same way on every database engine."""
 
     def __init__(self, engine: Engine, log: OrderedLog = LOCAL) -> None:
         self._engine = engine
         self._log = log
 
     def verify(self, tell: Tell, roots: Sequence[str] = ()) -> Verified:
-        """Everything that the store claims about itself, computed again."""
+        """Check the store's integrity."""
         verified: Verified = self._engine.read(verify, tell, roots)
         return verified
 
     def new_epoch(self) -> Epoch:
-        """From now on nothing counts that was handed out before."""
+        """Invalidate all leases and fencing tokens issued so far."""
         epoch: Epoch = self._engine.submit(store_restored, 0, "[]").result()
         return epoch
 
     def make_topic(self) -> MadeTopic:
-        """A topic for a role, on the network that lite claims go to."""
+        """Create a topic for a role in the ordered log that decides lite claims."""
         return MadeTopic(carry_out(self._log.make_topic(), self._engine, OWNER))
 
     def verify_topics(self, topic_id: str | None, mirror: str | None, tell: Tell) -> TopicsVerified:
-        """Every topic of lite claims, or one: its rows, its winners and the store's claims."""
+        """Verify one lite claim topic, or all of them, and compare the winners with the store's claims."""
         if mirror is None:
             return carry_out(verify_topics(topic_id, self._log, tell), self._engine, OWNER)
-        from tessera.lite.hedera_mirror import MirrorLog  # what the store's own log need not load
+        from tessera.lite.hedera_mirror import MirrorLog  # not needed for the built-in log
 
         log = MirrorLog(mirror, log_from_environ(os.environ).hedera_account)
         try:
@@ -66,8 +66,8 @@ class AnyKeeper:
             log.close()
 
 
-class Keeper(AnyKeeper):
-    """Looks after a store that is open in this process."""
+class Keeper(BaseKeeper):
+    """Maintenance operations for an open SQLite store."""
 
     def __init__(self, path: str, engine: Engine, runtime: Runtime, log: OrderedLog = LOCAL) -> None:
         super().__init__(engine, log)
@@ -75,18 +75,18 @@ class Keeper(AnyKeeper):
         self._runtime = runtime
 
     def backup(self, file: str, *, force: bool, unsound: bool, tell: Tell) -> BackedUp:
-        """A copy of the store's file, checked."""
+        """Write a verified copy of the store to `file`."""
         return backup(self._path, file, self._runtime, force=force, unsound=unsound, tell=tell)
 
 
-class DatabaseKeeper(AnyKeeper):
-    """Looks after a store on PostgreSQL, as far as that is not the database's own business."""
+class DatabaseKeeper(BaseKeeper):
+    """Maintenance operations for an open PostgreSQL store."""
 
     def backup(self, file: str, *, force: bool, unsound: bool, tell: Tell) -> NoReturn:
-        """PostgreSQL has better means than a copy by us: refused, saying which."""
+        """Raise `InvalidRequest`, pointing to PostgreSQL's own backup tools."""
         raise InvalidRequest(
-            "a store on PostgreSQL is backed up by PostgreSQL: pg_dump --format=custom for a copy as of one "
-            "instant, pg_basebackup with an archive of the log to come back to any"
+            "use PostgreSQL's own tools to back up this store: `pg_dump --format=custom` for a snapshot, or "
+            "`pg_basebackup` with WAL archiving for point-in-time recovery"
         )
 
 
@@ -99,22 +99,23 @@ def backup(
     unsound: bool = False,
     tell: Tell = quietly,
 ) -> BackedUp:
-    """Copy the store at `path`, which may be in use, as of one instant, into `file`: written under another
-    name, verified, synced, then renamed, so `file` is whole or is what it was. Refuses a file that exists
-    (unless `force`), one that is used as a store, and the store itself with `invalid_request`; a disk that
-    does not take it, or a store with something wrong in it (unless `unsound`), with `unavailable`.
+    """Copy a snapshot of the store at `path`, which may be in use, to `file`.
+
+    The copy is written to a temporary file, synced, verified and then renamed, so a failure leaves `file`
+    unchanged. Raises `InvalidRequest` if `file` exists (unless `force`), is used as a store, or is the store
+    itself. Raises `Unavailable` if the write fails or the copy fails verification (unless `unsound`).
     """
-    _may_be_written(path, file, force)
-    with backup_copy.refusals(), store_files.partial(file, runtime, 0o600) as made:
-        backup_copy.copy(path, made, tell)
+    _check_backup_paths(path, file, force)
+    with backup_copy.refusals(), store_files.partial(file, runtime, 0o600) as temporary:
+        backup_copy.copy(path, temporary, tell)
         runtime.reach("backup.copied")
-        store_files.sync(made)
-        verified, numbers = look_at_file(made, runtime, _checked, tell)
+        store_files.sync(temporary)
+        verified, numbers = look_at_file(temporary, runtime, _verify_copy, tell)
         if not (verified.ok or unsound):
-            refuse_unsound(verified, "the store is not sound, so no backup was made")
-        size = os.stat(made).st_size
+            raise verification_error(verified, "no backup was made because the store failed verification")
+        size = os.stat(temporary).st_size
         runtime.reach("backup.checked")
-        store_files.put_in_place(made, file, replace=force)
+        store_files.put_in_place(temporary, file, replace=force)
         runtime.reach("backup.placed")
     return BackedUp(file, size, numbers.last_seq, rfc3339_or_none(numbers.last_event_at), verified)
 
@@ -128,82 +129,80 @@ def restore(
     unsound: bool = False,
     tell: Tell = quietly,
 ) -> Restored:
-    """Make the store at `path` of a backup: a copy is brought to this version, verified, and begins a new
-    epoch, in which nothing counts that was handed out since the backup; then it takes its place in one step.
-    Refuses a store that exists (unless `force`) or is in use, and an unsound backup (unless `unsound`).
+    """Restore the backup `file` as the store at `path`.
+
+    A copy of the backup is upgraded, verified and given a new epoch, which invalidates everything issued
+    since the backup. The copy then atomically replaces the store. Fails if the store exists (unless `force`)
+    or is in use, or if the backup fails verification (unless `unsound`).
     """
-    _may_be_replaced(path, file, force)
+    _check_restore_paths(path, file, force)
     with (
         backup_copy.refusals(),
         backup_copy.target(path) as target,
-        store_files.partial(path, runtime, store_files.mode_of(path)) as made,
+        store_files.partial(path, runtime, store_files.mode_of(path)) as temporary,
     ):
-        backup_copy.copy(file, made, tell)
+        backup_copy.copy(file, temporary, tell)
         runtime.reach("restore.copied")
-        epoch = _begin_epoch(made, runtime, target.outlived, unsound, tell)
-        store_files.sync(made)
+        epoch = _begin_epoch(temporary, runtime, target.outlived, unsound, tell)
+        store_files.sync(temporary)
         runtime.reach("restore.synced")
         replaced = os.path.lexists(path)
-        target.put(made, runtime.reach)
+        target.put(temporary, runtime.reach)
     return Restored(path, file, replaced, target.moved_aside, epoch)
 
 
 def _begin_epoch(
-    made: str, runtime: Runtime, outlived: backup_copy.Outlived, unsound: bool, tell: Tell
+    temporary: str, runtime: Runtime, outlived: backup_copy.Outlived, unsound: bool, tell: Tell
 ) -> Epoch:
+    """Verify the temporary copy of a backup and start a new epoch in it."""
+
     def now_us() -> int:
         return max(runtime.now_us(), outlived.last_instant)
 
-    engine = DirectEngine(made, replace(runtime, now_us=now_us))
+    engine = DirectEngine(temporary, replace(runtime, now_us=now_us))
     try:
         verified: Verified = engine.read(verify, tell)
         if not (verified.ok or unsound):
-            refuse_unsound(verified, "the backup is not sound, so nothing was changed")
+            raise verification_error(verified, "nothing was restored because the backup failed verification")
         epoch: Epoch = engine.submit(store_restored, outlived.highest, outlived.revoked).result()
         return epoch
     finally:
         engine.close()
 
 
-def _checked(tx: Transaction, runtime: Runtime, tell: Tell) -> tuple[Verified, Numbers]:
+def _verify_copy(tx: Transaction, runtime: Runtime, tell: Tell) -> tuple[Verified, Numbers]:
     return verify(tx, runtime, tell), tx.one("numbers")
 
 
-def refuse_unsound(verified: Verified, what: str) -> NoReturn:
-    """Say the first thing that is wrong, as `unavailable`."""
-    found = verified.findings[0]
-    raise Unavailable(f"{what}: {found.thing} {found.says} (--unsound does it all the same)", definite=True)
-
-
-def _may_be_written(path: str, file: str, force: bool) -> None:
+def _check_backup_paths(path: str, file: str, force: bool) -> None:
     store_files.existing(path)
-    _has_folder(file)
-    if any(store_files.same(path + end, file) for end in ("", *store_files.SIDECARS)):
-        raise InvalidRequest("a store is not backed up onto itself: name another file")
+    _check_destination(file)
+    if any(store_files.same(path + suffix, file) for suffix in ("", *store_files.SIDECARS)):
+        raise InvalidRequest("cannot back up a store onto itself: choose another file")
     if not force:
         store_files.refuse_taken(file)
-    if any(os.path.lexists(file + end) for end in store_files.SIDECARS):
-        raise InvalidRequest(f"{file} is used as a store, or was: name another file")
+    if any(os.path.lexists(file + suffix) for suffix in store_files.SIDECARS):
+        raise InvalidRequest(f"{file} is or was used as a store: choose another file")
 
 
-def _may_be_replaced(path: str, file: str, force: bool) -> None:
+def _check_restore_paths(path: str, file: str, force: bool) -> None:
     if not os.path.exists(file):
-        raise NotFound(f"there is no backup at {file}")
+        raise NotFound(f"backup file {file} does not exist")
     if os.path.isdir(file):
-        raise InvalidRequest(f"{file} is a folder: name the backup's file")
-    _has_folder(path)
+        raise InvalidRequest(f"{file} is a directory: specify the backup file")
+    _check_destination(path)
     if store_files.same(path, file):
-        raise InvalidRequest("a store is not restored from itself: name the backup's file")
+        raise InvalidRequest("cannot restore a store from itself: specify the backup file")
     if not force:
         store_files.refuse_taken(path)
 
 
-def _has_folder(file: str) -> None:
+def _check_destination(file: str) -> None:
     if "\0" in file:
-        raise InvalidRequest("a file's name holds no NUL")
+        raise InvalidRequest("a file name cannot contain a NUL character")
     if os.path.isdir(file):
-        raise InvalidRequest(f"{file} is a folder: name a file")
+        raise InvalidRequest(f"{file} is a directory: specify a file")
     if os.path.exists(file) and not os.path.isfile(file):
-        raise InvalidRequest(f"{file} is a device, a pipe or a socket: name a file")
+        raise InvalidRequest(f"{file} is a device, a pipe or a socket: specify a regular file")
     if not store_files.folder_of(file).is_dir():
-        raise InvalidRequest(f"there is no folder {store_files.folder_of(file)}")
+        raise InvalidRequest(f"directory {store_files.folder_of(file)} does not exist")

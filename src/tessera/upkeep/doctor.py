@@ -1,4 +1,4 @@
-"""doctor: what is wrong with a store, in plain words, and what to do about it."""
+"""Diagnose a SQLite store and suggest fixes. Some checks are shared with PostgreSQL and D1."""
 
 from __future__ import annotations
 
@@ -28,210 +28,235 @@ from tessera.triage.models import AskFailures
 from tessera.upkeep import figures
 from tessera.upkeep.models import Advice, Diagnosis, FileFigures, TimeFigures
 
-_RESTORE = "restore a backup: tessera restore FILE --force"
+_RESTORE = "restore a backup with `tessera restore FILE --force`"
+_CREATE = "choose another store with --store, or create one with `tessera queues define NAME`"
+_CHOOSE_FILE = "pass the path of the store's file with --store"
+_FIX_PERMISSIONS = "run as the user who owns the store, or change the permissions"
 
 
 def doctor(path: str, runtime: Runtime, *, patience_seconds: float = BUSY_SECONDS_MAX) -> Diagnosis:
-    """Look a store over from the outside in: its file, its disk, its locks, its pages, its time, what is late
-    in it. Changes nothing.
-    """
+    """Check a store's file, disk, locks, integrity, clock and overdue work. Changes nothing."""
     facts, files, times = probe(path, int(patience_seconds * 1_000)), figures.of_files(path), None
-    advice = [*_file(facts, path), *_surroundings(facts), *_disk(files)]
+    advice = [*_check_file(facts, path), *_check_environment(facts), *_check_disk(files)]
     if facts.is_store and facts.refusal is None:
-        advice += [*_pages(facts), *_log(facts, files), *_locks(facts)]
+        advice += [*_check_integrity(facts), *_check_wal(facts, files), *_check_locks(facts)]
         if facts.schema == facts.schema_known and not facts.damage:
             try:
                 times = look_at_file(path, runtime, figures.of_time)
-                advice += [*_clock(times), *late(times)]
+                advice += [*_check_clock(times), *late(times)]
                 advice += look_at_file(path, runtime, contents)
-            except TesseraError as refusal:
-                advice.append(Advice("store", "act", refusal.detail, "tessera verify says more"))
-    ok = all(one.level != "act" for one in advice)
-    return Diagnosis(ok=ok, store=path, advice=advice, files=files, times=times)
+            except TesseraError as error:
+                advice.append(Advice("store", "act", error.detail, "run `tessera verify` for details"))
+    return diagnosis(path, advice, times, files)
 
 
-def _file(facts: Facts, path: str) -> Iterator[Advice]:
-    act = _refusal(facts, path)
-    if act is not None:
-        yield act
-    elif facts.schema is not None and facts.schema < facts.schema_known:
-        says = (
-            f"the store is of an older version (schema {facts.schema}, this one knows {facts.schema_known})"
-        )
-        yield Advice(
-            "file", "note", says, "it is brought up to date when it is next opened; back it up first"
-        )
-    else:
-        yield Advice("file", "fine", f"{path} is a store of this version")
+def diagnosis(
+    store: str, advice: list[Advice], times: TimeFigures | None, files: FileFigures | None = None
+) -> Diagnosis:
+    """Return a diagnosis that is `ok` unless some advice needs action."""
+    ok = all(item.level != "act" for item in advice)
+    return Diagnosis(ok=ok, store=store, advice=advice, files=files, times=times)
+
+
+def schema_advice(version: int | None, current: int, subject: str = "store") -> Advice:
+    """Compare a store's schema version (None if the database is empty) with the current version."""
+    if version is None:
+        return Advice(subject, "act", "the database does not contain a store yet", _CREATE)
+    versions = f"(schema {version}; this version uses {current})"
+    if version > current:
+        fix = "upgrade Tessera on this machine, or restore a backup from the earlier version"
+        return Advice(subject, "act", f"the store was written by a newer Tessera {versions}", fix)
+    if version < current:
+        fix = "back it up first: it is upgraded automatically the next time it is opened"
+        return Advice(subject, "note", f"the store was written by an older version {versions}", fix)
+    return Advice(subject, "fine", "the store's schema is up to date")
+
+
+def _check_file(facts: Facts, path: str) -> Iterator[Advice]:
+    version = facts.schema_known if facts.schema is None else facts.schema
+    yield _file_problem(facts, path) or schema_advice(version, facts.schema_known, "file")
     if facts.left_behind:
-        says = f"a copy was cut off and left {', '.join(facts.left_behind)}"
-        yield Advice("file", "note", says, "delete it, unless a backup or a restore is running now")
+        problem = f"an interrupted copy left {', '.join(facts.left_behind)} behind"
+        yield Advice("file", "note", problem, "delete it, unless a backup or a restore is running now")
 
 
-def _refusal(facts: Facts, path: str) -> Advice | None:
-    """Why the store cannot be used at all."""
-    says, do = None, None
+def _file_problem(facts: Facts, path: str) -> Advice | None:
+    """Return the reason why the store cannot be used at all, or None."""
+    problem, fix = None, None
     if not facts.folder_exists:
-        says, do = f"there is no folder for {path}", "make the folder, or name another store"
+        problem = f"the directory of {path} does not exist"
+        fix = "create the directory, or choose another store with --store"
     elif not facts.exists:
-        says, do = (
-            f"there is no store at {path}",
-            "name another with --store, or make one: tessera queues define NAME",
-        )
+        problem, fix = f"there is no store at {path}", _CREATE
     elif not facts.is_file:
-        says, do = f"{path} is no file", "name the store's file with --store"
+        problem, fix = f"{path} is not a file", _CHOOSE_FILE
     elif not facts.readable:
-        says, do = (
-            f"{path} may not be read by this user",
-            "run as the store's user, or change its permissions",
-        )
+        problem, fix = f"{path} is not readable by this user", _FIX_PERMISSIONS
     elif facts.holders.other_name:
-        says, do = OPEN_ELSEWHERE, "end the processes that use the other name, and use one everywhere"
-    elif facts.is_unreadable:
-        says, do = facts.refusal, _RESTORE if facts.is_store else f"if it was a store, {_RESTORE}"
-    elif facts.refusal is None and not facts.is_store:
-        says, do = f"{path} is a database, but no Tessera store", "name the store's file with --store"
-    elif facts.schema is not None and facts.schema > facts.schema_known:
-        says = f"the store was written by a newer Tessera (schema {facts.schema}, this one knows "
-        says, do = f"{says}{facts.schema_known})", "upgrade Tessera, or restore a backup made before"
-    elif not facts.writable and facts.unwritable != READ_ONLY:
-        says, do = (
-            f"{path} may not be written by this user",
-            "run as the store's user, or change its permissions",
+        problem, fix = (
+            OPEN_ELSEWHERE,
+            "stop the processes that use the other path, and use one path everywhere",
         )
+    elif facts.is_unreadable:
+        problem, fix = facts.refusal, _RESTORE if facts.is_store else f"if it was a store, {_RESTORE}"
+    elif facts.refusal is None and not facts.is_store:
+        problem, fix = f"{path} is a database, but not a Tessera store", _CHOOSE_FILE
+    elif facts.schema is not None and facts.schema > facts.schema_known:
+        return schema_advice(facts.schema, facts.schema_known, "file")
+    elif not facts.writable and facts.unwritable != READ_ONLY:
+        problem, fix = f"{path} is not writable by this user", _FIX_PERMISSIONS
     elif facts.unwritable is not None:
-        says = facts.unwritable
-        do = "put that right, then start anew what uses the store; nothing has to be restored"
+        problem = facts.unwritable
+        fix = "fix that, then restart the processes that use the store; no restore is needed"
     elif not facts.folder_writable:
-        says = f"the folder of {path} may not be written, where SQLite keeps its log"
-        do = "run as the store's user, or change the folder's permissions"
+        problem = f"the directory of {path} is not writable, so SQLite cannot create its write-ahead log"
+        fix = _FIX_PERMISSIONS
     elif facts.refusal is not None:
-        says, do = facts.refusal, "put that right; nothing has to be restored"
-    return None if says is None else Advice("file", "act", says, do)
+        problem, fix = facts.refusal, "fix that and try again; no restore is needed"
+    return None if problem is None else Advice("file", "act", problem, fix)
 
 
-def _surroundings(facts: Facts) -> Iterator[Advice]:
-    """What can harm a store that is well."""
-    if has_reset_fault(facts.sqlite):
-        says = f"SQLite {facts.sqlite} can damage a store while its log starts again"
-        yield Advice("sqlite", "act", says, "install a newer one: pip install --upgrade apsw")
+def _check_environment(facts: Facts) -> Iterator[Advice]:
+    """Report SQLite versions and file systems that can corrupt a healthy store."""
+    if has_wal_reset_bug(facts.sqlite):
+        message = (
+            f"SQLite {facts.sqlite} has a bug that can corrupt a store when its write-ahead log is reset"
+        )
+        yield Advice("sqlite", "act", message, "upgrade SQLite with `pip install --upgrade apsw`")
     if facts.network is not None:
-        says = f"the store is on a network's file system ({facts.network}): SQLite's locks fail there"
-        do = "move it to a local disk; other machines use it by tessera serve, or use PostgreSQL"
-        yield Advice("disk", "act", says, do)
+        message = f"the store is on a network file system ({facts.network}), where SQLite's locks do not work"
+        fix = "move it to a local disk and share it with `tessera serve`, or use PostgreSQL"
+        yield Advice("disk", "act", message, fix)
 
 
-def has_reset_fault(version: str) -> bool:
-    """Whether a version of SQLite has the fault that 3.51.3 mended, and 3.50.7 and 3.44.6 for older ones."""
+def has_wal_reset_bug(version: str) -> bool:
+    """Return True if a SQLite version has the WAL reset bug that was fixed in 3.51.3, 3.50.7 and 3.44.6."""
     number = tuple(int(part) for part in version.split(".")[:3])
     return (3, 7, 0) <= number < (3, 51, 3) and not any(
-        mended <= number < (3, mended[1] + 1, 0) for mended in ((3, 50, 7), (3, 44, 6))
+        fixed <= number < (3, fixed[1] + 1, 0) for fixed in ((3, 50, 7), (3, 44, 6))
     )
 
 
-def _disk(files: FileFigures) -> Iterator[Advice]:
+def _check_disk(files: FileFigures) -> Iterator[Advice]:
     if files.disk_free_bytes is not None:
-        says = f"{_size(files.disk_free_bytes)} are free on the store's disk"
+        message = f"{_size(files.disk_free_bytes)} free on the store's disk"
         if files.disk_free_bytes < DISK_BYTES_SPARE:
-            yield Advice("disk", "act", says, f"make room: below {_size(DISK_BYTES_SPARE)} verbs soon fail")
+            yield Advice(
+                "disk",
+                "act",
+                message,
+                f"free some space: below {_size(DISK_BYTES_SPARE)}, writes may soon fail",
+            )
         else:
-            yield Advice("disk", "fine", says)
+            yield Advice("disk", "fine", message)
 
 
-def _pages(facts: Facts) -> Iterator[Advice]:
+def _check_integrity(facts: Facts) -> Iterator[Advice]:
     if facts.damage:
-        says = f"the file is damaged: {'; '.join(facts.damage)}"
+        message = f"the file is damaged: {'; '.join(facts.damage)}"
         yield Advice(
-            "pages", "act", says, f"stop everything that uses it, keep a copy of the file, then {_RESTORE}"
+            "pages",
+            "act",
+            message,
+            f"stop all processes that use it, save a copy of the file, then {_RESTORE}",
         )
     else:
-        yield Advice("pages", "fine", "SQLite finds no damage; tessera verify looks at the contents")
+        yield Advice("pages", "fine", "SQLite found no damage; `tessera verify` also checks the contents")
 
 
-def _log(facts: Facts, files: FileFigures) -> Iterator[Advice]:
-    says = f"the write-ahead log holds {_size(files.wal_bytes)}"
+def _check_wal(facts: Facts, files: FileFigures) -> Iterator[Advice]:
+    message = f"the write-ahead log is {_size(files.wal_bytes)}"
     if files.wal_bytes < 2 * WAL_BYTES_LARGE:
-        yield Advice("log", "fine", says)
+        yield Advice("log", "fine", message)
         return
     if facts.holders.reading:
-        says += (
-            f", and process {_pids(facts.holders.reading)} reads an old state, which keeps it from shrinking"
+        message += (
+            f", and process {_pids(facts.holders.reading)} has a long read open that keeps it from shrinking"
         )
-    yield Advice("log", "act", says, "end the reader that has been at it longest, or reopen the store")
+    yield Advice("log", "act", message, "stop the longest-running reader, or reopen the store")
 
 
-def _locks(facts: Facts) -> Iterator[Advice]:
-    held = facts.holders
+def _check_locks(facts: Facts) -> Iterator[Advice]:
+    holders = facts.holders
     if facts.locked:
-        by = f" by process {_pids(held.writing)}" if held.writing else " by another process"
-        says = f"the write lock has been held{by} for {BUSY_SECONDS_MAX} seconds: no verb can run"
-        yield Advice(
-            "locks", "act", says, "wait for that process, or end it: what it has not committed is undone"
+        holder = f" by process {_pids(holders.writing)}" if holders.writing else " by another process"
+        message = (
+            f"the write lock has been held{holder} for {BUSY_SECONDS_MAX} seconds, which blocks all writes"
         )
-    elif held.present:
         yield Advice(
-            "locks", "fine", f"open in process {_pids(held.present)}; nobody holds the write lock for long"
+            "locks", "act", message, "wait for that process, or stop it to roll back its uncommitted changes"
+        )
+    elif holders.present:
+        yield Advice(
+            "locks", "fine", f"open in process {_pids(holders.present)}; the write lock is available"
         )
     else:
-        yield Advice("locks", "fine", "nobody holds the write lock")
+        yield Advice("locks", "fine", "the write lock is available")
 
 
-def _clock(times: TimeFigures) -> Iterator[Advice]:
+def _check_clock(times: TimeFigures) -> Iterator[Advice]:
     behind = times.clock_behind_seconds
     if behind > CLOCK_BEHIND_SECONDS:
-        says = (
-            f"this machine's clock is {behind:.0f} s behind the store's last instant; time there stands still"
-        )
-        do = "set the clock; until then no lease lapses and nothing delayed starts"
-        yield Advice("clock", "act", says, do)
+        message = f"this machine's clock is {behind:.0f} s behind the store's latest timestamp"
+        fix = "correct the clock; until then, leases do not expire and delayed tasks do not start"
+        yield Advice("clock", "act", message, fix)
     else:
         yield Advice("clock", "fine", "this machine's clock is not behind the store's")
 
 
 def late(times: TimeFigures) -> Iterator[Advice]:
-    """What time has come for, and whether somebody sees to it."""
+    """Report overdue leases and tasks, and whether the reaper is keeping up with them."""
     ago = times.reaped_seconds_ago
-    ran = "never ran" if ago is None else f"last ran {int(ago)} s ago"
+    last_run = "has never run" if ago is None else f"last ran {int(ago)} s ago"
     overdue = False
-    for queue, one in times.late.items():
-        what = f"{one.expired_leases} expired leases and {one.overdue_tasks} overdue tasks"
-        says = f"queue {queue} has {what}, the first since {int(one.late_seconds)} s"
-        do = "tessera reap settles them; so does the next claim of the queue"
-        is_overdue = one.late_seconds > REAP_SECONDS_MAX
+    for queue, backlog in times.late.items():
+        counts = f"{backlog.expired_leases} expired leases and {backlog.overdue_tasks} overdue tasks"
+        message = f"queue {queue} has {counts}; the oldest is {int(backlog.late_seconds)} s late"
+        fix = "run `tessera reap`; the next claim from this queue also processes them"
+        is_overdue = backlog.late_seconds > REAP_SECONDS_MAX
         overdue = overdue or is_overdue
-        yield Advice("late", "act" if is_overdue else "note", says, do)
+        yield Advice("late", "act" if is_overdue else "note", message, fix)
     if overdue:
-        do = "run the service, which reaps, or tessera reap every minute"
-        yield Advice("reaper", "act", f"the reaper {ran}, and something is waiting for it", do)
+        fix = "start `tessera serve`, which runs the reaper, or run `tessera reap` every minute"
+        yield Advice("reaper", "act", f"the reaper {last_run}, and overdue work is waiting", fix)
     else:
-        waits = "what is late has not waited long" if times.late else "nothing waits for it"
-        yield Advice("reaper", "fine", f"the reaper {ran}, and {waits}")
+        state = "nothing has been overdue for long" if times.late else "nothing is overdue"
+        yield Advice("reaper", "fine", f"the reaper {last_run}, and {state}")
 
 
 def contents(tx: Transaction, runtime: Runtime) -> list[Advice]:
-    """A look: whether everything can be found by its words, and which tasks wait for a person."""
-    advice = [*_waiting(tx, runtime), *_queues(tx)]
+    """Report tasks and queues that need attention, and an incomplete search index."""
+    advice = [*_check_waiting_tasks(tx, runtime), *_check_queues(tx)]
     if index.left(tx):
-        says = "an upgrade has left records and objects that cannot be found by their words yet"
-        advice.append(Advice("nouns", "note", says, "run the service, which indexes them, or tessera reap"))
+        message = "some records and objects have not been added to the search index since an upgrade"
+        advice.append(
+            Advice("nouns", "note", message, "start `tessera serve` or run `tessera reap` to index them")
+        )
     return advice
 
 
-def _waiting(tx: Transaction, runtime: Runtime) -> Iterator[Advice]:
+def _check_waiting_tasks(tx: Transaction, runtime: Runtime) -> Iterator[Advice]:
+    """Report dead tasks and unanswered questions."""
     groups = failures(tx, runtime, OWNER, AskFailures())
     if dead := sum(group.count for group in groups.failures):
-        more = "" if groups.next is None else "at least "
-        says = f"{more}{dead} dead {'task waits' if dead == 1 else 'tasks wait'} for somebody"
-        yield Advice("failures", "note", says, "tessera tasks failures tells why; tessera tasks requeue")
-    parks = parked(tx, runtime, OWNER, AskParked())
-    if asked := len(parks.tasks):
-        says = (
-            f"{asked}{'+' if parks.more else ''} {'task waits' if asked == 1 else 'tasks wait'} for an answer"
+        prefix = "" if groups.next is None else "at least "
+        message = f"{prefix}{dead} dead {'task needs' if dead == 1 else 'tasks need'} attention"
+        yield Advice(
+            "failures",
+            "note",
+            message,
+            "see why with `tessera tasks failures`, then retry with `tessera tasks requeue`",
         )
-        yield Advice("questions", "note", says, "tessera questions list --open, or the page /work")
+    parks = parked(tx, runtime, OWNER, AskParked())
+    if unanswered := len(parks.tasks):
+        subject = "task is" if unanswered == 1 else "tasks are"
+        message = f"{unanswered}{'+' if parks.more else ''} {subject} waiting for an answer"
+        yield Advice(
+            "questions", "note", message, "run `tessera questions list --open`, or open /work in the web UI"
+        )
 
 
-def _queues(tx: Transaction) -> Iterator[Advice]:
+def _check_queues(tx: Transaction) -> Iterator[Advice]:
     """Report the queues whose ready tasks do not start: paused, stalled, or held back by limits."""
     queues = tx.all("all_queues")
     health = {row.name: row for row in tx.all("health", now=tx.now)}
@@ -243,17 +268,20 @@ def _queues(tx: Transaction) -> Iterator[Advice]:
         tasks = f"{ready} ready {'task' if ready == 1 else 'tasks'}"
         if queue.paused:
             yield Advice(
-                "queues", "note", f"queue {name} is paused, with {tasks}", f"tessera queues resume {name}"
+                "queues",
+                "note",
+                f"queue {name} is paused, with {tasks}",
+                f"run `tessera queues resume {name}`",
             )
             continue
         if name in stalled_names:
-            says = f"queue {name} is stalled: it has {tasks}, and no worker has claimed one for "
-            do = "start a worker, with a key that covers the kinds and effect classes of these tasks"
-            yield Advice("queues", "note", f"{says}{stalled.STALLED_SECONDS // 60} minutes or more", do)
+            message = f"queue {name} is stalled: it has {tasks}, and no worker has claimed one for "
+            fix = "start a worker whose API key covers the kinds and effect classes of these tasks"
+            yield Advice("queues", "note", f"{message}{stalled.STALLED_SECONDS // 60} minutes or more", fix)
         if held := waiting.held_back(tx, queue):
             least = "at least " if held == HELD_BACK_COUNTED_MAX < ready else ""
-            says = f"queue {name} has {tasks}, {least}{held} held back by a limit, a pause or a lock"
-            yield Advice("limits", "note", says, f"tessera limits show {name}")
+            message = f"queue {name} has {tasks}, {least}{held} held back by a limit, a pause or a lock"
+            yield Advice("limits", "note", message, f"run `tessera limits show {name}`")
 
 
 def _size(count: int) -> str:

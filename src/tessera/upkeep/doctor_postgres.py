@@ -1,4 +1,4 @@
-"""doctor, for a store on PostgreSQL: what is wrong with it, in plain words, and what to do about it."""
+"""Diagnose a PostgreSQL store and suggest fixes."""
 
 from __future__ import annotations
 
@@ -11,85 +11,80 @@ from tessera.storage.postgres.migrate import MOVE_ON, PART
 from tessera.storage.postgres.probe import Facts, probe
 from tessera.storage.postgres.rows import Server
 from tessera.upkeep import figures
-from tessera.upkeep.doctor import contents, late
+from tessera.upkeep.doctor import contents, diagnosis, late, schema_advice
 from tessera.upkeep.models import Advice, Diagnosis
 
 
 def doctor(url: str, runtime: Runtime) -> Diagnosis:
-    """Look a store over from the outside in: its database, the server's settings, who is on it, its schema,
-    what is late in it. Changes nothing.
-    """
-    return found(probe(url, runtime, figures.of_time, contents))
+    """Check the database, server settings, connections, schema and overdue work. Changes nothing."""
+    return diagnose(probe(url, runtime, figures.of_time, contents))
 
 
-def found(facts: Facts) -> Diagnosis:
-    """What the facts come to."""
-    advice = list(_database(facts))
+def diagnose(facts: Facts) -> Diagnosis:
+    """Turn the results of a probe into a diagnosis."""
+    advice = list(_check_reachable(facts))
     if facts.server is not None:
-        advice += [*_safety(facts.server), *_standbys(facts.server), *_crowd(facts.server), *_schema(facts)]
+        advice += [
+            *_check_durability(facts.server),
+            *_check_standbys(facts.server),
+            *_check_connections(facts.server),
+            *_check_schema(facts),
+        ]
     if facts.times is not None:
         advice += [*late(facts.times), *facts.nouns]
-    ok = all(one.level != "act" for one in advice)
-    return Diagnosis(ok=ok, store=facts.shown, advice=advice, files=None, times=facts.times)
+    return diagnosis(facts.shown, advice, facts.times)
 
 
-def _database(facts: Facts) -> Iterator[Advice]:
+def _check_reachable(facts: Facts) -> Iterator[Advice]:
     if facts.refusal is not None:
-        do = "start the server, look at the URL, or name another store with --store"
+        fix = "start the server, check the URL, or choose another store with --store"
         if facts.refusal == LENT:
-            do = "let the pooler lend by the session, or name the database itself with --store"
-        yield Advice("database", "act", facts.refusal, do)
+            fix = "switch the pooler to session mode, or connect directly to the database with --store"
+        yield Advice("database", "act", facts.refusal, fix)
     else:
         assert facts.server is not None
-        yield Advice("database", "fine", f"PostgreSQL {facts.server.version} answers")
+        yield Advice("database", "fine", f"PostgreSQL {facts.server.version} is reachable")
 
 
-def _safety(server: Server) -> Iterator[Advice]:
+def _check_durability(server: Server) -> Iterator[Advice]:
     if server.syncs:
-        yield Advice("safety", "fine", "the server syncs what it commits")
+        yield Advice("safety", "fine", "the server flushes commits to disk")
     else:
-        says = "the server has fsync off: what is answered may not survive a power cut"
-        yield Advice("safety", "act", says, "set fsync = on in postgresql.conf and restart the server")
+        message = "the server has fsync off, so acknowledged writes may not survive a power cut"
+        yield Advice("safety", "act", message, "set fsync = on in postgresql.conf and restart the server")
 
 
-def _standbys(server: Server) -> Iterator[Advice]:
+def _check_standbys(server: Server) -> Iterator[Advice]:
     if server.awaited is not None:
-        says = f"commits wait for a standby ({server.awaited}), and none is connected: nothing can be written"
-        do = (
-            "start the standby; or, to go on without one, take its name out of synchronous_standby_names and "
-            "run select pg_reload_conf()"
+        message = (
+            f"commits wait for a standby ({server.awaited}), but none is connected, so all writes are blocked"
         )
-        yield Advice("standbys", "act", says, do)
+        fix = (
+            "start the standby, or continue without it: remove it from synchronous_standby_names and "
+            "run `select pg_reload_conf()`"
+        )
+        yield Advice("standbys", "act", message, fix)
 
 
-def _crowd(server: Server) -> Iterator[Advice]:
-    says = f"{server.connections} of {server.connections_max} connections are in use"
+def _check_connections(server: Server) -> Iterator[Advice]:
+    message = f"{server.connections} of {server.connections_max} connections are in use"
     if server.connections > server.connections_max * 0.8:
-        yield Advice("connections", "act", says, "raise max_connections, or run fewer nodes")
+        yield Advice("connections", "act", message, "raise max_connections, or run fewer nodes")
     else:
-        yield Advice("connections", "fine", says)
+        yield Advice("connections", "fine", message)
     if server.oldest_seconds > OLD_TRANSACTION_SECONDS:
-        says = f"a transaction has been open for {server.oldest_seconds} s: dead rows pile up behind it"
-        yield Advice("transactions", "act", says, "find it in pg_stat_activity by xact_start, and end it")
+        message = f"a transaction has been open for {server.oldest_seconds} s, which blocks vacuuming"
+        yield Advice(
+            "transactions", "act", message, "find it in pg_stat_activity by xact_start, and terminate it"
+        )
     else:
         yield Advice("transactions", "fine", "no transaction has been open for long")
 
 
-def _schema(facts: Facts) -> Iterator[Advice]:
+def _check_schema(facts: Facts) -> Iterator[Advice]:
     if facts.refusal is not None:
         return
-    if facts.schema is None:
-        do = "name another with --store, or make one: tessera queues define NAME"
-        yield Advice("store", "act", "the database holds no store yet", do)
-    elif facts.is_part:
+    if facts.schema is not None and facts.is_part:
         yield Advice("store", "act", PART, MOVE_ON)
-    elif facts.schema < facts.schema_known:
-        says = f"the store is of schema {facts.schema}, this version knows {facts.schema_known}"
-        yield Advice(
-            "store", "note", says, "it is brought up to date when it is next opened; back it up first"
-        )
-    elif facts.schema > facts.schema_known:
-        says = f"the store was written by a newer Tessera (schema {facts.schema})"
-        yield Advice("store", "act", says, "upgrade Tessera here")
     else:
-        yield Advice("store", "fine", "it is a store of this version")
+        yield schema_advice(facts.schema, facts.schema_known)

@@ -1,8 +1,8 @@
-"""The entries of an export: what each line of the file holds. `docs/guides/export.md` is about the format.
+"""The entry types of the export format, one per line of a file. See docs/guides/export.md.
 
-A field that is added has a default, so that files of earlier versions are read. A reader refuses what it does
-not know, so a new field or kind of entry raises FORMAT. Fields that format 2 added are UNSET unless they have
-a value, and always in format 1.
+New fields need a default, so that older files can still be read. Readers reject unknown fields and entry
+types, so adding either requires raising `FORMAT`. Fields added in format 2 are `UNSET` when they have no
+value, and always in format 1.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from tessera.files.models import MediaType
 from tessera.schedules.models import Cron, Every, Missed, Overlap, Zone
 
 FORMAT: Final = 2
-# Every store starts with these buckets. An export has them only if their description was changed.
+# Every store starts with these buckets. An export includes them only if their description was changed.
 BUILT_IN_BUCKETS: Final = {
     "nouns": "What there is: facts, documents, summaries",
     "verbs": "What can be done: scripts, prompts, procedures",
@@ -52,7 +52,7 @@ KeyHash = Annotated[str, Meta(pattern=r"^[0-9a-f]{32}$(?!\n)")]
 
 
 class TaskProgress(Model, frozen=True):
-    """The progress that a task's last attempt reported, and when it saved its checkpoint."""
+    """The progress that a task's last attempt reported, and the time of its checkpoint."""
 
     fencing_token: Count
     line: str | None
@@ -62,7 +62,7 @@ class TaskProgress(Model, frozen=True):
 
 
 class TaskEntry(Model, frozen=True, tag="task"):
-    """A task, with what the next holder needs beside its brief. `waits_for` tells why it waits."""
+    """A task, including the state that its next worker needs. `waits_for` is the reason why it is waiting."""
 
     task_id: TaskId
     queue: Name
@@ -95,7 +95,7 @@ class TaskEntry(Model, frozen=True, tag="task"):
     uses: Resources = []
     alone: Resources = []
     unique_key: str | None = None
-    unique_seconds: Seconds | None = None  # null: until it is claimed
+    unique_seconds: Seconds | None = None  # null: until the task is claimed
     unique_key_released: bool | UnsetType = UNSET  # another task has taken the key over
     inherited_children: list[KnownId] | UnsetType = UNSET  # of a requeued parent
     later: dict[KnownId, str] | UnsetType = UNSET  # `created_at` of the inputs that follow later in the file
@@ -105,7 +105,7 @@ class TaskEntry(Model, frozen=True, tag="task"):
 
 
 class ResultEntry(Model, frozen=True, tag="result"):
-    """What one submit of a task handed in, and its receipt."""
+    """One submitted result of a task, with its receipt."""
 
     task_id: KnownId
     idempotency_key: str
@@ -121,7 +121,7 @@ class ResultEntry(Model, frozen=True, tag="result"):
 
 
 class InputEntry(Model, frozen=True, tag="input"):
-    """What answered a park of a task."""
+    """The input that resumed a parked task."""
 
     task_id: KnownId
     park: Count
@@ -149,7 +149,7 @@ class QuestionEntry(Model, frozen=True, tag="question"):
 
 
 class NoteEntry(Model, frozen=True, tag="note"):
-    """A note about a task, or about all of a queue."""
+    """A note on a task or on a whole queue."""
 
     note_id: str
     queue: Name
@@ -161,7 +161,7 @@ class NoteEntry(Model, frozen=True, tag="note"):
 
 
 class JobEntry(Model, frozen=True, tag="job"):
-    """A model job of a task."""
+    """A model job (LLM usage record) of a task."""
 
     task_id: KnownId
     job_id: str
@@ -216,7 +216,7 @@ class RemovedReceipt(Model, frozen=True):
 
 
 class Tombstone(Model, frozen=True):
-    """The record that a dead task left, and the words of its brief by which recall finds it."""
+    """A dead task's tombstone record, and the words from its brief that make it searchable."""
 
     value: Document
     created_at: str
@@ -224,7 +224,7 @@ class Tombstone(Model, frozen=True):
 
 
 class RemovedEntry(Model, frozen=True, tag="removed"):
-    """What remains of a task that retention removed."""
+    """The id and receipts of a task that retention removed."""
 
     task_id: TaskId
     queue: Name
@@ -236,7 +236,7 @@ class RemovedEntry(Model, frozen=True, tag="removed"):
 
 
 class CostEntry(Model, frozen=True, tag="cost"):
-    """What the model jobs of removed tasks cost on one day, for one worker and model."""
+    """The cost of removed tasks' model jobs for one day, worker and model."""
 
     queue: Name
     day: str
@@ -248,7 +248,7 @@ class CostEntry(Model, frozen=True, tag="cost"):
 
 
 class InstructionsEntry(Model, frozen=True, tag="instructions"):
-    """The instructions of a queue or of one kind. A file has them in the line of their queue."""
+    """The instructions for a queue or for one kind of task. In a file, they are part of the queue's line."""
 
     queue: Name
     text: str
@@ -295,7 +295,7 @@ class ItemEntry(Model, frozen=True, tag="item"):
 
 
 class FeedHeadEntry(Model, frozen=True, tag="feed_head"):
-    """The cursor to which a restore has raised a feed's head. `follows` is the cursor of its last item."""
+    """A feed head that a restore raised to `cursor`. `follows` is the cursor of the feed's last item."""
 
     feed: Name
     cursor: Version
@@ -311,7 +311,7 @@ class BucketEntry(Model, frozen=True, tag="bucket"):
 
 
 class ObjectEntry(Model, frozen=True, tag="object"):
-    """One version of an object. Its bytes are the blob `sha256`."""
+    """One version of an object. `sha256` identifies the blob with its content."""
 
     bucket: Name
     key: Key
@@ -343,7 +343,7 @@ def read_entry(document: bytes) -> Entry:
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise InvalidRequest("not an object with a type") from error
     if kind is None:
-        raise InvalidRequest(f"type: one of {', '.join(_KINDS)}")
+        raise InvalidRequest(f"type: must be one of {', '.join(_KINDS)}")
     entry: Entry = decode(document, kind)
     return entry
 
@@ -354,7 +354,7 @@ def conflict_name(entry: Sequenced) -> str:
 
 
 def references(entry: Entry) -> set[str]:
-    """Return the ids of the tasks that an entry names, or the name of its record, feed or object."""
+    """Return the ids of the tasks that an entry refers to, or the name of its record, feed or object."""
     if isinstance(entry, Sequenced):
         return {conflict_name(entry)}
     if isinstance(entry, RecordEntry):

@@ -1,10 +1,10 @@
-"""What the log tells of each task, held against the table of transitions. Pure: lines in, what is wrong out.
+"""Replay the event log against the table of task transitions, without any I/O.
 
-Retention may have removed lines. Then the numbers tell how many are missing, and a task whose first line is
-gone is judged by the others.
+One event does not always determine a task's state: a new task is ready or waiting, and a submit either
+completes the task or fails the attempt. The audit therefore tracks a set of possible states for each task.
 
-A line alone does not always say what its task has become: a new one is ready or waits, a submit is the end of
-its task or the failure of a lease. So a task may be one of several things until the next line tells.
+Retention may have removed events. The gaps in the sequence numbers must then add up to the number removed,
+and a task whose first event is gone is checked against its remaining events.
 """
 
 from __future__ import annotations
@@ -16,27 +16,27 @@ from tessera.core.names import EVENT_NUMBER, EVENT_TYPES
 from tessera.core.states import DONE, LEASED, STATES, TASK
 from tessera.upkeep.rows import EventToCheck, TaskToCheck
 
-_FAILING, _NOTHING = "failing", "nothing"
-_MAY_BE = (*STATES, _FAILING, _NOTHING)
-_BIT = {name: 1 << place for place, name in enumerate(_MAY_BE)}
+_FAILING, _NOTHING = "failing", "not yet created"
+_AUDIT_STATES = (*STATES, _FAILING, _NOTHING)
+_BIT = {name: 1 << position for position, name in enumerate(_AUDIT_STATES)}
 
 
 def _rules() -> dict[int, tuple[int, int]]:
-    """Event number -> (what its task may have been, what it may be then)."""
-    found: dict[str, tuple[int, int]] = {}
+    """Map each event type to bit masks of the task states that are possible before and after it."""
+    rules: dict[str, tuple[int, int]] = {}
     for (before, after), events in TASK.items():
-        came_from = _BIT[_NOTHING if before is None else STATES[before]]
+        source = _BIT[_NOTHING if before is None else STATES[before]]
         for event in events:
-            was, may_be = found.get(event, (0, 0))
-            found[event] = was | came_from, may_be | _BIT[STATES[after]]
+            previous, possible = rules.get(event, (0, 0))
+            rules[event] = previous | source, possible | _BIT[STATES[after]]
     leased, failing = _BIT[STATES[LEASED]], _BIT[_FAILING]
-    found["heartbeat"] = found["renewed"] = leased, leased
-    found["lease_lapsed"] = leased, failing
-    found["submitted"] = leased, _BIT[STATES[DONE]] | failing
-    found["imported"] = _BIT[_NOTHING], sum(_BIT[state] for state in STATES)
-    for event in ("retry_scheduled", "dead_lettered"):  # after a submit or a lapse that said so
-        found[event] = found[event][0] | failing, found[event][1]
-    return {EVENT_NUMBER[event]: rule for event, rule in found.items()}
+    rules["heartbeat"] = rules["renewed"] = leased, leased
+    rules["lease_lapsed"] = leased, failing
+    rules["submitted"] = leased, _BIT[STATES[DONE]] | failing
+    rules["imported"] = _BIT[_NOTHING], sum(_BIT[state] for state in STATES)
+    for event in ("retry_scheduled", "dead_lettered"):  # these follow a failed submit or an expired lease
+        rules[event] = rules[event][0] | failing, rules[event][1]
+    return {EVENT_NUMBER[event]: rule for event, rule in rules.items()}
 
 
 _RULES = _rules()
@@ -44,40 +44,47 @@ _CLAIMED, _RENEWED, _SUBMITTED = (EVENT_NUMBER[name] for name in ("claimed", "re
 _IMPORTED, _REQUEUED = EVENT_NUMBER["imported"], EVENT_NUMBER["requeued"]
 _PARKED, _RESTORED = EVENT_NUMBER["parked"], EVENT_NUMBER["store_restored"]
 _FAILURES = EVENT_NUMBER["retry_scheduled"], EVENT_NUMBER["dead_lettered"]
-_MAY_FAIL = _BIT[STATES[LEASED]] | _BIT[_FAILING]  # a ready task that is buried has not failed
+_MAY_FAIL = _BIT[STATES[LEASED]] | _BIT[_FAILING]  # dead-lettering a ready task does not count as a failure
 
 
 class _History:
-    """What the log has told of one task so far, and what its results add to that."""
+    """One task's possible states and totals, derived from its events and results."""
 
     __slots__ = (
         "claims",
         "failures",
-        "good",
         "imported",
-        "is_cut",
         "is_successor",
-        "may_be",
+        "is_truncated",
         "parks",
+        "possible",
         "results",
         "submits",
+        "successes",
         "token",
     )
 
     def __init__(self) -> None:
-        self.may_be = _BIT[_NOTHING]
-        self.is_cut = False  # whether its first line is gone
-        self.is_successor = False  # it may have inherited parks
-        self.imported = False  # its log begins in the middle
-        self.claims = self.token = self.submits = self.failures = self.parks = self.results = self.good = 0
+        self.possible = _BIT[_NOTHING]
+        self.is_truncated = False  # retention removed the task's first event
+        self.is_successor = False  # a successor may have inherited parks
+        self.imported = False  # an imported task has no events from before the import
+        self.claims = self.token = self.submits = self.failures = self.parks = self.results = (
+            self.successes
+        ) = 0
 
 
 class Audit:
-    """Reads the log line by line, then the results, then the tasks; each gives back what is wrong with it."""
+    """Consistency check of tasks against their events and results.
+
+    Pass in all events and results first, then the tasks. The methods yield the problems they find.
+    """
 
     def __init__(self, removed: int = 0, restores: Mapping[int, int] = MappingProxyType({})) -> None:
-        """`removed` is how many lines retention has removed, `restores` what number was the last before each
-        restore.
+        """Start an audit.
+
+        `removed` is the number of events that retention removed. `restores` maps the sequence number of each
+        restore event to that of the event before it.
         """
         self._tasks: dict[int, _History] = {}
         self._removed, self._restores = removed, restores
@@ -85,84 +92,91 @@ class Audit:
         self._seq = 0
         self._at = 0
 
-    def line(self, event: EventToCheck, *, is_of_removed: bool = False) -> Iterator[tuple[str, str]]:
-        """One line of the log, in order; whether its task was removed."""
-        thing = f"event {event.seq}"
+    def event(self, event: EventToCheck, *, task_was_removed: bool = False) -> Iterator[tuple[str, str]]:
+        """Check the next event in sequence."""
+        item = f"event {event.seq}"
         if self._removed:
             self._missing += self._restores.get(event.seq, event.seq - 1) - self._seq
-        elif event.seq != self._seq + 1 and event.type != _RESTORED:  # a restore leaves a gap on purpose
-            yield thing, f"follows event {self._seq}: the lines between are missing"
+        elif event.seq != self._seq + 1 and event.type != _RESTORED:  # a restore skips numbers on purpose
+            yield item, f"follows event {self._seq}: the events in between are missing"
         if event.at < self._at:
-            yield thing, "is earlier than the event before it"
+            yield item, "is earlier than the event before it"
         self._seq, self._at = event.seq, event.at
         if not 0 <= event.type < len(EVENT_TYPES):
-            yield thing, f"is of a type that does not exist ({event.type})"
-        elif is_of_removed:
+            yield item, f"has an unknown type ({event.type})"
+        elif task_was_removed:
             return
         elif event.task_id is not None and event.serial is None:
-            yield thing, f"names task {event.task_id}, which does not exist"
+            yield item, f"refers to task {event.task_id}, which does not exist"
         elif event.serial is not None and event.type in _RULES:
-            yield from self._move(thing, event, self._tasks.setdefault(event.serial, _History()))
+            yield from self._apply(item, event, self._tasks.setdefault(event.serial, _History()))
 
-    def numbers(self) -> Iterator[tuple[str, str]]:
-        """The numbers of the lines, after all of them."""
+    def gaps(self) -> Iterator[tuple[str, str]]:
+        """Check that retention accounts for every missing event. Call this after the last event."""
         if self._missing != self._removed:
-            yield "log", f"lacks {self._missing} lines, and retention has removed {self._removed}"
+            yield "log", f"is missing {self._missing} events, but retention removed {self._removed}"
 
     def result(self, serial: int, ok: bool) -> None:
-        """One stored result."""
-        told = self._tasks.setdefault(serial, _History())
-        told.results += 1
-        told.good += ok
+        """Count one stored result of a task."""
+        history = self._tasks.setdefault(serial, _History())
+        history.results += 1
+        history.successes += ok
 
     def task(self, task: TaskToCheck) -> Iterator[tuple[str, str]]:
-        """One task as it stands, after all lines and results."""
-        told, thing = self._tasks.pop(task.serial, _History()), f"task {task.task_id}"
-        if self._removed and told.may_be == _BIT[_NOTHING]:
-            told.is_cut, told.may_be = True, -1  # all of its lines are gone
+        """Compare a task's row with its events and results."""
+        history, item = self._tasks.pop(task.serial, _History()), f"task {task.task_id}"
+        if self._removed and history.possible == _BIT[_NOTHING]:
+            history.is_truncated, history.possible = True, -1  # retention removed all of its events
         if not 0 <= task.state < len(STATES):
-            yield thing, f"is in a state that does not exist ({task.state})"
+            yield item, f"has an unknown state ({task.state})"
             return
         state = STATES[task.state]
-        if not told.may_be & _BIT[state]:
-            yield thing, f"is {state}, but the log leaves it {_words(told.may_be)}"
-        if told.imported:
+        if not history.possible & _BIT[state]:
+            yield item, f"is {state}, but according to the event log it is {_state_names(history.possible)}"
+        if history.imported:
             return
-        if told.good != (task.state == DONE):
-            yield thing, f"is {state} and has {told.good} successful results"
-        if told.is_cut:
+        if history.successes != (task.state == DONE):
+            yield item, f"is {state} and has {history.successes} successful results"
+        if history.is_truncated:
             return
-        if task.attempts != told.claims:
-            yield thing, f"has {task.attempts} attempts, the log has {told.claims} claims"
-        if task.failures != told.failures:
-            yield thing, f"has {task.failures} failures, the log has {told.failures}"
-        if task.parks < told.parks or (task.parks > told.parks and not told.is_successor):
-            yield thing, f"has {task.parks} parks, the log has {told.parks}"
-        if task.fencing_token < told.token:
-            yield thing, f"has token {task.fencing_token}, but {told.token} was handed out"
-        if told.results != told.submits:
-            yield thing, f"has {told.results} results, the log has {told.submits} submits"
+        if task.attempts != history.claims:
+            yield item, f"has {task.attempts} attempts, but the event log has {history.claims} claims"
+        if task.failures != history.failures:
+            yield item, f"has {task.failures} failures, but the event log has {history.failures}"
+        if task.parks < history.parks or (task.parks > history.parks and not history.is_successor):
+            yield item, f"has {task.parks} parks, but the event log has {history.parks}"
+        if task.fencing_token < history.token:
+            yield item, f"has fencing token {task.fencing_token}, but {history.token} was already issued"
+        if history.results != history.submits:
+            yield item, f"has {history.results} results, but the event log has {history.submits} submits"
 
-    def _move(self, thing: str, event: EventToCheck, told: _History) -> Iterator[tuple[str, str]]:
+    def _apply(self, item: str, event: EventToCheck, history: _History) -> Iterator[tuple[str, str]]:
+        """Check that an event is a valid transition, and apply it to the task's history."""
         before, after = _RULES[event.type]
         name = EVENT_TYPES[event.type]
-        if self._removed and told.may_be == _BIT[_NOTHING] and not before & told.may_be:
-            told.is_cut, told.may_be = True, before
-        if not before & told.may_be:
-            yield thing, f"says {name} of task {event.task_id}, which was {_words(told.may_be)}"
-        told.failures += event.type in _FAILURES and bool(told.may_be & _MAY_FAIL)
-        told.may_be = after
-        told.imported = told.imported or event.type == _IMPORTED
-        told.is_successor = told.is_successor or event.type == _REQUEUED
-        told.submits += event.type == _SUBMITTED
-        told.parks += event.type == _PARKED
+        if self._removed and history.possible == _BIT[_NOTHING] and not before & history.possible:
+            history.is_truncated, history.possible = True, before
+        if not before & history.possible:
+            yield (
+                item,
+                f"({name}) is not valid for task {event.task_id}, which was {_state_names(history.possible)}",
+            )
+        history.failures += event.type in _FAILURES and bool(history.possible & _MAY_FAIL)
+        history.possible = after
+        history.imported = history.imported or event.type == _IMPORTED
+        history.is_successor = history.is_successor or event.type == _REQUEUED
+        history.submits += event.type == _SUBMITTED
+        history.parks += event.type == _PARKED
         if event.type in (_CLAIMED, _RENEWED):
-            told.claims += event.type == _CLAIMED
+            history.claims += event.type == _CLAIMED
             token = event.fencing_token or 0
-            if token <= told.token:
-                yield thing, f"hands out token {token} of task {event.task_id} after token {told.token}"
-            told.token = max(token, told.token)
+            if token <= history.token:
+                yield (
+                    item,
+                    f"issues fencing token {token} for task {event.task_id} after token {history.token}",
+                )
+            history.token = max(token, history.token)
 
 
-def _words(may_be: int) -> str:
-    return " or ".join(name for name in _MAY_BE if may_be & _BIT[name])
+def _state_names(possible: int) -> str:
+    return " or ".join(name for name in _AUDIT_STATES if possible & _BIT[name])

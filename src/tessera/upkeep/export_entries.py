@@ -1,4 +1,4 @@
-"""export_entries: read what a store holds, page by page, in the form of `entries.py`."""
+"""The `export_entries` operation, which reads a store page by page as the entries in `entries.py`."""
 
 from __future__ import annotations
 
@@ -42,54 +42,58 @@ _NEED_STORE_SCOPE: Final[dict[str, Callable[[Transaction, str], Pages]]] = {
 }
 
 
-def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, ask: ExportEntries) -> Exported:
-    """A page of tasks, oldest first, each followed by its results, inputs, questions, notes and model jobs;
-    or a page of another part of an export. A page ends after some 4 MiB. Tasks of workspaces are left out.
-    Ask for `format` 2: format 1 omits whatever its readers would reject.
+def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: ExportEntries) -> Exported:
+    """Return one page of an export.
+
+    Tasks come oldest first, each followed by its results, inputs, questions, notes and model jobs. A page
+    ends after about 4 MiB. Tasks in workspaces are omitted. Request `format` 2 for a complete export: format
+    1 omits anything that its readers would reject.
     """
     grants.is_admin(caller)
-    if ask.format == 1 and ask.what not in ("tasks", "notes", "records"):
-        raise InvalidRequest(f"format: {ask.what} needs format 2")
-    reader = _Reader(tx, caller, ask)
+    if request.format == 1 and request.what not in ("tasks", "notes", "records"):
+        raise InvalidRequest(f"format: {request.what} needs format 2")
+    reader = _Reader(tx, caller, request)
     entries: list[Raw] = []
     size, after = 0, None
-    for cursors, (cursor, some) in enumerate(reader.pages(), 1):
-        documents = [_encode(one) for one in some]
+    for cursors, (cursor, group) in enumerate(reader.pages(), 1):
+        documents = [_encode(entry) for entry in group]
         entries += map(Raw, documents)
         size += sum(map(len, documents))
-        if size >= PAGE_BYTES_MAX or len(entries) >= ask.limit or cursors >= _CURSORS_MAX:
+        if size >= PAGE_BYTES_MAX or len(entries) >= request.limit or cursors >= _CURSORS_MAX:
             after = cursor
             break
     return Exported(entries, after, reader.left_out, reader.not_exported)
 
 
 class _Reader:
-    """Reads one part of an export. Its methods are named after the values of `what`."""
+    """A reader for one part of an export. Its methods are named after the values of `what`."""
 
-    def __init__(self, tx: Transaction, caller: Caller, ask: ExportEntries) -> None:
-        self._tx, self._caller, self._ask = tx, caller, ask
-        self._asked = [] if ask.what in ("records", *_NEED_STORE_SCOPE) else _queues(tx, caller, ask.queues)
-        self._names = {one.queue: one.name for one in self._asked if one.workspace_id is None}
+    def __init__(self, tx: Transaction, caller: Caller, request: ExportEntries) -> None:
+        self._tx, self._caller, self._request = tx, caller, request
+        self._selected = (
+            [] if request.what in ("records", *_NEED_STORE_SCOPE) else _queues(tx, caller, request.queues)
+        )
+        self._names = {queue.queue: queue.name for queue in self._selected if queue.workspace_id is None}
         self._numbers = json_text(list(self._names))
         self.left_out: dict[str, str] = {}
         self.not_exported: dict[str, int] = {}
 
     def pages(self) -> Pages:
-        """Yield cursors with entries. Feeds and files that the key may not read are reported as left out."""
-        what = self._ask.what
+        """Yield cursors with their entries. Data that the API key may not read is reported in `left_out`."""
+        what = self._request.what
         if what not in _NEED_STORE_SCOPE:
             yield from getattr(self, what)()
         elif "store" in self._caller.scopes:
-            yield from _NEED_STORE_SCOPE[what](self._tx, self._ask.after or "")
-        elif any(some for _, some in _NEED_STORE_SCOPE[what](self._tx, "")):
+            yield from _NEED_STORE_SCOPE[what](self._tx, self._request.after or "")
+        elif any(group for _, group in _NEED_STORE_SCOPE[what](self._tx, "")):
             self.left_out[what] = "use a key with the store scope, or export the queues by name"
 
     def queues(self) -> Pages:
-        """Queues with their settings, instructions and limits."""
-        tx, after = self._tx, self._ask.after or ""
+        """Yield the queues with their settings, instructions and limits."""
+        tx, after = self._tx, self._request.after or ""
         if not after:
             self._count_omissions()
-        for queue in self._asked:
+        for queue in self._selected:
             if queue.name <= after or queue.workspace_id is not None:
                 continue
             instructions = [
@@ -113,17 +117,17 @@ class _Reader:
         counts = asdict(self._tx.one("not_exported", now=self._tx.now))
         hidden = () if "store" in self._caller.scopes else _NEED_STORE_SCOPE
         self.not_exported = {name: number for name, number in counts.items() if number and name not in hidden}
-        if self._ask.queues is None and (number := self.not_exported.pop("workspaces", 0)):
+        if self._request.queues is None and (number := self.not_exported.pop("workspaces", 0)):
             self.left_out["workspaces"] = (
                 f"an export cannot carry them ({number:,}): export the other queues by name, or use "
                 "`tessera backup`"
             )
-        for queue in self._asked:
+        for queue in self._selected:
             if queue.paused >= HELD:
                 self.left_out[f"queue {queue.name}"] = (
                     "an import into it has not finished: run that again first"
                 )
-        in_workspaces = {queue.name for queue in self._asked if queue.workspace_id is not None}
+        in_workspaces = {queue.name for queue in self._selected if queue.workspace_id is not None}
         for row in self._tx.all("counts") if in_workspaces else ():
             if row.name in in_workspaces and (number := sum(getattr(row, state) for state in STATES)):
                 self.left_out[f"queue {row.name}"] = (
@@ -132,16 +136,17 @@ class _Reader:
                 )
 
     def tasks(self) -> Pages:
-        """Tasks with all that belongs to them.
+        """Yield each task with all of its data.
 
-        The cursor of format 1 is a task's id. That of format 2 stays valid if retention removes the task.
+        In format 1 the cursor is a task id. In format 2 it is a serial, which stays valid if retention
+        removes the task.
         """
-        tx, ask = self._tx, self._ask
-        by_id = ask.format == 1
+        tx, request = self._tx, self._request
+        by_id = request.format == 1
         last = (
-            tasks.known(tx, self._caller, ask.after).serial
-            if by_id and ask.after
-            else cursor_number(ask.after)
+            tasks.known(tx, self._caller, request.after).serial
+            if by_id and request.after
+            else cursor_number(request.after)
         )
         while True:
             rows: list[TaskRow] = tx.all(
@@ -154,14 +159,14 @@ class _Reader:
             )
             if not rows:
                 return
-            page = TaskPage(tx, rows, self._names, ask.format, self.left_out)
+            page = TaskPage(tx, rows, self._names, request.format, self.left_out)
             for row in rows:
                 yield row.task_id if by_id else str(row.serial), page.entries(row)
             last = rows[-1].serial
 
     def removed(self) -> Pages:
-        """Tasks that retention removed, in the order of their removal."""
-        first = cursor_number(self._ask.after)
+        """Yield the tasks that retention removed, in order of removal."""
+        first = cursor_number(self._request.after)
         while True:
             leaves: list[ExportedLeaf] = self._tx.all("exported_leaves", first=first, limit=PAGE_MAX)
             if not leaves:
@@ -172,11 +177,11 @@ class _Reader:
                 yield str(first), [found[row.leaf]] if row.leaf in found else []
 
     def costs(self) -> Pages:
-        """The costs of removed tasks, day by day."""
-        first = cursor_number(self._ask.after)
+        """Yield the costs of removed tasks, one day at a time."""
+        first = cursor_number(self._request.after)
         while (last := self._tx.one("next_cost_day", first=first, limit=PAGE_MAX).value) is not None:
             rows = self._tx.all("exported_costs", first=first, last=last, queues=self._numbers)
-            for day, some in groupby(rows, lambda row: row.day):
+            for day, group in groupby(rows, lambda row: row.day):
                 date = removed_tasks.day_text(day)
                 yield (
                     str(day + 1),
@@ -190,14 +195,14 @@ class _Reader:
                             row.unpriced,
                             row.cost_usd,
                         )
-                        for row in some
+                        for row in group
                     ],
                 )
             first = last + 1
 
     def notes(self) -> Pages:
-        """The notes about queues themselves."""
-        after, limit = cursor_number(self._ask.after), self._ask.limit
+        """Yield the queue-level notes."""
+        after, limit = cursor_number(self._request.after), self._request.limit
         while rows := self._tx.all("exported_queue_notes", queues=self._numbers, after=after, limit=limit):
             for row in rows:
                 note = NoteEntry(
@@ -213,11 +218,11 @@ class _Reader:
             after = rows[-1].note
 
     def records(self) -> Pages:
-        """Every version of every record, but for the tombstones: these go with their tasks."""
+        """Yield every version of every record except tombstones, which are exported with their tasks."""
         grants.holds_store(self._caller)
         store, key, version = "", "", 0
-        if self._ask.after:
-            store, _, rest = self._ask.after.partition("/")
+        if self._request.after:
+            store, _, rest = self._request.after.partition("/")
             key, _, number = rest.rpartition("/")
             version = cursor_number(number)
         while True:
@@ -227,17 +232,17 @@ class _Reader:
             if not rows:
                 return
             for row in rows:
-                oldest = bool(row.is_oldest and row.version > 1 and self._ask.format > 1) or UNSET
+                oldest = bool(row.is_oldest and row.version > 1 and self._request.format > 1) or UNSET
                 at = rfc3339(row.created_at)
                 entry = RecordEntry(row.store, row.key, row.version, raw(row.value), at, oldest)
                 yield f"{row.store}/{row.key}/{row.version}", [entry]
             store, key, version = rows[-1].store, rows[-1].key, rows[-1].version
 
     def pauses(self) -> Pages:
-        """Timed pauses that have not ended, queue by queue."""
-        numbers = [number for number in self._names if number > cursor_number(self._ask.after)]
+        """Yield the active timed pauses, one queue at a time."""
+        numbers = [number for number in self._names if number > cursor_number(self._request.after)]
         rows = self._tx.all("exported_pauses", queues=json_text(numbers), now=self._tx.now)
-        for queue, some in groupby(rows, lambda row: row.queue):
+        for queue, group in groupby(rows, lambda row: row.queue):
             name = self._names[queue]
             yield (
                 str(queue),
@@ -245,13 +250,13 @@ class _Reader:
                     PauseEntry(
                         name, row.kind or None, row.resource or None, rfc3339(row.paused_until), row.reason
                     )
-                    for row in some
+                    for row in group
                 ],
             )
 
     def schedules(self) -> Pages:
-        """Schedules, by name."""
-        after, limit = self._ask.after or "", TASKS_PER_EXPORT_READ
+        """Yield the schedules in order of name."""
+        after, limit = self._request.after or "", TASKS_PER_EXPORT_READ
         while rows := self._tx.all("schedules_page", after=after, queues=self._numbers, limit=limit):
             for row in rows:
                 entry = ScheduleEntry(
@@ -272,10 +277,10 @@ class _Reader:
 
 
 def _queues(tx: Transaction, caller: Caller, names: str | None) -> list[QueueRow]:
-    """The queues to export, by name."""
+    """Return the queues to export, in order of name."""
     if names is None:
-        return [one for one in tasks.queues_in_sight(tx, caller) if grants.sees_queue(caller, one.name)]
+        return [queue for queue in tasks.queues_in_sight(tx, caller) if grants.sees_queue(caller, queue.name)]
     found = [tasks.queue_known(tx, caller, name) for name in sorted(set(names.split(",")))]
-    for one in found:
-        grants.covers_queue(caller, one.name)
+    for queue in found:
+        grants.covers_queue(caller, queue.name)
     return found

@@ -15,7 +15,7 @@ from tessera.upkeep.entries import BUILT_IN_BUCKETS, BucketEntry, FeedHeadEntry,
 from tessera.upkeep.export_tasks import raw
 from tessera.upkeep.rows import ExportedItem, ExportedObject
 
-Pages = Iterator[tuple[str, Sequence[object]]]  # a cursor, and the entries that end there
+Pages = Iterator[tuple[str, Sequence[object]]]  # each cursor, with the entries that end at it
 
 _ROWS_PER_READ: Final = 250
 _INLINE_PAYLOAD_BYTES_MAX: Final = 16 << 10  # a larger payload is read on its own
@@ -76,9 +76,9 @@ def objects(tx: Transaction, after: str) -> Pages:
 
 
 def cursor_number(cursor: str | None) -> int:
-    """Return the number in a cursor, 0 for an empty one. Raise `NotFound` if it is not a number."""
+    """Return the number in a cursor, or 0 if it is empty. Raise `NotFound` if it is not a number."""
     if not cursor:
         return 0
     if not (cursor.isascii() and cursor.isdigit() and len(cursor) < 19):
-        raise NotFound("after: no such place: give the next of a page")
+        raise NotFound("after: invalid cursor: pass the `next` value of the previous page")
     return int(cursor)

@@ -1,6 +1,6 @@
-"""An export as lines of JSON: a header, the pages of `export_entries`, and an end.
+"""Produce an export as JSON Lines: a header, the pages of `export_entries`, and an end marker.
 
-Only one page and one blob are in memory at a time. `docs/guides/export.md` describes the format.
+Only one page and one blob are in memory at a time. docs/guides/export.md describes the format.
 """
 
 from __future__ import annotations
@@ -20,32 +20,30 @@ from tessera.upkeep.entries import FORMAT
 from tessera.upkeep.models import Exported
 
 HEADER: Final = "tessera"
-# A task that retention removes during the export is still found among the removed ones, which follow the
-# tasks. Schedules come last, so that the importing store has their earlier tasks before it creates new ones.
-# Blobs follow all that can refer to them, so that those stored during the export are found.
+# The order matters. Removed tasks follow tasks, so a task that retention removes during the export is still
+# included. Blobs follow everything that can refer to them, so blobs stored during the export are included.
+# Schedules come last, so the importing store has their earlier tasks before it creates new ones.
 _WHOLE_STORE: Final = ("feeds", "buckets", "blobs", "objects")
 _PARTS: Final = (
     "queues", "pauses", "tasks", "removed", "costs", "notes", "records", *_WHOLE_STORE, "schedules",
 )  # fmt: skip
 _HASH: Final = re.compile(rb"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
-_REMEMBERED: Final = (
-    100_000  # hashes that were looked up; then it begins again, for a blob twice does no harm
-)
+_SEEN_HASHES_MAX: Final = 100_000  # the set is then cleared, because exporting a blob twice is harmless
 
 
 def exported(
     store: Any, queues: Iterable[str] | None, *, records: bool, blobs: bool, tell: Tell
 ) -> Iterator[dict[str, Any]]:
-    """The lines of an export."""
+    """Yield the lines of an export."""
     names = None if queues is None else list(queues)
     check_version(store)
     counts = store.counts()
     if names is not None and (unknown := sorted({*names} - {queue.name for queue in store.queues()})):
-        raise NotFound(f"no queue {unknown[0]}")
+        raise NotFound(f"queue {unknown[0]} does not exist")
     if records:
         try:
             store.export_entries("records", limit=1)
-        except Forbidden as error:  # before any line
+        except Forbidden as error:  # fail before writing any output
             raise Forbidden(
                 "exporting records needs a key with the store scope: use one, or export the queues by name, "
                 "without records"
@@ -60,7 +58,9 @@ def exported(
         "blobs": blobs,
     }
     tasks = sum(
-        sum(structs.astuple(one)) for name, one in counts.queues.items() if not names or name in names
+        sum(structs.astuple(queue_counts))
+        for name, queue_counts in counts.queues.items()
+        if not names or name in names
     )
     wanted = dict.fromkeys(_WHOLE_STORE, names is None) | {"records": records}
     if not blobs:
@@ -69,7 +69,7 @@ def exported(
     not_exported: dict[str, int] = {}
     reader = _BlobReader(store, left_out)
     lines = 1
-    for what in (one for one in _PARTS if wanted.get(one, True)):
+    for what in (part for part in _PARTS if wanted.get(part, True)):
         done, total = 0, tasks if what == "tasks" else not_exported.pop(what, 0)
         for page in _pages(store, what, names):
             left_out |= page.left_out
@@ -82,7 +82,7 @@ def exported(
             for line in reader.with_bytes(page.entries):
                 yield line
                 lines += 1
-                if total and _counts(what, line):
+                if total and _is_progress(what, line):
                     done += 1
                     tell(what, done, max(total, done))
             tell(what, done, max(total, done))
@@ -91,7 +91,7 @@ def exported(
 
 
 def check_version(store: Any) -> None:
-    """Raise `InvalidRequest` if the store is behind a service that predates the current format."""
+    """Raise `InvalidRequest` if the store's service is too old to support the current export format."""
     try:
         store.export_entries("pauses", limit=1, format=FORMAT)
     except InvalidRequest as error:
@@ -109,8 +109,8 @@ def _pages(store: Any, what: str, queues: list[str] | None) -> Iterator[Exported
             return
 
 
-def _counts(what: str, line: dict[str, Any]) -> bool:
-    """Whether a line counts as progress: a task, a blob, or the first line of a feed or an object."""
+def _is_progress(what: str, line: dict[str, Any]) -> bool:
+    """Return True for a task, bucket or blob line, or the first line of a feed or object."""
     if what == "feeds":
         return bool(line.get("follows", line["cursor"] - 1) == 0)
     if what == "objects":
@@ -119,19 +119,19 @@ def _counts(what: str, line: dict[str, Any]) -> bool:
 
 
 class _BlobReader:
-    """Fetches blobs one at a time, and reports damaged ones in `left_out`."""
+    """A reader that fetches blobs one at a time and reports damaged ones in `left_out`."""
 
     def __init__(self, store: Any, left_out: dict[str, str]) -> None:
         self._store, self._left_out = store, left_out
         self._seen: set[str] = set()
 
     def referred_to(self, entries: list[Any]) -> Iterator[dict[str, Any]]:
-        """Yield the blobs that some entries name by their hash."""
+        """Yield the blobs whose hashes appear in the entries."""
         for found in _HASH.findall(strict_json(entries)):
             yield from self._line(found.decode())
 
     def with_bytes(self, entries: list[Any]) -> Iterator[dict[str, Any]]:
-        """Yield some entries, with the data of each blob, and with a blob before each object."""
+        """Yield the entries, adding the data to each blob and inserting each object's blob before it."""
         for entry in entries:
             if entry["type"] == "blob":
                 yield from self._line(entry["sha256"])
@@ -143,16 +143,16 @@ class _BlobReader:
     def _line(self, sha256: str, **fields: bool) -> Iterator[dict[str, Any]]:
         if sha256 in self._seen:
             return
-        if len(self._seen) > _REMEMBERED:
+        if len(self._seen) > _SEEN_HASHES_MAX:
             self._seen.clear()
         self._seen.add(sha256)
         try:
             data = base64.b64encode(self._store.get_blob(sha256)).decode()
-        except NotFound:  # a hash of something else, unless retention has just removed an object's version
+        except NotFound:  # not a blob's hash, unless retention has just removed an object version
             if fields:
                 self._left_out[f"blob {sha256}"] = "retention removed it during the export: export again"
         except Unavailable as error:
-            self._store.blob_meta(sha256)  # raises if the store is unavailable, and not just this blob
+            self._store.blob_meta(sha256)  # raises if the whole store is unavailable
             self._left_out[f"blob {sha256}"] = error.detail
         else:
             yield {"type": "blob", "sha256": sha256, **fields, "data": data}

@@ -1,4 +1,4 @@
-"""Tasks as the entries of an export: live ones with all that belongs to them, and removed ones."""
+"""Convert tasks, their related data and removed tasks to export entries."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ _DAMAGED: Final = "is damaged in the exported store: run `tessera verify` there"
 
 
 class TaskPage:
-    """Some tasks and everything that belongs to them, read with one statement per table."""
+    """A page of tasks and all their related data, read with one statement per table."""
 
     def __init__(
         self,
@@ -51,12 +51,16 @@ class TaskPage:
         format: int,
         left_out: dict[str, str],
     ) -> None:
-        """`queues` has the names of the exported queues by number. Damaged data is added to `left_out`."""
+        """Read the tasks' data.
+
+        `queues` maps the numbers of the exported queues to their names. Damaged data is reported in
+        `left_out`.
+        """
         serials = json_text([row.serial for row in rows])
         self._tx, self._queues, self._format, self._left_out = tx, queues, format, left_out
         self._briefs = briefs.each_intact(tx, rows)
         self._titles = handover.titles_of(tx, [row.serial for row in rows])
-        self._details = {one.serial: one for one in tx.all("exported_details", serials=serials)}
+        self._details = {part.serial: part for part in tx.all("exported_details", serials=serials)}
         self._links = _by_task(tx.all("exported_links", serials=serials, queues=json_text(list(queues))))
         self._results = _by_task(tx.all("exported_results", serials=serials))
         self._inputs = _by_task(tx.all("exported_inputs", serials=serials))
@@ -65,17 +69,17 @@ class TaskPage:
         self._jobs = _by_task(tx.all("exported_jobs", serials=serials))
         self._edits = _by_task(tx.all("exported_edits", serials=serials) if format > 1 else ())
         emptied = [
-            row.task_id for row in rows if any(not one.output for one in self._results.get(row.serial, ()))
+            row.task_id for row in rows if any(not part.output for part in self._results.get(row.serial, ()))
         ]
         self._leaves = removed_tasks.of_tasks(tx, emptied)
 
     def entries(self, row: TaskRow) -> list[Entry]:
-        """Return a task's entry, followed by those that belong to it."""
+        """Return a task's entry, followed by the entries for its related data."""
         task = self._task(row)
-        return [task if self._format == 1 else self._completed(task, row), *self._parts(row)]
+        return [task if self._format == 1 else self._with_format_2_fields(task, row), *self._parts(row)]
 
     def _task(self, row: TaskRow) -> TaskEntry:
-        """The task as format 1 has it. A damaged brief is null, so that the import reports it."""
+        """Return a task's entry in format 1. A damaged brief becomes null, so that the import reports it."""
         brief = self._briefs.get(row.serial)
         if brief is None:
             self._left_out[row.task_id] = f"its brief {_DAMAGED}"
@@ -120,11 +124,11 @@ class TaskPage:
             else None,
         )
 
-    def _completed(self, task: TaskEntry, row: TaskRow) -> TaskEntry:
+    def _with_format_2_fields(self, task: TaskEntry, row: TaskRow) -> TaskEntry:
         """Add the fields of format 2."""
         details: TaskDetails = self._details[row.serial]
         links: Sequence[ExportedLink] = self._links.get(row.serial, ())
-        later = [one for one in links if one.other > row.serial and one.queue in self._queues]
+        later = [link for link in links if link.other > row.serial and link.queue in self._queues]
         if details.progress_token is not None:
             times = rfc3339_or_none(details.told_at), rfc3339_or_none(details.saved_at)
             progress = TaskProgress(details.progress_token, details.line, details.fraction, *times)
@@ -133,94 +137,98 @@ class TaskPage:
             task,
             unique_key_released=(details.unique_key is not None and not details.holds_key) or UNSET,
             inherited_children=self._linked(row, _INHERITED) or UNSET,
-            later={one.task_id: rfc3339(one.created_at) for one in later} or UNSET,
+            later={link.task_id: rfc3339(link.created_at) for link in later} or UNSET,
             not_exported=self._linked(row, _OUTSIDE) or UNSET,
             missing_inputs=bool(details.missing_inputs) or UNSET,
         )
 
     def _linked(self, row: TaskRow, role: int) -> list[str]:
-        return [one.task_id for one in self._links.get(row.serial, ()) if one.role == role]
+        return [link.task_id for link in self._links.get(row.serial, ()) if link.role == role]
 
     def _parts(self, row: TaskRow) -> Iterator[Entry]:
         task_id, queue = row.task_id, self._queues[row.queue]
-        for one in self._results.get(row.serial, ()):
-            if (result := self._result(task_id, one)) is not None:
+        for part in self._results.get(row.serial, ()):
+            if (result := self._result(task_id, part)) is not None:
                 yield result
-        for one in self._inputs.get(row.serial, ()):
-            yield InputEntry(task_id, one.park, raw(one.input), one.key_id, rfc3339(one.resumed_at))
-        for one in self._questions.get(row.serial, ()):
+        for part in self._inputs.get(row.serial, ()):
+            yield InputEntry(task_id, part.park, raw(part.input), part.key_id, rfc3339(part.resumed_at))
+        for part in self._questions.get(row.serial, ()):
             yield QuestionEntry(
                 task_id,
-                one.question_id,
-                one.park,
-                one.fencing_token,
-                one.worker,
-                one.key_id,
-                one.text,
-                raw(one.answer_schema),
-                rfc3339(one.asked_at),
-                raw(one.answer),
-                one.answered_by,
-                one.answer_key,
-                rfc3339_or_none(one.answered_at),
+                part.question_id,
+                part.park,
+                part.fencing_token,
+                part.worker,
+                part.key_id,
+                part.text,
+                raw(part.answer_schema),
+                rfc3339(part.asked_at),
+                raw(part.answer),
+                part.answered_by,
+                part.answer_key,
+                rfc3339_or_none(part.answered_at),
             )
-        for one in self._notes.get(row.serial, ()):
+        for part in self._notes.get(row.serial, ()):
             yield NoteEntry(
-                one.note_id, queue, task_id, one.worker, one.key_id, one.text, rfc3339(one.created_at)
+                part.note_id, queue, task_id, part.worker, part.key_id, part.text, rfc3339(part.created_at)
             )
-        for one in self._jobs.get(row.serial, ()):
+        for part in self._jobs.get(row.serial, ()):
             yield JobEntry(
                 task_id,
-                one.job_id,
-                one.fencing_token,
-                one.key_id,
-                one.model,
-                one.status,
-                raw(one.usage),
-                one.cost_usd,
-                rfc3339(one.created_at),
-                rfc3339(one.updated_at),
-                one.worker if one.worker and self._format > 1 else UNSET,
+                part.job_id,
+                part.fencing_token,
+                part.key_id,
+                part.model,
+                part.status,
+                raw(part.usage),
+                part.cost_usd,
+                rfc3339(part.created_at),
+                rfc3339(part.updated_at),
+                part.worker if part.worker and self._format > 1 else UNSET,
             )
-        for number, one in enumerate(self._edits.get(row.serial, ()), 1):
+        for number, part in enumerate(self._edits.get(row.serial, ()), 1):
             yield EditEntry(
                 task_id,
                 number,
-                one.change_id,
-                one.key_id,
-                rfc3339(one.edited_at),
-                self._tx.one("queue_numbered", queue=one.queue).name,
-                one.priority,
-                rfc3339_or_none(one.not_before),
-                rfc3339_or_none(one.cancel_at),
-                one.sha256,
-                raw(one.brief),
-                one.title,
-                one.attempts,
+                part.change_id,
+                part.key_id,
+                rfc3339(part.edited_at),
+                self._tx.one("queue_numbered", queue=part.queue).name,
+                part.priority,
+                rfc3339_or_none(part.not_before),
+                rfc3339_or_none(part.cancel_at),
+                part.sha256,
+                raw(part.brief),
+                part.title,
+                part.attempts,
             )
 
-    def _result(self, task_id: str, one: ExportedResult) -> ResultEntry | None:
+    def _result(self, task_id: str, result: ExportedResult) -> ResultEntry | None:
         entry = ResultEntry(
             task_id,
-            one.idempotency_key,
-            one.fencing_token,
-            one.worker,
-            bool(one.ok),
+            result.idempotency_key,
+            result.fencing_token,
+            result.worker,
+            bool(result.ok),
             NULL,
             None,
-            one.sha256,
-            rfc3339(one.submitted_at),
-            STATES[one.state],
+            result.sha256,
+            rfc3339(result.submitted_at),
+            STATES[result.state],
         )
-        if stored_results.is_intact(task_id, one.fencing_token, entry.ok, one.output, one.error, one.sha256):
+        if stored_results.is_intact(
+            task_id, result.fencing_token, entry.ok, result.output, result.error, result.sha256
+        ):
             return replace(
-                entry, output=Raw(one.output), error=None if one.error is None else one.error.decode()
+                entry,
+                output=Raw(result.output),
+                error=None if result.error is None else result.error.decode(),
             )
         for leaf in self._leaves.get(task_id, ()):
-            if not one.output and leaf.sha256 is not None and leaf.sha256.hex() == one.sha256:
+            if not result.output and leaf.sha256 is not None and leaf.sha256.hex() == result.sha256:
                 day = removed_tasks.day_text(leaf.removed_on)
                 return replace(entry, removed_on=day) if self._format > 1 else None
-        self._left_out[one.idempotency_key] = f"this result of task {task_id} {_DAMAGED}"
+        self._left_out[result.idempotency_key] = f"this result of task {task_id} {_DAMAGED}"
         return None
 
 
@@ -231,14 +239,18 @@ def removed(
 
     A task that lost only its outputs also has leaves. It is skipped here, because its results carry them.
     """
-    last = {removed_tasks.unpacked(one.task): one for one in leaves if one.is_last and one.queue in queues}
+    last = {
+        removed_tasks.unpacked(item.task): item for item in leaves if item.is_last and item.queue in queues
+    }
     kept = removed_tasks.of_tasks(tx, last.keys() - tasks.named(tx, last).keys())
     keyed = [row.leaf for rows in kept.values() for row in rows if row.has_own_key]
-    keys = {one.leaf: one.key.hex() for one in tx.all("exported_leaf_keys", leaves=json_text(keyed))}
+    keys = {item.leaf: item.key.hex() for item in tx.all("exported_leaf_keys", leaves=json_text(keyed))}
     dead = json_text([task_id for task_id, rows in kept.items() if rows[-1].state == DEAD])
     tombstones = {
-        one.task_id: Tombstone(raw(one.value), rfc3339(one.created_at), (one.text or "").rpartition("\n")[2])
-        for one in tx.all("exported_tombstones", task_ids=dead, tombstones=TOMBSTONES)
+        item.task_id: Tombstone(
+            raw(item.value), rfc3339(item.created_at), (item.text or "").rpartition("\n")[2]
+        )
+        for item in tx.all("exported_tombstones", task_ids=dead, tombstones=TOMBSTONES)
     }
     return {
         rows[-1].leaf: RemovedEntry(
@@ -264,9 +276,9 @@ def removed(
 
 
 def raw(text: str | None) -> Raw:
-    """Return stored JSON as a document, null if there is none."""
+    """Wrap stored JSON text in `Raw`, using JSON null for None."""
     return NULL if text is None else Raw(text.encode())
 
 
 def _by_task(rows: Iterable[Any]) -> dict[int, list[Any]]:
-    return {serial: list(some) for serial, some in groupby(rows, lambda row: row.serial)}
+    return {serial: list(group) for serial, group in groupby(rows, lambda row: row.serial)}

@@ -1,11 +1,10 @@
-"""import_entries: put into a store what another one has exported, in the form of `entries.py`.
+"""The `import_entries` operation, which loads exported entries (see `entries.py`) into a store.
 
-A task keeps its id, its receipts and its idempotency keys. What the store has already stays as it is. So an
-interrupted import resumes when it is run again.
+Tasks keep their ids, receipts and idempotency keys. Existing data is never overwritten, so running an
+interrupted import again resumes it.
 
-A lease does not travel: a task that was leased is ready, and the token of that lease opens nothing here.
-A queue that gets tasks gives no leases until `finish`, or a parent could come back before its last child is
-there.
+Leases are not imported: a leased task becomes ready, and its old fencing token is invalid. A queue that
+receives tasks is paused until `finish`, so that a parent cannot resume before its last child is imported.
 """
 
 from __future__ import annotations
@@ -24,8 +23,26 @@ from tessera.core.limits import DETAIL_CHARS_MAX
 from tessera.core.names import EFFECT_RANK
 from tessera.queue import tasks
 from tessera.storage.port import Overdue, Transaction
-from tessera.upkeep import entries as kinds
-from tessera.upkeep.entries import Entry, RecordEntry, RemovedEntry, Setting, TaskEntry, read_entry
+from tessera.upkeep.entries import (
+    BucketEntry,
+    CostEntry,
+    EditEntry,
+    Entry,
+    FeedHeadEntry,
+    InputEntry,
+    InstructionsEntry,
+    ItemEntry,
+    ObjectEntry,
+    PauseEntry,
+    RecordEntry,
+    RemovedEntry,
+    ScheduleEntry,
+    Setting,
+    TaskEntry,
+    conflict_name,
+    read_entry,
+    references,
+)
 from tessera.upkeep.import_feeds import Feeds
 from tessera.upkeep.import_finish import plan_finish
 from tessera.upkeep.import_objects import Objects
@@ -39,18 +56,21 @@ from tessera.upkeep.models import Imported, ImportEntries
 Lane = tuple[int, str, int]
 
 
-def import_entries(tx: Transaction, runtime: Runtime, caller: Caller, ask: ImportEntries) -> Imported:
-    """Make the tasks, results, records and so on of some entries, all in one transaction. What is there
-    already is counted as `known`. What cannot be made is passed over, and `passed_over` says why by its id.
-    An entry that is none refuses the batch.
+def import_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: ImportEntries) -> Imported:
+    """Import a batch of entries in one transaction.
+
+    Entries that already exist are counted as `known`. Entries that cannot be imported are skipped, and
+    `passed_over` gives the reason for each. A malformed entry fails the whole batch.
     """
     grants.is_admin(caller)
-    entries = [_read(document, place) for place, document in enumerate(ask.entries)]
-    plan = Plan(tx, caller, ask.conflicts)
+    entries = [_read(document, index) for index, document in enumerate(request.entries)]
+    plan = Plan(tx, caller, request.conflicts)
     if lanes := tasks.missing_lanes(tx, _lanes(plan, entries)):
         raise Overdue(partial(_add_lanes, lanes))  # rows refer to lanes by number, so these come first
     batch = _Batch(plan, entries)
-    left = ask.finish and plan_finish(plan, ask.queues, batch.tasks.to_hold, is_busy=batch.imported > 0)
+    left = request.finish and plan_finish(
+        plan, request.queues, batch.tasks.to_hold, is_busy=batch.imported > 0
+    )
     runtime.reach("import_entries.read")
 
     batch.parts.receipts.write(tx)
@@ -60,12 +80,12 @@ def import_entries(tx: Transaction, runtime: Runtime, caller: Caller, ask: Impor
             tx.event("queue_paused", queue.queue, key_id=caller.key_id)
     plan.write()
     runtime.reach("import_entries.written")
-    conflicts = sorted(plan.conflicts.difference(ask.conflicts))
+    conflicts = sorted(plan.conflicts.difference(request.conflicts))
     return Imported(batch.imported, batch.known, plan.passed_over, left, conflicts)
 
 
 class _Batch:
-    """Plans the entries of a request, in order."""
+    """The planner for all entries of one request, which it processes in order."""
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
         self.tasks = Tasks(plan, entries)
@@ -83,9 +103,7 @@ class _Batch:
             except (LeftOut, TesseraError) as reason:
                 plan.passed_over.setdefault(_name(entry), str(reason))
                 if isinstance(reason, Conflict):
-                    plan.conflicts |= (
-                        {entry.task_id} if isinstance(entry, TaskEntry) else kinds.references(entry)
-                    )
+                    plan.conflicts |= {entry.task_id} if isinstance(entry, TaskEntry) else references(entry)
             else:
                 self.imported += is_new
                 self.known += not is_new
@@ -102,24 +120,24 @@ class _Batch:
             return self.parts.take_removed(entry)
         if isinstance(entry, RecordEntry):
             return self._records.take(entry)
-        if isinstance(entry, kinds.ItemEntry | kinds.FeedHeadEntry):
+        if isinstance(entry, ItemEntry | FeedHeadEntry):
             return self._feeds.take(entry)
-        if isinstance(entry, kinds.BucketEntry):
+        if isinstance(entry, BucketEntry):
             return self._objects.take_bucket(entry)
-        if isinstance(entry, kinds.ObjectEntry):
+        if isinstance(entry, ObjectEntry):
             return self._objects.take(entry)
         return self._settings.take(entry) if isinstance(entry, Setting) else self.parts.take(entry)
 
 
-def _read(document: Raw, place: int) -> Entry:
+def _read(document: Raw, index: int) -> Entry:
     try:
         return read_entry(bytes(document))
-    except InvalidRequest as refusal:
-        raise InvalidRequest(f"entries[{place}]: {refusal.detail}"[:DETAIL_CHARS_MAX]) from refusal
+    except InvalidRequest as error:
+        raise InvalidRequest(f"entries[{index}]: {error.detail}"[:DETAIL_CHARS_MAX]) from error
 
 
 def _lanes(plan: Plan, entries: Sequence[Entry]) -> set[Lane]:
-    """Return the lanes of those tasks that the caller may import."""
+    """Return the lanes of the tasks that the caller may import."""
     lanes = set()
     for entry in entries:
         if isinstance(entry, TaskEntry | RemovedEntry):
@@ -139,17 +157,17 @@ def _name(entry: Entry) -> str:
     match entry:
         case RecordEntry():
             return f"{entry.store}/{entry.key}/{entry.version}"
-        case kinds.ItemEntry() | kinds.FeedHeadEntry() | kinds.ObjectEntry():
-            return kinds.conflict_name(entry)
-        case kinds.BucketEntry():
+        case ItemEntry() | FeedHeadEntry() | ObjectEntry():
+            return conflict_name(entry)
+        case BucketEntry():
             return f"bucket {entry.name}"
-        case kinds.InputEntry():
+        case InputEntry():
             return f"{entry.task_id} input {entry.park}"
-        case kinds.EditEntry():
+        case EditEntry():
             return f"{entry.task_id} edit {entry.number}"
-        case kinds.ScheduleEntry():
+        case ScheduleEntry():
             return f"schedule {entry.name}"
-        case kinds.CostEntry() | kinds.InstructionsEntry() | kinds.PauseEntry():
+        case CostEntry() | InstructionsEntry() | PauseEntry():
             parts = (
                 getattr(entry, name, None) for name in ("queue", "kind", "resource", "day", "worker", "model")
             )

@@ -1,6 +1,7 @@
-"""Import the items of feeds under their cursors.
+"""Import feed items with their original cursors.
 
-An item is only appended to the item that it followed in the export, so two feeds of one name are never mixed.
+An item is only appended after the item that preceded it in the export, so two feeds with the same name are
+never mixed.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from tessera.upkeep.import_plan import Conflict, LeftOut, Plan, instant
 
 @dataclass(slots=True)
 class _Feed:
-    """A feed as it will be after the entries so far."""
+    """A feed's state after the entries planned so far."""
 
     read_head: int = 0
     head: int = 0
@@ -31,7 +32,7 @@ class _Feed:
 
 
 class Feeds:
-    """The feeds of a batch, and the items of them that the store already has."""
+    """The importer for the feed entries of one batch."""
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
         self._plan = plan
@@ -46,7 +47,7 @@ class Feeds:
         if row is None:
             return _Feed()
         stored = self._plan.tx.all("stored_items", feed=row.feed, cursors=json_text(cursors))
-        items = {one.cursor: (one.published_at, one.size) for one in stored}
+        items = {item.cursor: (item.published_at, item.size) for item in stored}
         return _Feed(row.head, row.head, max(items, default=0), row.updated_at, items)
 
     def take(self, entry: ItemEntry | FeedHeadEntry) -> bool:
@@ -69,7 +70,7 @@ class Feeds:
         if entry.cursor in feed.items:
             return False
         if entry.cursor <= feed.head:
-            raise LeftOut("the store's feed is already past some of the export's items, and lacks them")
+            raise LeftOut("the store's feed has newer items but is missing some of the exported ones")
         self._advance(entry, entry.cursor - 1)
         self._plan.add(
             "add_feed_item", name=entry.feed, cursor=entry.cursor, payload=payload, now=identity[0]

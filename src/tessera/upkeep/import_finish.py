@@ -1,6 +1,6 @@
-"""The end of an import: resolve deferred links, start the tasks that wait for nothing, open the queues.
+"""Finish an import: resolve deferred links, release tasks with nothing to wait for, and unpause the queues.
 
-Each call does one page of the first step that has work left.
+Each call processes one page of the first step that has work left.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from tessera.upkeep.rows import PendingLink
 
 
 def plan_finish(plan: Plan, names: list[str] | None, to_hold: Collection[QueueRow], *, is_busy: bool) -> bool:
-    """Plan the next step of finishing the import into some queues. Return whether another call is needed.
+    """Plan the next step of finishing an import. Return True if another call is needed.
 
-    `is_busy` means that this transaction also imports entries, and holds the queues `to_hold`. The rows that
-    were read here may change with those entries, so any step but the last is left to the next call.
+    `is_busy` means that this transaction also imports entries and pauses the queues in `to_hold`. Those
+    entries may change the rows read here, so every step except the last is left to the next call.
     """
     tx = plan.tx
     queues = plan.covered(names)
@@ -42,12 +42,16 @@ def plan_finish(plan: Plan, names: list[str] | None, to_hold: Collection[QueueRo
     plan.then(partial(dependencies.release, tx, [Waiter(task, 0, 0) for task in waiting]))
     if len(waiting) == TASKS_PER_CHANGE_MAX:
         return True
-    plan.then(partial(_open, plan, [queue for queue in queues if queue.paused >= HELD or queue in to_hold]))
+    plan.then(
+        partial(_unpause, plan, [queue for queue in queues if queue.paused >= HELD or queue in to_hold])
+    )
     return False
 
 
 def _resolve(plan: Plan, links: Sequence[PendingLink]) -> None:
-    rows = tasks.each_known(plan.tx, sorted({one for link in links for one in (link.task_id, link.other_id)}))
+    rows = tasks.each_known(
+        plan.tx, sorted({task_id for link in links for task_id in (link.task_id, link.other_id)})
+    )
     for link in links:
         task, other = rows[link.task_id], rows.get(link.other_id)
         plan.add("drop_deferred_link", serial=link.serial, other_id=link.other_id)
@@ -57,14 +61,16 @@ def _resolve(plan: Plan, links: Sequence[PendingLink]) -> None:
             if task.state in (DEAD, CANCELLED):
                 plan.mark_incomplete(task.task_id, task.queue)
         elif other.state not in ENDED and task.state not in (WAITING, *ENDED):
-            plan.lose_link(link.task_id, link.other_id, "it is not waiting, though that task is unfinished")
+            plan.lose_link(
+                link.task_id, link.other_id, "the task is not waiting, although the other task is unfinished"
+            )
         else:
             plan.link(link.task_id, link.other_id, link.is_child)
             is_open = other.state not in ENDED
         plan.wait(link.task_id, link.is_child, is_open - link.is_counted)
 
 
-def _open(plan: Plan, queues: Sequence[QueueRow]) -> None:
+def _unpause(plan: Plan, queues: Sequence[QueueRow]) -> None:
     for queue in queues:
         plan.tx.write("open_held_queues", queue=queue.queue)
         if queue.paused in (0, HELD):  # it was not paused before the import

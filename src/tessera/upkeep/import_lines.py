@@ -6,7 +6,6 @@ Every step first checks what the store already has, so an interrupted import res
 from __future__ import annotations
 
 import base64
-import binascii
 import hashlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
@@ -36,7 +35,7 @@ def imported(store: Any, lines: Iterable[Line], tell: Callable[[int], None]) -> 
     with _at_line(number):
         _check_header(header)
     check_version(store)
-    work = _Import(store)
+    importer = _Import(store)
     count, ended = 1, False
     for count, (number, line) in enumerate(numbered, 2):
         with _at_line(number):
@@ -44,18 +43,18 @@ def imported(store: Any, lines: Iterable[Line], tell: Callable[[int], None]) -> 
                 raise InvalidRequest("not a JSON object")
             ended = line.get("type") == "end"
             if ended and line.get("lines") != count:
-                raise InvalidRequest(f"the export had {line.get('lines')} lines: some are missing")
-            entries = work.take(_with_integers(line))
+                raise InvalidRequest(f"the export had {line.get('lines')} lines, but some are missing")
+            entries = importer.take(_with_integers(line))
         for entry in entries:
-            work.add(entry, number)
+            importer.add(entry, number)
         tell(count)
-    work.send()
+    importer.send()
     if not ended:
         raise InvalidRequest(
-            f"the file ends after line {number}, before the export's end: what it holds is imported, and its "
-            "queues give no leases; get the whole file and import it again"
+            f"the file ends after line {number}, before the export's end: the entries so far were imported, "
+            "but their queues remain paused; import the complete file to finish"
         )
-    return work.finish()
+    return importer.finish()
 
 
 def _check_header(header: Line) -> None:
@@ -65,7 +64,7 @@ def _check_header(header: Line) -> None:
     if isinstance(found, bool) or found not in range(1, FORMAT + 1):
         shown = strict_json(found).decode()[:40]
         advice = ": upgrade Tessera" if isinstance(found, int) and found > FORMAT else ""
-        raise InvalidRequest(f"this export has format {shown}, this version reads 1 to {FORMAT}{advice}")
+        raise InvalidRequest(f"this export has format {shown}, but this version reads 1 to {FORMAT}{advice}")
 
 
 def _with_integers(line: Line) -> Line:
@@ -93,7 +92,7 @@ class _Import:
     def __init__(self, store: Any) -> None:
         self._store = store
         self._existing: dict[str, QueueConfig] = {queue.name: queue for queue in store.queues()}
-        self._queues: set[str] = set()  # those that the export names
+        self._queues: set[str] = set()  # the queues that appear in the export
         self._batch: list[tuple[int, Line, bytes]] = []
         self._size = 0
         self._lookups: set[str | int] = set()
@@ -112,7 +111,9 @@ class _Import:
             left_out = line.get("left_out", {})
             if not isinstance(left_out, Mapping):
                 raise InvalidRequest("left_out: must be an object")
-            self._passed_over |= {name: f"missing from the export: {why}" for name, why in left_out.items()}
+            self._passed_over |= {
+                name: f"missing from the export: {reason}" for name, reason in left_out.items()
+            }
         else:
             return [line]
         return []
@@ -138,28 +139,28 @@ class _Import:
             return
         conflicts = sorted(self._conflicts & self._references()) if self._conflicts else []
         try:
-            part = self._store.import_entries([entry for _, entry, _ in self._batch], conflicts=conflicts)
+            result = self._store.import_entries([entry for _, entry, _ in self._batch], conflicts=conflicts)
         except InvalidRequest:
             self._references()  # raises the same error with its line number
             raise
-        self._count(part)
+        self._count(result)
         self._batch, self._size, self._lookups = [], 0, set()
 
     def finish(self) -> Imported:
-        """Complete the links between tasks, and let the queues give leases again."""
+        """Resolve the remaining links between tasks, and unpause the queues."""
         while True:
-            part = self._store.import_entries([], finish=True, queues=sorted(self._queues))
-            self._count(part)
-            if not part.left:
+            result = self._store.import_entries([], finish=True, queues=sorted(self._queues))
+            self._count(result)
+            if not result.left:
                 return Imported(
                     self._imported, self._known, self._passed_over, False, sorted(self._conflicts)
                 )
 
-    def _count(self, part: Imported) -> None:
-        self._imported += part.imported
-        self._known += part.known
-        self._passed_over |= part.passed_over
-        self._conflicts.update(part.conflicts)
+    def _count(self, result: Imported) -> None:
+        self._imported += result.imported
+        self._known += result.known
+        self._passed_over |= result.passed_over
+        self._conflicts.update(result.conflicts)
 
     def _references(self) -> set[str]:
         named: set[str] = set()
@@ -176,34 +177,36 @@ class _Import:
         self._queues.add(name)
         if name not in self._existing:
             self._existing[name] = self._store.define_queue(**settings)
-        here = asdict(self._existing[name])
-        if other := [
-            f"{key} {value}" for key, value in settings.items() if key != "paused" and here[key] != value
+        existing_queue = asdict(self._existing[name])
+        if differences := [
+            f"{key} {value}"
+            for key, value in settings.items()
+            if key != "paused" and existing_queue[key] != value
         ]:
             self._passed_over[f"queue {name}"] = (
-                f"it keeps its settings, but the export has {', '.join(other)}: "
+                f"its existing settings were kept, but the export has {', '.join(differences)}: "
                 "apply them with `tessera queues define`"
             )
         if limits:
-            self._limits(name, [decode(strict_json({**one, "queue": name}), DefineLimit) for one in limits])
-        return [{**one, "type": "instructions", "queue": name} for one in instructions]
+            self._limits(name, [decode(strict_json({**item, "queue": name}), DefineLimit) for item in limits])
+        return [{**item, "type": "instructions", "queue": name} for item in instructions]
 
     def _limits(self, queue: str, limits: list[DefineLimit]) -> None:
-        existing = {(one.kind, one.resource): one for one in self._store.limits(queue, limit=1).limits}
+        existing = {(item.kind, item.resource): item for item in self._store.limits(queue, limit=1).limits}
         for limit in limits:
-            here = existing.get((limit.kind, limit.resource))
-            if here is None:
+            current = existing.get((limit.kind, limit.resource))
+            if current is None:
                 self._store.define_limit(**asdict(limit))
-            elif (here.at_once, here.per_minute) != (limit.at_once, limit.per_minute):
+            elif (current.at_once, current.per_minute) != (limit.at_once, limit.per_minute):
                 name = "/".join(filter(None, (queue, limit.kind, limit.resource)))
-                self._passed_over[f"limit {name}"] = "the store has a different limit, which stays"
+                self._passed_over[f"limit {name}"] = "kept the store's existing limit, which is different"
 
     def _blob(self, line: Line) -> None:
         if "all blobs" in self._passed_over:
             return
         try:
             data = base64.b64decode(str(line.get("data")), validate=True)
-        except (binascii.Error, ValueError) as error:
+        except ValueError as error:
             raise InvalidRequest("the blob's data is not base64") from error
         if hashlib.sha256(data).hexdigest() != line.get("sha256"):
             raise InvalidRequest("the blob's data does not match its hash")
@@ -215,6 +218,6 @@ class _Import:
 
 def _objects(line: Line, field: str) -> list[Line]:
     found = line.get(field, [])
-    if not isinstance(found, list) or not all(isinstance(one, Mapping) for one in found):
+    if not isinstance(found, list) or not all(isinstance(item, Mapping) for item in found):
         raise InvalidRequest(f"{field}: must be an array of objects")
     return found

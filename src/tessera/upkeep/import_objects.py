@@ -22,25 +22,28 @@ Name = tuple[str, str]  # bucket and key
 
 
 class Objects:
-    """The buckets and objects of a batch, and what the store already has of them."""
+    """The importer for the bucket and object entries of one batch."""
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
         self._plan, tx = plan, plan.tx
-        objects = [one for one in entries if isinstance(one, ObjectEntry)]
-        names = {one.bucket for one in objects} | {
-            one.name for one in entries if isinstance(one, BucketEntry)
+        objects = [entry for entry in entries if isinstance(entry, ObjectEntry)]
+        names = {entry.bucket for entry in objects} | {
+            entry.name for entry in entries if isinstance(entry, BucketEntry)
         }
         self._buckets: dict[str, BucketRow] = {
             name: row for name in sorted(names) if (row := tx.one("bucket_named", name=name))
         }
         self._read: dict[Name, ObjectRow] = {
             (name, key): row
-            for name, key in sorted({(one.bucket, one.key) for one in objects if one.bucket in self._buckets})
+            for name, key in sorted(
+                {(entry.bucket, entry.key) for entry in objects if entry.bucket in self._buckets}
+            )
             if (row := tx.one("object_head", bucket=self._buckets[name].bucket, key=key))
         }
         self._new: dict[Name, dict[int, ObjectRow]] = {}
         self._blobs: dict[str, BlobRow | None] = {
-            sha256: tx.one("blob_named", sha256=sha256) for sha256 in sorted({one.sha256 for one in objects})
+            sha256: tx.one("blob_named", sha256=sha256)
+            for sha256 in sorted({entry.sha256 for entry in objects})
         }
 
     def take_bucket(self, entry: BucketEntry) -> bool:
@@ -58,7 +61,7 @@ class Objects:
         elif stored.description == BUILT_IN_BUCKETS.get(name) and stored.bucket:
             plan.add("describe_bucket", bucket=stored.bucket, description=description)
         else:
-            raise LeftOut("the store has a different description, which stays")
+            raise LeftOut("kept the store's existing description, which is different")
         self._buckets[name] = replace(stored, description=description)
         data = json_text({"bucket": name})
         plan.then(partial(plan.tx.event, "bucket_defined", key_id=plan.caller.key_id, data=data))
@@ -69,7 +72,7 @@ class Objects:
         plan, name = self._plan, (entry.bucket, entry.key)
         grants.holds_store(plan.caller)
         if entry.bucket not in self._buckets:
-            raise LeftOut(f"no bucket {entry.bucket}: define it first")
+            raise LeftOut(f"bucket {entry.bucket} does not exist: define it first")
         if (blob := self._blobs[entry.sha256]) is None:
             raise LeftOut(
                 f"the bytes of version {entry.version} are missing: store blob {entry.sha256} first"
@@ -83,7 +86,7 @@ class Objects:
         if stored is not None:
             return False
         if row.version <= head:
-            raise LeftOut("the store's object is already past some of the export's versions, and lacks them")
+            raise LeftOut("the store's object has newer versions but is missing some of the exported ones")
         if head and (row.version != head + 1 or entry.oldest):
             raise Conflict("the export's next version does not continue the store's object")
         self._new.setdefault(name, {})[row.version] = row

@@ -1,6 +1,6 @@
-"""What one transaction of an import will write, and what it reports.
+"""The planned writes and the report of one import transaction.
 
-Importers read the store and add to a `Plan`. Nothing is written until every entry has been decided.
+Importers read the store and add to a `Plan`. Nothing is written until every entry has been checked.
 """
 
 from __future__ import annotations
@@ -41,12 +41,12 @@ class LeftOut(Exception):
 
 
 class Conflict(LeftOut):
-    """An entry's id belongs to something else in this store, so nothing may be attached to that id."""
+    """An entry's id is already used by different data in this store, so nothing may be attached to it."""
 
 
 @dataclass(slots=True)
 class Relatives:
-    """The relatives that a task gains."""
+    """The links to add to one task, and the increments of its counts of relatives."""
 
     task_id: str
     parent_id: str | None = None
@@ -74,21 +74,21 @@ class Plan:
 
     @property
     def defers_links(self) -> bool:
-        """Whether this transaction adds links that the end of the import has to resolve."""
+        """True if this transaction adds links that must be resolved when the import finishes."""
         return bool(self._rows["defer_link"])
 
     def queue(self, name: str) -> QueueRow:
-        """Return a queue that the caller may import into, or raise the reason why not."""
+        """Return a queue by name, or raise if it does not exist or the caller may not import into it."""
         queue = self._queues.get(name)
         if queue is None:
-            raise NotFound(f"no queue {name}: define it first")
+            raise NotFound(f"queue {name} does not exist: define it first")
         grants.covers_queue(self.caller, name)
         if queue.workspace_id is not None:
-            raise LeftOut("a workspace's queue takes the tasks that are defined for its agents")
+            raise LeftOut("cannot import into a workspace's queue")
         return queue
 
     def covered(self, names: list[str] | None) -> list[QueueRow]:
-        """Return those of some queues, by default of all, that exist and that the caller's key covers."""
+        """Return the named queues (default: all) that exist and that the caller's API key covers."""
         found = sorted(self._queues if names is None else self._queues.keys() & names)
         return [self._queues[name] for name in found if grants.sees_queue(self.caller, name)]
 
@@ -123,11 +123,11 @@ class Plan:
         self.passed_over[f"{task_id} -> {other_id}"] = reason
 
     def mark_incomplete(self, task_id: str, queue: int) -> None:
-        """Record that a task lacks an input, so that a requeue is refused."""
+        """Mark a task as missing an input, so that it cannot be requeued."""
         self._incomplete[task_id] = queue
 
     def count_removed(self, what: str, name: str, versions: int) -> None:
-        """Record versions that retention removed before the export, so that `verify` does not miss them."""
+        """Count versions that retention removed before the export, so that `verify` accepts the gap."""
         if versions:
             self._removed[what, name] = self._removed.get((what, name), 0) + versions
 
@@ -148,7 +148,9 @@ class Plan:
             if rows:
                 self.tx.save_all(statement, rows)
         if self._incomplete:
-            rows = [SimpleNamespace(task_id=one, queue=queue) for one, queue in self._incomplete.items()]
+            rows = [
+                SimpleNamespace(task_id=task_id, queue=queue) for task_id, queue in self._incomplete.items()
+            ]
             self.tx.save_any("import_missing_inputs", rows)
         for step in self._steps:
             step()
@@ -160,20 +162,20 @@ def text_or_none(document: Raw, field: str, bytes_max: int) -> str | None:
 
 
 def instant(text: str, field: str) -> int:
-    """Return a time in microseconds since 1970."""
+    """Parse an RFC 3339 time into microseconds since 1970. Raise `LeftOut` if it is invalid."""
     try:
         return instant_us(text)
     except (ValueError, TypeError, OverflowError) as error:
-        raise LeftOut(f"{field}: not a time in RFC 3339") from error
+        raise LeftOut(f"{field}: not an RFC 3339 time") from error
 
 
 def instant_or_none(text: str | None, field: str) -> int | None:
-    """Return an optional time in microseconds since 1970."""
+    """Parse an optional RFC 3339 time into microseconds since 1970."""
     return None if text is None else instant(text, field)
 
 
 def day(text: str, field: str) -> int:
-    """Return a date in days since 1970."""
+    """Parse a date into days since 1970. Raise `LeftOut` if it is invalid."""
     try:
         return removed_tasks.day_number(text)
     except ValueError as error:

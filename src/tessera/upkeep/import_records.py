@@ -20,17 +20,17 @@ from tessera.upkeep.rows import StoredVersion
 
 
 class Records:
-    """The records of a batch, and the versions of them that the store already has."""
+    """The importer for the record entries of one batch."""
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
         self._plan = plan
-        given = [(one.store, one.key, one.version) for one in entries if isinstance(one, RecordEntry)]
+        given = [(item.store, item.key, item.version) for item in entries if isinstance(item, RecordEntry)]
         names = sorted({(store, key) for store, key, _ in given})
         self._read = versions.Heads(plan.tx, names).read if names else {}
         stored: list[StoredVersion] = (
             plan.tx.all("stored_versions", versions=json_text(given)) if self._read else []
         )
-        self._stored = {(one.store, one.key, one.version): (one.created_at, one.size) for one in stored}
+        self._stored = {(item.store, item.key, item.version): (item.created_at, item.size) for item in stored}
         self._latest: dict[tuple[str, str], RecordRow] = {}
 
     def take(self, entry: RecordEntry) -> bool:
@@ -70,7 +70,7 @@ class Records:
 
 
 def add_tombstone(plan: Plan, task_id: str, value: str, created_at: int, words: str) -> None:
-    """Plan the record that a dead task leaves. Recall finds it by `words` from the task's brief."""
+    """Plan a dead task's tombstone record. `words`, from the task's brief, make it searchable."""
     row = RecordRow(TOMBSTONES, task_id, 1, value, created_at)
     plan.add("insert_record", **asdict(row))
     plan.add("insert_record_head", store=row.store, key=row.key, version=row.version)

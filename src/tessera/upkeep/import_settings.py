@@ -1,6 +1,6 @@
-"""Import what belongs to queues: instructions, timed pauses, schedules and the costs of removed tasks.
+"""Import queue-level data: instructions, timed pauses, schedules and the costs of removed tasks.
 
-What the store already has stays as it is. If the export's differs, that is reported.
+Existing data is never overwritten. Differences from the export are reported.
 """
 
 from __future__ import annotations
@@ -25,14 +25,15 @@ from tessera.upkeep.import_plan import LeftOut, Plan, day, instant, instant_or_n
 
 
 class Settings:
-    """The queue-level entries of a batch, and those that the store already has."""
+    """The importer for the queue-level entries of one batch."""
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
         self._plan, tx = plan, plan.tx
 
         def queues(kind: type[CostEntry | InstructionsEntry | PauseEntry]) -> list[int]:
             return [
-                row.queue for row in plan.covered([one.queue for one in entries if isinstance(one, kind)])
+                row.queue
+                for row in plan.covered([entry.queue for entry in entries if isinstance(entry, kind)])
             ]
 
         self._instructions = {
@@ -46,11 +47,11 @@ class Settings:
             self._paused = {(row.queue, row.resource, row.kind): row.paused_until for row in rows}
         self._costs: dict[tuple[int, int, str, str], CostRow] = {}
         if numbers := queues(CostEntry):
-            days = [_day_or_zero(one.day) for one in entries if isinstance(one, CostEntry)]
+            days = [_day_or_zero(entry.day) for entry in entries if isinstance(entry, CostEntry)]
             rows = tx.all("exported_costs", first=min(days), last=max(days), queues=json_text(numbers))
             self._costs = {(row.day, row.queue, row.worker, row.model): row for row in rows}
         self._schedules: dict[str, ScheduleRow] = {}
-        if names := [one.name for one in entries if isinstance(one, ScheduleEntry)]:
+        if names := [entry.name for entry in entries if isinstance(entry, ScheduleEntry)]:
             self._schedules = {row.name: row for row in tx.all("stored_schedules", names=json_text(names))}
         self._new_pauses: dict[str, dict[tuple[str, str], Pause]] = {}
 
@@ -79,7 +80,7 @@ class Settings:
         queue = plan.queue(entry.queue).queue
         if (text := self._instructions.get((queue, kind))) is not None:
             if text != entry.text:
-                raise LeftOut("the store has different instructions, which stay")
+                raise LeftOut("kept the store's existing instructions, which are different")
             return False
         text_sizes.refuse_longer(entry.text, "text", INSTRUCTIONS_BYTES_MAX)
         plan.add(
@@ -97,7 +98,7 @@ class Settings:
 
     def _take_pause(self, entry: PauseEntry) -> bool:
         if entry.kind is not None and entry.resource is not None:
-            raise LeftOut("resource: give either kind or resource")
+            raise LeftOut("resource: specify either kind or resource")
         queue, until = self._plan.queue(entry.queue), instant(entry.until, "until")
         key = queue.queue, entry.resource or "", entry.kind or ""
         if until <= max(self._paused.get(key, 0), self._plan.tx.now):
@@ -130,7 +131,7 @@ class Settings:
         slots.checked(making.times_of(row))
         if (stored := self._schedules.get(row.name)) is not None:
             if _definition(stored) != _definition(row):
-                raise LeftOut("the store has a different schedule of this name, which stays")
+                raise LeftOut("kept the store's existing schedule of this name, which is different")
             return False
         plan.add("save_schedule", **asdict(row))
         self._schedules[row.name] = row
@@ -142,7 +143,7 @@ class Settings:
         row = CostRow(*key, entry.jobs, entry.unpriced, entry.cost_usd)
         if (stored := self._costs.get(key)) is not None:
             if stored != row:
-                raise LeftOut("the store has different costs for this day, which stay")
+                raise LeftOut("kept the store's existing costs for this day, which are different")
             return False
         self._plan.add("keep_removed_cost", **asdict(row))
         self._costs[key] = row
@@ -160,5 +161,5 @@ def _definition(row: ScheduleRow) -> tuple[object, ...]:
 def _day_or_zero(text: str) -> int:
     try:
         return day(text, "day")
-    except LeftOut:  # reported when the entry is taken
+    except LeftOut:  # reported when the entry is imported
         return 0

@@ -1,4 +1,4 @@
-"""Import what belongs to tasks: results, inputs, questions, notes, jobs and edits. Also removed tasks."""
+"""Import removed tasks, and the results, inputs, questions, notes, jobs and edits of live tasks."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tessera.core.names import EFFECT_RANK
 from tessera.core.states import DEAD, DONE, ENDED, INPUT, STATE_NUMBER
 from tessera.queue import briefs, removed_tasks, stored_results
 from tessera.queue.rows import TaskRow
-from tessera.retention.receipt_log import Additions
+from tessera.retention.receipt_log import ReceiptWriter
 from tessera.upkeep.entries import (
     EditEntry,
     Entry,
@@ -42,32 +42,34 @@ _KEY_IN_USE: Final = "its idempotency key is in use"
 
 
 class TaskParts:
-    """The entries of a batch that belong to tasks, and those that the store already has."""
+    """The importer for the task-related entries of one batch."""
 
     def __init__(self, plan: Plan, tasks: Tasks, entries: Sequence[Entry]) -> None:
         self._plan, self._tasks, tx = plan, tasks, plan.tx
-        self.receipts = Additions(tx)
-        keys = [one.idempotency_key for one in entries if isinstance(one, ResultEntry)]
+        self.receipts = ReceiptWriter(tx)
+        keys = [item.idempotency_key for item in entries if isinstance(item, ResultEntry)]
         named: list[StoredPart] = tx.all(
             "stored_parts_named",
             results=json_text(keys),
-            questions=json_text([one.question_id for one in entries if isinstance(one, QuestionEntry)]),
-            notes=json_text([one.note_id for one in entries if isinstance(one, NoteEntry)]),
-            jobs=json_text([one.job_id for one in entries if isinstance(one, JobEntry)]),
+            questions=json_text([item.question_id for item in entries if isinstance(item, QuestionEntry)]),
+            notes=json_text([item.note_id for item in entries if isinstance(item, NoteEntry)]),
+            jobs=json_text([item.job_id for item in entries if isinstance(item, JobEntry)]),
         )
-        owners = {one.task_id for one in entries if isinstance(one, TaskPart | RemovedEntry)}
+        owners = {item.task_id for item in entries if isinstance(item, TaskPart | RemovedEntry)}
         stored: list[StoredPart] = tx.all(
             "stored_parts_of", task_ids=json_text(sorted(tasks.stored.keys() & owners))
         )
-        self._named = {(one.type, one.name): (one.task_id, one.detail) for one in named}
-        self._parks = {(one.task_id, int(one.name)) for one in stored if one.type == "input"}
-        self._tokens = {(one.task_id, int(one.name)): one.detail for one in stored if one.type == "token"}
-        self._edits = Counter(one.task_id for one in stored if one.type == "edit")
-        self._changes = {(one.task_id, one.name) for one in stored if one.type == "edit"}
+        self._named = {(item.type, item.name): (item.task_id, item.detail) for item in named}
+        self._parks = {(item.task_id, int(item.name)) for item in stored if item.type == "input"}
+        self._tokens = {
+            (item.task_id, int(item.name)): item.detail for item in stored if item.type == "token"
+        }
+        self._edits = Counter(item.task_id for item in stored if item.type == "edit")
+        self._changes = {(item.task_id, item.name) for item in stored if item.type == "edit"}
         self._removed_keys = set(removed_tasks.under_keys(tx, keys))
         self._removed_now: set[str] = set()
-        removed = [one for one in entries if isinstance(one, RemovedEntry)]
-        hashes = [receipt.key_hash for one in removed for receipt in one.receipts if receipt.key_hash]
+        removed = [item for item in entries if isinstance(item, RemovedEntry)]
+        hashes = [receipt.key_hash for item in removed for receipt in item.receipts if receipt.key_hash]
         self._key_hashes = removed_tasks.taken_hashes(tx, hashes)
 
     def take(self, entry: TaskPart) -> bool:
@@ -77,13 +79,13 @@ class TaskParts:
         leaves = self._tasks.removed.get(str(entry.task_id))
         if leaves and entry.task_id not in self._plan.conflicts:
             if isinstance(entry, ResultEntry) and all(
-                (one.sha256 or b"").hex() != entry.sha256 for one in leaves
+                (item.sha256 or b"").hex() != entry.sha256 for item in leaves
             ):
                 raise LeftOut(_DIVERGED)
             return False
         task = self._tasks.get(entry.task_id)
         if task is None:
-            raise LeftOut("its task is not here")
+            raise LeftOut("its task is not in this store")
         queue = self._plan.queue(self._plan.tx.one("queue_numbered", queue=task.queue).name)
         grants.covers_task(self._plan.caller, queue.name, task.kind)
         match entry:
@@ -108,9 +110,9 @@ class TaskParts:
         if self._has_receipts(entry):
             return False
         removed_on = day(entry.removed_on, "removed_on")
-        times = [instant(one.at, "receipts.at") for one in entry.receipts]
+        times = [instant(item.at, "receipts.at") for item in entry.receipts]
         if STATE_NUMBER[entry.receipts[-1].state] not in ENDED:
-            raise LeftOut("its last receipt is not that of a task that has ended")
+            raise LeftOut("its last receipt does not have a final state")
         if entry.tombstone is not None and STATE_NUMBER[entry.receipts[-1].state] == DEAD:
             value = canonical(entry.tombstone.value, "tombstone.value", RECORD_BYTES_MAX)
             created_at = instant(entry.tombstone.created_at, "tombstone.created_at")
@@ -118,34 +120,34 @@ class TaskParts:
         lane = plan.tx.one(
             "lane_of", queue=queue.queue, kind=entry.kind, effect=EFFECT_RANK[entry.effect_class]
         )
-        for one, at in zip(entry.receipts, times, strict=True):
-            key_hash = one.key_hash if one.sha256 else None
-            if key_hash in self._key_hashes:  # the id is still worth keeping
-                plan.passed_over[f"{task_id} receipt {one.fencing_token}"] = _KEY_IN_USE
+        for item, at in zip(entry.receipts, times, strict=True):
+            key_hash = item.key_hash if item.sha256 else None
+            if key_hash in self._key_hashes:  # still import the task's id
+                plan.passed_over[f"{task_id} receipt {item.fencing_token}"] = _KEY_IN_USE
                 key_hash = None
             elif key_hash is not None:
                 self._key_hashes.add(key_hash)
-            state = STATE_NUMBER[one.state]
+            state = STATE_NUMBER[item.state]
             self.receipts.add_kept(
-                task_id, lane.value, one.fencing_token, state, at, one.sha256, key_hash, removed_on
+                task_id, lane.value, item.fencing_token, state, at, item.sha256, key_hash, removed_on
             )
         self._removed_now.add(task_id)
         return True
 
     def _has_receipts(self, entry: RemovedEntry) -> bool:
-        """Return whether the store has a removed task's receipts. Raise if its id is in use otherwise."""
+        """Return True if the store has a removed task's receipts. Raise `LeftOut` if its id is taken."""
         task_id = entry.task_id
         if task_id in self._removed_now:
             return True
-        wanted = {one.sha256 for one in entry.receipts if one.sha256}
+        wanted = {item.sha256 for item in entry.receipts if item.sha256}
         last = entry.receipts[-1]
         if leaves := self._tasks.removed.get(task_id):
-            found = {one.sha256.hex() for one in leaves if one.sha256}
+            found = {item.sha256.hex() for item in leaves if item.sha256}
             state, at = leaves[-1].state, leaves[-1].at
         elif (task := self._tasks.stored.get(task_id) or self._tasks.new.get(task_id)) is not None:
             if task.state not in ENDED:
                 raise LeftOut("it has ended in the export, but a task with this id is unfinished here")
-            found = {self._tokens.get((task_id, one.fencing_token), "") for one in entry.receipts} - {""}
+            found = {self._tokens.get((task_id, item.fencing_token), "") for item in entry.receipts} - {""}
             state, at = task.state, task.updated_at
         else:
             return False
@@ -170,7 +172,7 @@ class TaskParts:
         else:
             output, error, removed_on = canonical(entry.output, "output", OUTPUT_BYTES_MAX), entry.error, None
             if receipt_hash(task_id, token, entry.ok, output, error) != entry.sha256:
-                raise LeftOut("its receipt does not fit what it holds")
+                raise LeftOut("its receipt does not match its contents")
         if (
             (task_id, token) in self._tokens
             or token > task.fencing_token
@@ -274,7 +276,7 @@ class TaskParts:
             if found[0] != task_id:
                 raise LeftOut(f"another {kind} has this id")
             if int(found[1]) < changed_at:
-                raise LeftOut(f"the store has an earlier state of this {kind}, which stays")
+                raise LeftOut(f"the store has an earlier state of this {kind}, which was kept")
             return False
         self._named[kind, name] = task_id, str(changed_at)
         self._plan.add(statement, task_id=task_id, **row)
@@ -310,7 +312,11 @@ class TaskParts:
 
 
 def _answer(entry: QuestionEntry) -> str | None:
-    """Return a question's stored answer. That of a park is its input, and any other may be JSON's null."""
+    """Return the answer to store for a question.
+
+    JSON null means "no answer" for an open question and for a park, whose answer is stored as its input. For
+    any other question, null is a valid answer.
+    """
     if entry.answered_at is None or entry.park is not None:
         return text_or_none(entry.answer, "answer", INPUT_BYTES_MAX)
     return canonical(entry.answer, "answer", INPUT_BYTES_MAX)

@@ -1,6 +1,6 @@
 """Import tasks with their relatives and unique keys.
 
-A requeue can make a task depend on a younger one, which comes later in the export. Such a link is stored in
+A requeue can make a task depend on a newer one, which comes later in the export. Such a link is stored in
 `import_links` together with the task, and `import_finish.py` resolves it.
 """
 
@@ -40,7 +40,7 @@ from tessera.upkeep.import_plan import HELD, Conflict, LeftOut, Plan, instant, i
 from tessera.upkeep.import_records import add_tombstone
 
 OTHER_TASK: Final = "another task has this id"
-OUTDATED: Final = "the store has an earlier state of this task, which stays: import into a new store"
+OUTDATED: Final = "the store has an earlier state of this task, which was kept: import into a new store"
 
 
 class ImportedTask(Struct, frozen=True):
@@ -72,21 +72,23 @@ class ImportedTask(Struct, frozen=True):
 
 
 class Tasks:
-    """The tasks that a batch names: those that are stored, those that were removed, and the new ones."""
+    """The importer for the tasks of one batch. It tracks which of them are stored, removed or new."""
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
         self._plan, self._tx = plan, plan.tx
-        named = {one for entry in entries if not isinstance(entry, RecordEntry) for one in references(entry)}
+        named = {
+            name for entry in entries if not isinstance(entry, RecordEntry) for name in references(entry)
+        }
         self.stored = tasks.each_known(plan.tx, sorted(named)) if named else {}
         self.removed = removed_tasks.of_tasks(plan.tx, named - self.stored.keys())
         self.new: dict[str, ImportedTask] = {}
-        self.to_hold: set[QueueRow] = set()  # queues that get tasks and that no import holds yet
+        self.to_hold: set[QueueRow] = set()  # queues that receive tasks and that no import has paused yet
         self._epoch: int = plan.tx.one("epoch").value
         self._holders = self._key_holders([entry for entry in entries if isinstance(entry, TaskEntry)])
         self._keys: dict[tuple[int, str], dict[str, object]] = {}
 
     def get(self, task_id: str | None) -> TaskRow | ImportedTask | None:
-        """Return the task that the export means by an id, or None if it is not here."""
+        """Return a stored or newly planned task, or None if it is missing or its id is in conflict."""
         if task_id is None or task_id in self._plan.conflicts:
             return None
         return self.stored.get(task_id) or self.new.get(task_id)
@@ -101,7 +103,7 @@ class Tasks:
                 self._may_hold_key(entry, stored)
             return False
         if bytes(entry.brief) == bytes(NULL):
-            raise LeftOut("its brief was damaged where it comes from")
+            raise LeftOut("its brief was damaged in the source store")
         grants.covers_task(plan.caller, queue.name, entry.kind)
         grants.may_start(plan.caller, EFFECT_RANK[entry.effect_class])
         brief = briefs.accepted(entry.brief, "brief")
@@ -159,19 +161,19 @@ class Tasks:
             tx.event("imported", task.queue, task.task_id, key_id=self._plan.caller.key_id)
 
     def _is_known(self, entry: TaskEntry) -> bool:
-        """Return whether this task is, or was, in the store. Raise if its id is another task's."""
+        """Return True if this task is or was in the store. Raise `Conflict` if another task has its id."""
         created_at = instant(entry.created_at, "created_at")
         if leaves := self.removed.get(entry.task_id):
             if leaves[-1].kind != entry.kind or leaves[0].at < created_at:
                 raise Conflict(f"{OTHER_TASK}, and retention has removed it")
             return True
-        here = self.stored.get(entry.task_id) or self.new.get(entry.task_id)
-        if here is None:
+        existing = self.stored.get(entry.task_id) or self.new.get(entry.task_id)
+        if existing is None:
             return False
-        if (here.created_at, here.kind) != (created_at, entry.kind):
+        if (existing.created_at, existing.kind) != (created_at, entry.kind):
             raise Conflict(OTHER_TASK)
-        has_ended = STATE_NUMBER[entry.state] in ENDED and here.state not in ENDED
-        if has_ended or here.updated_at < instant(entry.updated_at, "updated_at"):
+        has_ended = STATE_NUMBER[entry.state] in ENDED and existing.state not in ENDED
+        if has_ended or existing.updated_at < instant(entry.updated_at, "updated_at"):
             raise LeftOut(OUTDATED)
         return True
 
@@ -226,7 +228,7 @@ class Tasks:
         return WAITING, DEPENDENCIES if 0 in awaited else CHILDREN
 
     def _parent(self, entry: TaskEntry) -> TaskRow | ImportedTask | None:
-        """Return a task's parent, unless that is not here or has continued without this child."""
+        """Return a task's parent, or None if the parent is missing or has continued without this child."""
         parent = self.get(entry.parent_id)
         if parent is None or (STATE_NUMBER[entry.state] not in ENDED and parent.state != WAITING):
             return None
@@ -257,18 +259,18 @@ class Tasks:
                 plan.wait(task_id, is_child, other.state not in ENDED)
 
     def _report_missing_links(self, entry: TaskEntry, *, is_new: bool) -> bool:
-        """Report the relatives that a task has to do without. Return whether a requeue would need one.
+        """Report a task's links to missing relatives. Return True if a requeue would need one of them.
 
-        A repeated import reports them again, unless retention has removed them from this store since.
+        A repeated import reports them again, unless retention has since removed them from this store.
         """
-        inputs = [one for one in _inputs(entry) if one not in (entry.later or ())]
+        inputs = [name for name in _inputs(entry) if name not in (entry.later or ())]
         outside = entry.not_exported or []
         lost = [
-            one
-            for one in (entry.parent_id, entry.requeued_from, *inputs, *outside)
-            if one is not None
-            and (self.get(one) is None or (is_new and one in outside))
-            and (is_new or one not in self.removed or one in self._plan.conflicts)
+            name
+            for name in (entry.parent_id, entry.requeued_from, *inputs, *outside)
+            if name is not None
+            and (self.get(name) is None or (is_new and name in outside))
+            and (is_new or name not in self.removed or name in self._plan.conflicts)
         ]
         for other_id in lost:
             reason = f"task {other_id} is absent, so they are not linked: export their queues together"
@@ -304,7 +306,7 @@ class Tasks:
             self._keys[row.queue, entry.unique_key] = dict(key, queue=row.queue, unique_before=before)
 
     def _may_hold_key(self, entry: TaskEntry, row: TaskRow | ImportedTask) -> bool:
-        """Return whether a task gets its unique key. Report it if another task blocks a key that it needs."""
+        """Return True if a task can hold its unique key, and report any conflict over the key."""
         if entry.unique_key is None or entry.unique_key_released:
             return False
         holder = self._holders.get((row.queue, entry.unique_key))
@@ -353,7 +355,7 @@ def _progress(entry: TaskEntry, row: ImportedTask) -> dict[str, object] | None:
 
 
 def _first_words(brief: str) -> str:
-    """Return the words of a brief by which recall finds the task's tombstone."""
+    """Return the words from a brief that make the task's tombstone searchable."""
     beginning = brief.encode()[:TRIGGER_CHARS_MAX]
     found = plain_text.of_bytes(beginning, len(beginning) < TRIGGER_CHARS_MAX, "application/json", "")
     return f"{found.title} {found.text}"

@@ -1,10 +1,9 @@
-"""Moving a whole store from one engine to another: `tessera migrate-store`. (Contract §9.)
+"""Copy a whole store to another database engine, for `tessera migrate-store`.
 
-Rows go over in pages, each a transaction of its own, in the order of their keys; so the last key that
-arrived is where a move goes on that was cut off, whatever cut it off. At the end both sides are read and
-compared, the new store is verified, and only then may it be opened.
+Rows are copied in key order, one page per transaction, so an interrupted migration can resume after the last
+key in the target. The target cannot be opened until it has been compared with the source and verified.
 
-Why: docs/decisions/backup-and-moving.md#a-store-moves-in-the-order-of-its-keys
+See docs/decisions/backup-and-moving.md#a-store-moves-in-the-order-of-its-keys
 """
 
 from __future__ import annotations
@@ -21,35 +20,32 @@ from tessera.core.progress import Tell
 from tessera.recall import index
 from tessera.storage.transfer_tables import WHOLE, Row, Source, Table, Target, tables
 from tessera.upkeep.models import Moved, Verified
-from tessera.upkeep.verify import verify
+from tessera.upkeep.verify import verification_error, verify
 
 
 def move(source: Source, target: Target, runtime: Runtime, *, unsound: bool, tell: Tell) -> Moved:
-    """Make of the target what the source is. Refuses, and leaves a part behind that the next attempt goes on
-    with, if the two are not equal in the end, or (unless `unsound`) if something in the store is wrong.
+    """Copy the source to the target, compare the two, and verify the target.
+
+    Raises `Unavailable` if they differ or if verification fails (unless `unsound`). The partial target is
+    kept so that the next attempt can resume.
     """
-    found = tables()
-    sizes = {table.name: source.count(table) for table in found}
+    all_tables = tables()
+    sizes = {table.name: source.count(table) for table in all_tables}
     resumed = target.begin(source.identity)
     runtime.reach("move.begun")
     _copy(source, target, runtime, _Progress(tell, "move", sizes))
     runtime.reach("move.copied")
-    difference = _difference(source, target, _Progress(tell, "compare", sizes))
-    if difference and resumed:  # what had arrived before has changed at the source since
+    difference = _first_difference(source, target, _Progress(tell, "compare", sizes))
+    if difference and resumed:  # the source has changed since the interrupted attempt
         target.clear()
         _copy(source, target, runtime, _Progress(tell, "move again", sizes))
-        difference = _difference(source, target, _Progress(tell, "compare", sizes))
+        difference = _first_difference(source, target, _Progress(tell, "compare", sizes))
     if difference:
-        raise Unavailable(f"the stores differ in {difference}: move again", definite=True)
+        raise Unavailable(f"the stores differ in {difference}: run the migration again", definite=True)
     runtime.reach("move.compared")
     verified: Verified = target.look(verify, tell)
     if not (verified.ok or unsound):
-        first = verified.findings[0]
-        raise Unavailable(
-            f"the store is not sound, so it was not moved: {first.thing} {first.says} "
-            "(--unsound moves it all the same)",
-            definite=True,
-        )
+        raise verification_error(verified, "the store was not migrated because it failed verification")
     runtime.reach("move.verified")
     target.finish()
     runtime.reach("move.finished")
@@ -57,30 +53,30 @@ def move(source: Source, target: Target, runtime: Runtime, *, unsound: bool, tel
 
 
 class _Progress:
-    """How much of all rows is done, told by what is being done."""
+    """Progress reporter for one pass over all tables."""
 
-    def __init__(self, tell: Tell, what: str, sizes: dict[str, int]) -> None:
-        self._tell = tell
-        self._what = what
+    def __init__(self, on_progress: Tell, step: str, sizes: dict[str, int]) -> None:
+        self._on_progress = on_progress
+        self._step = step
         self._sizes = sizes
-        self._before = 0
-        self._now = ""
+        self._rows_done = 0
+        self._table = ""
 
-    def of(self, table: Table) -> None:
-        """The next table."""
-        self._before += self._sizes.get(self._now, 0)
-        self._now = table.name
-        self.at(0)
+    def start_table(self, table: Table) -> None:
+        """Start the next table."""
+        self._rows_done += self._sizes.get(self._table, 0)
+        self._table = table.name
+        self.advance(0)
 
-    def at(self, rows: int) -> None:
-        """So many of its rows are done."""
-        self._tell(f"{self._what} {self._now}", self._before + rows, sum(self._sizes.values()))
+    def advance(self, rows: int) -> None:
+        """Report how many rows of the current table are done."""
+        self._on_progress(f"{self._step} {self._table}", self._rows_done + rows, sum(self._sizes.values()))
 
 
 def _copy(source: Source, target: Target, runtime: Runtime, progress: _Progress) -> None:
-    """Every row that has not arrived, page by page."""
+    """Copy the rows that the target does not have yet, page by page."""
     for table in tables():
-        progress.of(table)
+        progress.start_table(table)
         if table.name in WHOLE:
             target.put(table, list(source.rows(table)))
             continue
@@ -88,16 +84,16 @@ def _copy(source: Source, target: Target, runtime: Runtime, progress: _Progress)
         for page in _pages(source.rows(table, target.last(table))):
             target.put(table, page)
             done += len(page)
-            progress.at(done)
+            progress.advance(done)
             runtime.reach("move.page")
-    index_words(target)
+    rebuild_search_index(target)
 
 
-def index_words(target: Target) -> None:
-    """What nouns and reflexes are searched by is each engine's own: made anew of the rows that arrived."""
-    found = {table.name: table for table in tables()}
-    names: dict[int, tuple[str, str]] = {}  # of the nouns that a reflex may be about
-    for page in _pages(target.rows(found["nouns"])):
+def rebuild_search_index(target: Target) -> None:
+    """Rebuild the search indexes from the copied rows, because each engine has its own index format."""
+    all_tables = {table.name: table for table in tables()}
+    names: dict[int, tuple[str, str]] = {}  # store and key of each reflex or tombstone record, by row id
+    for page in _pages(target.rows(all_tables["nouns"])):
         names |= {row[0]: (row[2], row[3]) for row in page if row[2] in (REFLEXES, TOMBSTONES) and not row[1]}
         target.write(
             "index_noun",
@@ -106,38 +102,38 @@ def index_words(target: Target) -> None:
                 for _, in_bucket, place, key, *_, title, text in page
             ],
         )
-    for page in _pages(target.rows(found["reflexes"])):
-        told: dict[str, list[dict[str, object]]] = {}
+    for page in _pages(target.rows(all_tables["reflexes"])):
+        rows_by_statement: dict[str, list[dict[str, object]]] = {}
         for noun, warns, text in (row for row in page if row[0] in names):
             for statement, words in index.words_of_reflex(*names[noun], warns, text):
-                told.setdefault(statement, []).append(words)
-        for statement, given in told.items():
-            target.write(statement, given)
+                rows_by_statement.setdefault(statement, []).append(words)
+        for statement, parameters in rows_by_statement.items():
+            target.write(statement, parameters)
 
 
 def _pages(rows: Iterable[Row]) -> Iterator[list[Row]]:
-    """Rows in lists that are neither long nor heavy."""
+    """Group rows into pages that are limited in both row count and bytes."""
     page: list[Row] = []
-    weight = 0
+    size = 0
     for row in rows:
         page.append(row)
-        weight += sum(len(value) for value in row if isinstance(value, str | bytes))
-        if len(page) >= MOVE_ROWS_PAGE or weight >= MOVE_BYTES_PAGE:
+        size += sum(len(value) for value in row if isinstance(value, str | bytes))
+        if len(page) >= MOVE_ROWS_PAGE or size >= MOVE_BYTES_PAGE:
             yield page
-            page, weight = [], 0
+            page, size = [], 0
     if page:
         yield page
 
 
-def _difference(source: Source, target: Target, progress: _Progress) -> str | None:
-    """The first row that is not the same on both sides, or None."""
+def _first_difference(source: Source, target: Target, progress: _Progress) -> str | None:
+    """Return the table and key of the first row that differs, or None."""
     for table in tables():
-        progress.of(table)
-        both: Iterator[tuple[Any, Any]] = zip_longest(source.rows(table), target.rows(table))
-        for number, (ours, theirs) in enumerate(both, 1):
-            if ours is None or target.kept(table, ours) != theirs:
-                key = table.key_of(theirs if ours is None else ours)
+        progress.start_table(table)
+        pairs: Iterator[tuple[Any, Any]] = zip_longest(source.rows(table), target.rows(table))
+        for number, (source_row, target_row) in enumerate(pairs, 1):
+            if source_row is None or target.kept(table, source_row) != target_row:
+                key = table.key_of(target_row if source_row is None else source_row)
                 return f"{table.name} {' '.join(map(str, key))}"
             if number % MOVE_ROWS_PAGE == 0:
-                progress.at(number)
+                progress.advance(number)
     return None

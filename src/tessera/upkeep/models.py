@@ -1,4 +1,4 @@
-"""Looking a store over, copying it, bringing it back."""
+"""Request and response models for maintenance operations."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tessera.core.models import Answer, Document, Limit, Model, Name
 
 
 class Check(Answer, frozen=True):
-    """One kind of check: how many things it looked at, and how many were wrong."""
+    """The totals of one integrity check: items checked (`looked_at`) and problems found (`wrong`)."""
 
     name: str
     looked_at: int
@@ -19,7 +19,7 @@ class Check(Answer, frozen=True):
 
 
 class Finding(Answer, frozen=True):
-    """One thing that is wrong."""
+    """A problem found by an integrity check. `thing` is the affected item and `says` is the description."""
 
     check: str
     thing: str
@@ -27,7 +27,10 @@ class Finding(Answer, frozen=True):
 
 
 class Verified(Answer, frozen=True):
-    """What came of verifying a store: `checks` counts what is wrong, `findings` names the first of each."""
+    """The result of verifying a store.
+
+    `checks` has the totals of each check. `findings` lists the first few problems from each.
+    """
 
     ok: bool
     as_of: str
@@ -36,7 +39,7 @@ class Verified(Answer, frozen=True):
 
 
 class BackedUp(Answer, frozen=True):
-    """A backup that was made and checked: everything up to an event of the log."""
+    """A completed backup, which contains everything up to event `last_seq`."""
 
     file: str
     bytes: int
@@ -46,7 +49,7 @@ class BackedUp(Answer, frozen=True):
 
 
 class Epoch(Answer, frozen=True):
-    """What a restore changed in the copy, so that nothing handed out since counts or comes again."""
+    """The changes made to a restored store to invalidate earlier leases and fencing tokens."""
 
     epoch: int
     restored_at: str
@@ -58,7 +61,7 @@ class Epoch(Answer, frozen=True):
 
 
 class Restored(Answer, frozen=True):
-    """A store that was brought back from a backup. `moved_aside` names where a damaged one was put."""
+    """The result of restoring a backup. If a damaged store was replaced, `moved_aside` is its new path."""
 
     store: str
     file: str
@@ -68,8 +71,9 @@ class Restored(Answer, frozen=True):
 
 
 class Moved(Answer, frozen=True):
-    """A store that was moved from one place to another, compared row by row and verified there. `resumed`: an
-    attempt before had brought part of it over.
+    """The result of migrating a store to another database, where it was compared row by row and verified.
+
+    `resumed` is true if the migration continued an interrupted one.
     """
 
     source: str
@@ -80,7 +84,11 @@ class Moved(Answer, frozen=True):
 
 
 class Advice(Answer, frozen=True):
-    """One thing that was looked at: whether it is fine, worth knowing, or needs somebody to act."""
+    """The result of one `doctor` check.
+
+    `level` is `fine`, `note` (worth knowing) or `act` (needs action). `says` describes what was found, and
+    `do` suggests a fix.
+    """
 
     subject: str
     level: Literal["fine", "note", "act"]
@@ -89,14 +97,14 @@ class Advice(Answer, frozen=True):
 
 
 class FileFigures(Answer, frozen=True):
-    """How large the write-ahead log is, and how many bytes the store's disk has left."""
+    """The size of the write-ahead log and the free space on the store's disk, in bytes."""
 
     wal_bytes: int
     disk_free_bytes: int | None
 
 
 class LateQueue(Answer, frozen=True):
-    """What is overdue in a queue, and how many seconds the first of it has been."""
+    """A queue's overdue leases and tasks, and how many seconds late the oldest is."""
 
     expired_leases: int
     overdue_tasks: int
@@ -104,8 +112,10 @@ class LateQueue(Answer, frozen=True):
 
 
 class TimeFigures(Answer, frozen=True):
-    """How far this machine's clock is behind the store's last instant, how many seconds ago the reaper ran
-    (null: never), and the queues with something overdue.
+    """Clock skew, reaper activity and overdue work.
+
+    `clock_behind_seconds` is how far this machine's clock is behind the store's latest timestamp.
+    `reaped_seconds_ago` is null if the reaper has never run. `late` lists the queues with overdue work.
     """
 
     clock_behind_seconds: float
@@ -114,8 +124,10 @@ class TimeFigures(Answer, frozen=True):
 
 
 class Diagnosis(Answer, frozen=True):
-    """What is wrong with a store, in plain words, and the figures behind them. `ok` is false when something
-    needs somebody to act; `files` is null of a store that is no file, `times` when it could not be read.
+    """The findings of `doctor`, with the measurements they are based on.
+
+    `ok` is false if a problem needs action. `files` is null if the store is not a SQLite file. `times` is
+    null if the store could not be read.
     """
 
     ok: bool
@@ -126,10 +138,12 @@ class Diagnosis(Answer, frozen=True):
 
 
 class ExportEntries(Model, frozen=True):
-    """What to export: tasks with all that belongs to them, or notes about queues, both of some queues or of
-    all, or records. Format 2 adds fields and entries to these, and also has `queues`, `removed` tasks, their
-    `costs`, `pauses` and `schedules`, and the store's `feeds`, `buckets`, `objects` and `blobs` (hashes only:
-    use `get_blob`). `after` is the `next` of the page before.
+    """A request for one page of an export.
+
+    `what` selects `tasks` (with all their data), `notes` about queues, or `records`. Format 2 adds fields and
+    entries to these. It also supports `queues`, `removed` tasks, their `costs`, `pauses`, `schedules`, and
+    the store's `feeds`, `buckets`, `objects` and `blobs` (hashes only: use `get_blob` for the content). Set
+    `after` to the previous page's `next`.
     """
 
     what: Literal[
@@ -146,17 +160,17 @@ class ExportEntries(Model, frozen=True):
         "objects",
         "blobs",
     ] = "tasks"
-    queues: Annotated[str, Meta(max_length=6_500)] | None = None  # names with commas between; null: all
+    queues: Annotated[str, Meta(max_length=6_500)] | None = None  # comma-separated; null for all
     limit: Limit = limits.PAGE_MAX
     after: Annotated[str, Meta(max_length=400)] | None = None
     format: Annotated[int, Meta(ge=1, le=2)] = 1
 
 
 class Exported(Answer, frozen=True):
-    """A page of entries, each with a `type`; `next` is the cursor of the next page, null at the end.
+    """A page of export entries, each with a `type`. `next` is the next page's cursor, or null at the end.
 
-    In format 2, `left_out` names what could not be exported and why, and the first page of `queues` counts in
-    `not_exported` the data that an export of some queues omits.
+    In format 2, `left_out` maps each item that could not be exported to the reason. On the first page of
+    `queues`, `not_exported` counts the data that an export of selected queues omits.
     """
 
     entries: list[Document]
@@ -166,9 +180,11 @@ class Exported(Answer, frozen=True):
 
 
 class ImportEntries(Model, frozen=True):
-    """Entries of an export, in its order. `finish` goes alone behind the last of them, and again while there
-    is something `left`; it applies to `queues`, by default to all. `conflicts` repeats those of earlier
-    responses.
+    """A request to import entries, in the order in which they were exported.
+
+    After the last entries, send a request with `finish` and no entries, and repeat it while the response has
+    `left` set. `finish` applies to `queues` (default: all). In `conflicts`, pass back the conflicts from
+    earlier responses.
     """
 
     entries: Annotated[list[Document], Meta(max_length=limits.PAGE_MAX)]
@@ -178,9 +194,10 @@ class ImportEntries(Model, frozen=True):
 
 
 class Imported(Answer, frozen=True):
-    """How many entries were imported, how many were there already, and why others were passed over.
+    """The result of an import.
 
-    `conflicts` lists the tasks, records, feeds and objects whose names belong to something else here.
+    `known` counts the entries that were already present. `passed_over` maps each skipped entry to the reason.
+    `conflicts` lists the tasks, records, feeds and objects whose names are already used by different data.
     """
 
     imported: int

@@ -1,11 +1,11 @@
-"""store_restored: begin a new epoch in a copy of a store, before anybody uses it.
+"""Start a new epoch in a restored store, before it is used.
 
-Between a backup and its restore the store has gone on: it handed out tokens, cursors, numbers of events and
-results that the copy knows nothing of. In the copy every number therefore jumps above the instant of the
-restore in microseconds since 1970. No store hands out a million of anything a second for years, so that is
-above every one that was ever handed out, also by an earlier restore of the same backup.
+After a backup, the original store keeps issuing fencing tokens, cursors, event numbers and result numbers
+that the backup does not contain. To avoid reusing them, every counter jumps past the time of the restore in
+microseconds since 1970. No store issues a million numbers per second for years, so this exceeds every number
+issued before, even by an earlier restore of the same backup.
 
-Why: docs/decisions/backup-and-moving.md#a-restored-store-begins-a-new-epoch
+See docs/decisions/backup-and-moving.md#a-restored-store-begins-a-new-epoch
 """
 
 from __future__ import annotations
@@ -26,28 +26,30 @@ from tessera.upkeep.rows import RestoreSizes
 
 
 def store_restored(tx: Transaction, runtime: Runtime, at_least: int, revoked: str) -> Epoch:
-    """End every lease without counting a failure, raise every number above the epoch, take back unused
-    approvals and the keys that the replaced store had revoked (`revoked`, a JSON array of ids), and say so in
-    the log. `at_least` is the highest number that the replaced store has handed out, as far as it is known.
+    """Start a new epoch and record it in the event log.
+
+    Releases every lease without counting a failure, raises all counters to the epoch, expires unused
+    approvals, and revokes the API keys in `revoked` (a JSON array of the ids that the replaced store had
+    revoked). `at_least` is the highest number that the replaced store is known to have issued.
     """
     numbers: Numbers = tx.one("numbers")
     sizes: RestoreSizes = tx.one("restore_sizes", revoked=revoked, now=tx.now)
-    held: list[TaskRow] = tx.all("leased_tasks")
-    running = cancelled_jobs.running(tx, [task.serial for task in held])
+    leased: list[TaskRow] = tx.all("leased_tasks")
+    running = cancelled_jobs.running(tx, [task.serial for task in leased])
     epoch = 1 + max(tx.now, numbers.highest, at_least)
     runtime.reach("restore.read")
 
-    told = {"epoch": epoch, "last_seq": numbers.last_seq, "leases_ended": len(held)}
+    event_data = {"epoch": epoch, "last_seq": numbers.last_seq, "leases_ended": len(leased)}
     tx.write(
         "append_event_numbered",
         seq=epoch,
         at=tx.now,
         type=EVENT_NUMBER["store_restored"],
-        data=json_text(told),
+        data=json_text(event_data),
     )
     tx.write("set_meta", name="epoch", value=epoch)
-    _end_leases(tx, held, epoch, running)
-    if sizes.unfinished > len(held):
+    _end_leases(tx, leased, epoch, running)
+    if sizes.unfinished > len(leased):
         tx.write("raise_tokens", epoch=epoch)
     if sizes.feeds:
         tx.write("raise_feeds", epoch=epoch)
@@ -60,18 +62,18 @@ def store_restored(tx: Transaction, runtime: Runtime, at_least: int, revoked: st
         epoch=epoch,
         restored_at=rfc3339(tx.now),
         last_event_at=rfc3339_or_none(numbers.last_event_at),
-        leases_ended=len(held),
+        leases_ended=len(leased),
         tokens_raised=sizes.unfinished,
         keys_revoked=sizes.keys,
         approvals_ended=sizes.approvals,
     )
 
 
-def _end_leases(tx: Transaction, held: list[TaskRow], epoch: int, running: dict[int, int]) -> None:
-    """Give every lease back: who holds it may have handed in since, or may never come back."""
-    if not held:
+def _end_leases(tx: Transaction, leased: list[TaskRow], epoch: int, running: dict[int, int]) -> None:
+    """Release every lease, because its holder may have submitted since the backup or may never return."""
+    if not leased:
         return
-    assert all(task.state == LEASED for task in held)
-    after = [replace(transitions.released(task, tx.now, 0), fencing_token=epoch) for task in held]
-    tasks.move_all(tx, held, after, "released", [None] * len(held), restored=True)
-    cancelled_jobs.ask_to_stop(tx, running, {task.serial: task for task in held}, None)
+    assert all(task.state == LEASED for task in leased)
+    after = [replace(transitions.released(task, tx.now, 0), fencing_token=epoch) for task in leased]
+    tasks.move_all(tx, leased, after, "released", [None] * len(leased), restored=True)
+    cancelled_jobs.ask_to_stop(tx, running, {task.serial: task for task in leased}, None)

@@ -1,4 +1,4 @@
-"""reap: settle everything that time has come for."""
+"""The `reap` operation, which processes all overdue work."""
 
 from __future__ import annotations
 
@@ -17,10 +17,11 @@ from tessera.schedules import making, slot_clock
 from tessera.storage.port import Overdue, Transaction
 
 
-def reap(tx: Transaction, runtime: Runtime, caller: Caller, ask: Nothing) -> Reaped:
-    """Settle every lapse, retry and park that is due, in every queue, and make the tasks of schedules. Delete
-    what unfinished uploads have left, index what an upgrade has left, and remove what is older than its term.
-    All of it is done in small transactions before this one, so a crash loses nothing.
+def reap(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> Reaped:
+    """Process expired leases, due retries, timed-out parks and due schedules in every queue.
+
+    Also delete abandoned uploads, finish indexing after an upgrade, and remove data past its retention
+    period. The work is done in small transactions before this one, so a crash loses nothing.
     """
     grants.is_admin(caller)
     if queues := [row.value for row in tx.all("overdue_queues", now=tx.now) if not tx.quiet(row.value)]:

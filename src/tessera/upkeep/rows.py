@@ -1,4 +1,4 @@
-"""What the statements that look a store over answer with."""
+"""Row types for the maintenance SQL statements."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from tessera.core.rows import Row
 
 
 class Wrong(Row, frozen=True):
-    """Something that should not be: what it is about, and what is wrong."""
+    """A problem found by an integrity query. `thing` is the affected item and `says` is the description."""
 
     thing: str
     says: str
 
 
 class BriefToCheck(Row, frozen=True):
-    """A task with the bytes of its brief, if it has one."""
+    """A task and its brief as bytes. The brief is None if it is missing."""
 
     serial: int
     task_id: str
@@ -22,7 +22,7 @@ class BriefToCheck(Row, frozen=True):
 
 
 class ResultToCheck(Row, frozen=True):
-    """What a receipt is made of, as bytes, and the receipt."""
+    """A result's stored receipt and the values it was computed from."""
 
     result: int
     serial: int
@@ -35,7 +35,7 @@ class ResultToCheck(Row, frozen=True):
 
 
 class EventToCheck(Row, frozen=True):
-    """A line of the log, and the number of the task that it names, if there is one."""
+    """An event, with the serial of its task if that task exists."""
 
     seq: int
     at: int
@@ -46,7 +46,7 @@ class EventToCheck(Row, frozen=True):
 
 
 class TaskToCheck(Row, frozen=True):
-    """A task, as far as the log tells of it."""
+    """The fields of a task that can be checked against the event log."""
 
     serial: int
     task_id: str
@@ -58,7 +58,7 @@ class TaskToCheck(Row, frozen=True):
 
 
 class Sizes(Row, frozen=True):
-    """How many rows of each kind a store has."""
+    """Row counts of the tables that `verify` checks."""
 
     tasks: int
     results: int
@@ -71,14 +71,14 @@ class Sizes(Row, frozen=True):
 
 
 class RestoredAt(Row, frozen=True):
-    """A line of the log that tells of a restore, and the last one before it."""
+    """The sequence numbers of a restore event and of the event before it."""
 
     seq: int
     last_seq: int
 
 
 class Late(Row, frozen=True):
-    """What is overdue in a queue, and since when."""
+    """A queue's overdue leases and tasks, and when the oldest became due."""
 
     queue: str
     expired_leases: int
@@ -87,7 +87,7 @@ class Late(Row, frozen=True):
 
 
 class RestoreSizes(Row, frozen=True):
-    """How much a restore is about to change."""
+    """Counts of the rows that a restore will change."""
 
     unfinished: int
     keys: int
@@ -96,7 +96,7 @@ class RestoreSizes(Row, frozen=True):
 
 
 class BlobSizes(Row, frozen=True):
-    """How many blobs, objects, buckets, feeds and topics of its own log a store has."""
+    """Counts of a store's blobs, objects, buckets, feeds and built-in log topics."""
 
     blobs: int
     objects: int
@@ -121,7 +121,7 @@ class ExportedResult(Row, frozen=True):
 
 
 class ExportedInput(Row, frozen=True):
-    """What answered a park of a task."""
+    """The input that resumed a parked task."""
 
     serial: int
     park: int
@@ -162,7 +162,7 @@ class ExportedNote(Row, frozen=True):
 
 
 class ExportedJob(Row, frozen=True):
-    """A model job of a task."""
+    """A model job (LLM usage record) of a task."""
 
     serial: int
     job_id: str
@@ -185,11 +185,11 @@ class ExportedRecord(Row, frozen=True):
     version: int
     value: str
     created_at: int
-    is_oldest: int  # 1: the version before it does not exist
+    is_oldest: int  # 1 if the previous version does not exist
 
 
 class TaskDetails(Row, frozen=True):
-    """What other tables hold about a task, at most one row of each."""
+    """A task's relatives, park schema, unique key and progress, joined from other tables."""
 
     serial: int
     parent_id: str | None
@@ -273,7 +273,7 @@ class ExportedPause(Row, frozen=True):
 
 
 class NotExported(Row, frozen=True):
-    """Counts of the data that an export of some queues omits."""
+    """Counts of the data that an export of selected queues omits."""
 
     events: int
     keys: int
@@ -289,7 +289,7 @@ class NotExported(Row, frozen=True):
 
 
 class StoredPart(Row, frozen=True):
-    """Something that belongs to a task, found by name. `detail` is a receipt or the time of a change."""
+    """A stored result, question, note, job, input or edit. `detail` is its receipt or modification time."""
 
     type: str
     name: str
@@ -298,7 +298,7 @@ class StoredPart(Row, frozen=True):
 
 
 class StoredVersion(Row, frozen=True):
-    """What identifies a stored version of a record, without its value."""
+    """The metadata of a stored record version, without its value."""
 
     store: str
     key: str
@@ -343,7 +343,7 @@ class ExportedObject(Row, frozen=True):
 
 
 class StoredItem(Row, frozen=True):
-    """What identifies an item of a feed."""
+    """The metadata of a stored feed item, without its payload."""
 
     cursor: int
     published_at: int

@@ -1,12 +1,12 @@
 -- name: schema_of_store
 -- row: Scalar
--- The version of the schema that a file has.
+-- The store's schema version.
 select max(version) as value from migrations;
 
 -- name: late
 -- row: Late
--- What is overdue in each queue, and since when: leases that have run out, delays and parks whose time has come.
--- Queue by queue, for both indexes begin with it.
+-- Expired leases and due tasks (delayed or parked) per queue, with the oldest due time. Iterates over the
+-- queues because both indexes start with the queue.
 select q.name as queue, sum(o.lease) as expired_leases, sum(1 - o.lease) as overdue_tasks, min(o.since) as since
 from (
   select a.queue, 1 as lease, l.expires_at as since
@@ -18,7 +18,8 @@ from (
 
 -- name: numbers
 -- row: Numbers
--- The highest number that a store has handed out, of events, tokens, results and feeds; its last event; its epoch.
+-- The highest event, token, result, feed cursor or epoch number issued, the latest timestamp, and the last
+-- event.
 select max(coalesce((select max(seq) from events), 0), coalesce((select max(fencing_token) from tasks), 0),
     coalesce((select max(result) from results), 0), coalesce((select max(head) from feeds), 0),
     coalesce((select value from meta where name = 'epoch'), 0)) as highest,
@@ -29,53 +30,54 @@ select max(coalesce((select max(seq) from events), 0), coalesce((select max(fenc
 
 -- name: epoch
 -- row: Scalar
--- The number above all that was handed out before the store was restored; zero if it never was.
+-- The current epoch, which exceeds every number issued before the last restore. Zero if never restored.
 select coalesce((select value from meta where name = 'epoch'), 0) as value;
 
 -- name: revoked_keys
 -- row: Text
--- The keys that count no more, as a JSON array.
+-- The ids of revoked API keys, as a JSON array.
 select json_group_array(key_id) as value from keys where revoked_at is not null;
 
 -- name: leased_tasks
 -- row: TaskRow
--- Every task that somebody holds.
+-- All leased tasks.
 select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
 from leases h cross join tasks t on t.serial = h.serial cross join lanes l on l.lane = t.lane order by h.serial;
 
 -- name: restore_sizes
 -- row: RestoreSizes
--- What a restore is about to change: tasks that have not ended, keys of a list, approvals nobody has used, feeds.
+-- Counts of what a restore will change: unfinished tasks, keys in :revoked, unused approvals and feeds.
 select (select count(*) from tasks where state < 3) as unfinished,
   (select count(*) from keys where revoked_at is null and key_id in (select value from json_each(:revoked))) as keys,
   (select count(*) from approvals where key_id is null and expires_at > :now) as approvals,
   (select count(*) from feeds) as feeds;
 
 -- name: append_event_numbered
--- A line of the log under a number of its own, above every one before.
+-- Append an event with an explicit sequence number, which must exceed all earlier ones.
 insert into events (seq, at, type, data) values (:seq, :at, :type, :data);
 
 -- name: raise_tokens
--- No token below the epoch is handed out again, or good for anything.
+-- Raise the fencing tokens of unfinished tasks to the epoch, so that older tokens are rejected and never
+-- reissued.
 update tasks set fencing_token = :epoch, revision = revision + 1 where state < 3 and fencing_token < :epoch;
 
 -- name: raise_feeds
--- No cursor below the epoch is handed out again.
+-- Raise feed heads to the epoch, so that older cursors are never reissued.
 update feeds set head = :epoch where head < :epoch;
 
 -- name: revoke_keys
--- Keys that were revoked in the store that a backup replaces: a JSON array.
+-- Revoke the API keys that the replaced store had revoked (a JSON array of ids).
 update keys set revoked_at = :now
 where revoked_at is null and key_id in (select value from json_each(:revoked));
 
 -- name: end_approvals
--- What nobody has used in the copy may have been used since.
+-- Expire unused approvals, because they may have been used after the backup.
 update approvals set expires_at = :now where key_id is null and expires_at > :now;
 
 -- name: pages_wrong
 -- row: Text
--- What SQLite itself finds wrong with the file's pages, tables and indexes; one row `ok` when nothing is. FTS5 checks an
--- index as its connection remembers it, which others have changed since; a look at each makes it read that anew.
+-- SQLite's integrity check. Returns the single row `ok` if there are no problems. FTS5 checks the
+-- connection's cached view of an index, which may be stale, so each index is queried first to refresh it.
 with looked (found) as (
   select (select count(*) from nouns_words where rowid = 0) + (select count(*) from reflexes_words where rowid = 0)
     + (select count(*) from reflexes_parts where rowid = 0)
@@ -84,8 +86,8 @@ select integrity_check as value from looked cross join pragma_integrity_check wh
 
 -- name: references_wrong
 -- row: Wrong
--- Rows that name another one which is not there.
-select "table" || ' row ' || coalesce(rowid, '?') as thing, 'names a row of ' || parent || ' that is not there' as says
+-- Rows with a dangling foreign key.
+select "table" || ' row ' || coalesce(rowid, '?') as thing, 'refers to a missing row in ' || parent as says
 from pragma_foreign_key_check;
 
 -- name: briefs_page
@@ -97,7 +99,7 @@ where t.serial > :after order by t.serial limit :limit;
 
 -- name: results_page
 -- row: ResultToCheck
--- A page of results with their tasks' names; texts as bytes, for damaged ones may be no text.
+-- A page of results with their task ids. Text is returned as bytes, because damaged text may not decode.
 select r.result, r.serial, t.task_id, r.fencing_token, r.ok, cast(r.output as blob) as output,
   cast(r.error as blob) as error, r.sha256
 from results r left join tasks t on t.serial = r.serial
@@ -105,18 +107,18 @@ where r.result > :after order by r.result limit :limit;
 
 -- name: results_twice
 -- row: Wrong
--- Leases that handed in more than once.
-select 'task ' || t.task_id as thing, 'has ' || r.results || ' results under token ' || r.fencing_token as says
+-- Leases with more than one result.
+select 'task ' || t.task_id as thing, 'has ' || r.results || ' results for fencing token ' || r.fencing_token as says
 from (select serial, fencing_token, count(*) as results from results group by serial, fencing_token
       having count(*) > 1) r join tasks t on t.serial = r.serial;
 
 -- name: leases_wrong
 -- row: Wrong
--- Leased tasks without their one lease, and leases of tasks that are not leased.
+-- Leased tasks without a matching lease, and leases of tasks that are not leased.
 select 'task ' || t.task_id as thing, case when l.serial is null then 'is leased, but has no lease'
   when l.fencing_token <> t.fencing_token
-  then 'has token ' || t.fencing_token || ', its lease has ' || l.fencing_token
-  else 'is in another queue than its lease' end as says
+  then 'has fencing token ' || t.fencing_token || ', but its lease has ' || l.fencing_token
+  else 'is in a different queue from its lease' end as says
 from tasks t left join leases l on l.serial = t.serial
 where t.state = 1 and (l.serial is null or l.fencing_token <> t.fencing_token or l.queue <> t.queue)
 union all
@@ -126,8 +128,10 @@ from leases l left join tasks t on t.serial = l.serial where t.serial is null or
 
 -- name: uses_wrong
 -- row: Wrong
--- Resources that keep another number of leases than use them: together with others, alone, and for something inside.
-select 'resource ' || resource as thing, 'is used by ' || kept || ' leases, counted ' || counted as says
+-- Resources whose stored lease counts (shared, exclusive, on a nested resource) differ from the actual
+-- counts.
+select 'resource ' || resource as thing,
+  'has stored lease counts ' || kept || ' (shared, exclusive, nested), but the actual counts are ' || counted as says
 from (
   select s.resource, s.leased || ', ' || s.alone || ', ' || s.inside as kept,
     coalesce(u.leased, 0) || ', ' || coalesce(u.alone, 0) || ', ' || coalesce(u.inside, 0) as counted
@@ -142,8 +146,8 @@ from (
 
 -- name: groups_wrong
 -- row: Wrong
--- Ready tasks that no claim would find, because their group is missing or passes for empty.
-select 'task ' || t.task_id as thing, 'is ready, and no claim looks at it' as says
+-- Ready tasks that no claim would find, because their group is missing or marked as empty.
+select 'task ' || t.task_id as thing, 'is ready, but cannot be claimed because its task group is missing or marked empty' as says
 from tasks t
 where t.state = 0 and t.due is null and t.uses is not null and not exists (
   select 1 from task_groups g
@@ -151,8 +155,9 @@ where t.state = 0 and t.due is null and t.uses is not null and not exists (
 
 -- name: waits_wrong
 -- row: Wrong
--- Unfinished tasks whose numbers of children and dependencies are not those of the tasks themselves.
-select 'task ' || task_id as thing, 'keeps ' || kept || ' open children and dependencies, counted ' || counted as says
+-- Unfinished tasks whose stored counts of pending children and dependencies are wrong.
+select 'task ' || task_id as thing,
+  'has stored counts of ' || kept || ' pending children and dependencies, but the actual counts are ' || counted as says
 from (
   select t.task_id, t.pending_children || ' and ' || t.pending_deps as kept,
     ((select count(*) from tasks c where c.parent = t.serial and c.state < 3) +
@@ -165,10 +170,10 @@ from (
 
 -- name: relatives_wrong
 -- row: Wrong
--- Tasks that keep other numbers of relatives than there are, or are not one generation below their parent. What waits
--- for a task is looked for only if the task keeps that something does.
+-- Tasks whose stored counts of relatives or whose depth is wrong. The count of dependents matters because
+-- they are only looked up if it is not zero.
 select 'task ' || task_id as thing,
-  'keeps ' || kept || ' (children, dependencies, dependents, depth), counted ' || counted as says
+  'has stored counts ' || kept || ' (children, dependencies, dependents, depth), but the actual counts are ' || counted as says
 from (
   select t.task_id, t.children || ', ' || t.dependencies || ', ' || t.dependents || ', ' || t.depth as kept,
     ((select count(*) from tasks c where c.parent = t.serial) +
@@ -181,15 +186,14 @@ from (
 
 -- name: waiting_wrong
 -- row: Wrong
--- Tasks whose state and reason to wait do not belong together, or that time would move though it may not, and inputs
--- that are not those of their parks.
+-- Tasks whose state contradicts their wait reason or due time, or whose inputs do not match their parks.
 select 'task ' || t.task_id as thing,
-  case when (t.state = 2) <> (t.wait_reason is not null) then 'waits without a reason, or has one and does not wait'
-  when t.wait_reason = 0 and t.pending_children = 0 then 'waits for children, but none is open'
-  when t.wait_reason = 1 and t.pending_deps = 0 then 'waits for dependencies, but none is open'
+  case when (t.state = 2) <> (t.wait_reason is not null) then 'has a wait reason that does not match its state'
+  when t.wait_reason = 0 and t.pending_children = 0 then 'is waiting for children, but none is pending'
+  when t.wait_reason = 1 and t.pending_deps = 0 then 'is waiting for dependencies, but none is pending'
   when t.due is not null and t.state <> 0 and coalesce(t.wait_reason, -1) <> 2
-  then 'falls due, but neither starts later nor is parked'
-  else 'was parked ' || t.parks || ' times, which its inputs do not answer' end as says
+  then 'has a due time, but is neither delayed nor parked'
+  else 'was parked ' || t.parks || ' times, which does not match its inputs' end as says
 from tasks t
 where (t.state = 2) <> (t.wait_reason is not null)
    or (t.wait_reason = 0 and t.pending_children = 0)
@@ -201,69 +205,69 @@ where (t.state = 2) <> (t.wait_reason is not null)
 
 -- name: events_to_check
 -- row: EventToCheck
--- A page of the log with the numbers of the tasks it names.
+-- A page of events with the serials of their tasks.
 select e.seq, e.at, e.type, e.task_id, t.serial, e.fencing_token
 from events e left join tasks t on t.task_id = e.task_id
 where e.seq > :after order by e.seq limit :limit;
 
 -- name: tasks_to_check
 -- row: TaskToCheck
--- A page of tasks, as far as the log tells of them.
+-- A page of tasks, with the fields that can be checked against the event log.
 select serial, task_id, state, attempts, failures, parks, fencing_token from tasks
 where serial > :after order by serial limit :limit;
 
 -- name: record_chains_wrong
 -- row: Wrong
--- Records whose versions are not 1, 2, 3 and so on, or whose head is not the last.
+-- Records with missing versions, or whose head is not the latest version.
 select 'record ' || v.store || '/' || v.key as thing,
   case when v.first <> 1 or v.last - v.first + 1 <> v.versions
   then 'has ' || v.versions || ' versions from ' || v.first || ' to ' || v.last
   when h.version is null then 'has no head'
-  else 'has its head at version ' || h.version || ', its last is ' || v.last end as says
+  else 'has its head at version ' || h.version || ', but the latest is ' || v.last end as says
 from (select store, key, count(*) as versions, min(version) as first, max(version) as last
       from records group by store, key) v
   left join record_heads h on h.store = v.store and h.key = v.key
 where (v.first <> 1 and not exists (select 1 from retention_progress p where p.what = 'records' and p.removed > 0))
    or v.last - v.first + 1 <> v.versions or h.version is null or h.version <> v.last
 union all
-select 'record ' || h.store || '/' || h.key, 'has a head and no versions' from record_heads h
+select 'record ' || h.store || '/' || h.key, 'has a head but no versions' from record_heads h
 where not exists (select 1 from records r where r.store = h.store and r.key = h.key);
 
 -- name: tombstones_wrong
 -- row: Wrong
--- Dead tasks without their tombstone, and tombstones of tasks that are not dead.
-select 'task ' || t.task_id as thing, 'is dead and has no tombstone' as says
+-- Dead tasks without a tombstone, and tombstones of tasks that are not dead.
+select 'task ' || t.task_id as thing, 'is dead but has no tombstone' as says
 from tasks t where t.state = 4 and not exists (
   select 1 from record_heads h where h.store = :tombstones and h.key = t.task_id)
 union all
-select 'tombstone ' || h.key, 'is of no task that is dead' from record_heads h
+select 'tombstone ' || h.key, 'does not belong to a dead task' from record_heads h
 where h.store = :tombstones and not exists (select 1 from tasks t where t.task_id = h.key and t.state = 4);
 
 -- name: documents_wrong
 -- row: Wrong
--- What must be JSON and is not. (D1 takes no more than five of these at a time.)
-select 'record ' || store || '/' || key || ' version ' || version as thing, 'is not JSON' as says
+-- JSON columns that contain invalid JSON. The last union is nested because D1 allows only five terms.
+select 'record ' || store || '/' || key || ' version ' || version as thing, 'is not valid JSON' as says
 from records where not json_valid(value)
 union all
-select 'event ' || seq, 'has data that is not JSON' from events where data is not null and not json_valid(data)
+select 'event ' || seq, 'has data that is not valid JSON' from events where data is not null and not json_valid(data)
 union all
-select 'input ' || i.park || ' of task ' || coalesce(t.task_id, cast(i.serial as text)), 'is not JSON'
+select 'input ' || i.park || ' of task ' || coalesce(t.task_id, cast(i.serial as text)), 'is not valid JSON'
 from task_inputs i left join tasks t on t.serial = i.serial where not json_valid(i.input)
 union all
-select 'question ' || question_id, 'has an answer or a schema that is not JSON' from questions
+select 'question ' || question_id, 'has an answer or a schema that is not valid JSON' from questions
 where not json_valid(coalesce(answer, 'null')) or not json_valid(coalesce(answer_schema, 'null'))
 union all
 select thing, says from (
-  select 'checkpoint of task ' || coalesce(t.task_id, cast(p.serial as text)) as thing, 'is not JSON' as says
+  select 'checkpoint of task ' || coalesce(t.task_id, cast(p.serial as text)) as thing, 'is not valid JSON' as says
   from progress p left join tasks t on t.serial = p.serial where not json_valid(coalesce(p.checkpoint, 'null'))
   union all
-  select 'key ' || key_id, 'has a grant that is not JSON' from keys where not json_valid(grant_json)
+  select 'key ' || key_id, 'has a grant that is not valid JSON' from keys where not json_valid(grant_json)
   union all
-  select 'job ' || job_id, 'has a usage that is not JSON' from jobs where not json_valid(usage)) o;
+  select 'job ' || job_id, 'has usage data that is not valid JSON' from jobs where not json_valid(usage)) o;
 
 -- name: sizes_to_check
 -- row: Sizes
--- How many rows there are to look at, for whoever watches.
+-- Row counts, for progress reporting and the totals of each check.
 select (select count(*) from tasks) as tasks, (select count(*) from results) as results,
   (select count(*) from leases) as leases, (select count(*) from record_heads) as records,
   (select count(*) from queues) as queues,
@@ -273,16 +277,16 @@ select (select count(*) from tasks) as tasks, (select count(*) from results) as 
 
 -- name: restores
 -- row: RestoredAt
--- The lines of the log that tell of a restore, and which line was the last before each.
+-- The sequence number of each restore event and of the event before it.
 select seq, data ->> 'last_seq' as last_seq from events where type = :restored order by seq;
 
 -- name: removed_keys_wrong
 -- row: Wrong
--- Idempotency keys of removed tasks that belong to no result, and results that lack theirs.
-select 'key ' || lower(hex(k.key)) as thing, 'names a result that is not there' as says
+-- Idempotency keys of removed tasks that have no result, and results whose key is missing.
+select 'key ' || lower(hex(k.key)) as thing, 'refers to a result that does not exist' as says
 from removed_keys k left join removed_tasks r on r.leaf = k.leaf where coalesce(r.has_own_key, 0) = 0
 union all
-select 'leaf ' || r.leaf, 'lacks its idempotency key' from removed_tasks r
+select 'leaf ' || r.leaf, 'is missing its idempotency key' from removed_tasks r
 where r.has_own_key = 1 and r.leaf not in (select leaf from removed_keys);
 
 -- name: blobs_to_check
@@ -292,23 +296,23 @@ select sha256, size, created_at, upload, stands_alone from blobs where sha256 > 
 
 -- name: chunks_wrong
 -- row: Wrong
--- Pieces that belong to no blob and no put under way, and blobs whose pieces a sweep could reach.
-select 'upload ' || c.upload as thing, 'has pieces, but belongs to no blob and no put' as says
+-- Chunks that belong to no blob or upload, and blobs whose chunks could be deleted as an abandoned upload.
+select 'upload ' || c.upload as thing, 'has chunks that belong to no blob or active upload' as says
 from (select distinct upload from chunks) c
 where not exists (select 1 from uploads u where u.upload = c.upload)
   and not exists (select 1 from blobs b where b.upload = c.upload)
 union all
-select 'blob ' || b.sha256, 'is published, but its upload ' || b.upload || ' waits to be swept'
+select 'blob ' || b.sha256, 'is published, but its upload ' || b.upload || ' is still marked for cleanup'
 from blobs b join uploads u on u.upload = b.upload;
 
 -- name: object_chains_wrong
 -- row: Wrong
--- Objects whose versions are not 1, 2, 3 and so on, whose head is not the last, or whose blob is another.
+-- Objects with missing versions, a head that is not the latest version, or a missing or mismatched blob.
 select 'object ' || q.name || '/' || v.key as thing,
   case when v.first <> 1 or v.last - v.first + 1 <> v.versions
   then 'has ' || v.versions || ' versions from ' || v.first || ' to ' || v.last
   when h.version is null then 'has no head'
-  else 'has its head at version ' || h.version || ', its last is ' || v.last end as says
+  else 'has its head at version ' || h.version || ', but the latest is ' || v.last end as says
 from (select bucket, key, count(*) as versions, min(version) as first, max(version) as last
       from objects group by bucket, key) v
   join buckets q on q.bucket = v.bucket
@@ -316,20 +320,20 @@ from (select bucket, key, count(*) as versions, min(version) as first, max(versi
 where (v.first <> 1 and not exists (select 1 from retention_progress p where p.what = 'objects' and p.removed > 0))
    or v.last - v.first + 1 <> v.versions or h.version is null or h.version <> v.last
 union all
-select 'object ' || q.name || '/' || h.key, 'has a head and no versions'
+select 'object ' || q.name || '/' || h.key, 'has a head but no versions'
 from object_heads h join buckets q on q.bucket = h.bucket
 where not exists (select 1 from objects o where o.bucket = h.bucket and o.key = h.key)
 union all
 select 'object ' || q.name || '/' || o.key || ' version ' || o.version,
-  case when b.sha256 is null then 'names a blob that is not there'
-  else 'has ' || o.size || ' bytes, its blob has ' || b.size end
+  case when b.sha256 is null then 'refers to a blob that does not exist'
+  else 'has ' || o.size || ' bytes, but its blob has ' || b.size end
 from objects o join buckets q on q.bucket = o.bucket left join blobs b on b.sha256 = o.sha256
 where b.sha256 is null or b.size <> o.size;
 
 -- name: buckets_wrong
 -- row: Wrong
--- Buckets whose totals are not those of their heads.
-select 'bucket ' || name as thing, 'keeps ' || kept || ', counted ' || counted as says
+-- Buckets whose stored totals differ from the sum of their latest object versions.
+select 'bucket ' || name as thing, 'has stored totals of ' || kept || ', but contains ' || counted as says
 from (
   select q.name, q.objects || ' objects of ' || q.bytes || ' bytes' as kept,
     count(h.key) || ' objects of ' || coalesce(sum(o.size), 0) || ' bytes' as counted
@@ -341,39 +345,40 @@ from (
 
 -- name: blob_sizes_to_check
 -- row: BlobSizes
--- How many rows there are to look at, for whoever watches.
+-- Row counts, for progress reporting and the totals of each check.
 select (select count(*) from blobs) as blobs, (select count(*) from object_heads) as objects,
   (select count(*) from buckets) as buckets, (select count(*) from feeds) as feeds,
   (select count(*) from topics) as topics;
 
 -- name: topics_wrong
 -- row: Wrong
--- Topics of the store's own log whose last row is not the one that they are known to end with. Whether each row
--- follows from the one before it, `lite verify` computes.
-select 'topic ' || t.topic_id as thing, 'ends with row ' || t.sequence_number || ' of that hash, and has not' as says
+-- Topics of the built-in log whose last message differs from their stored head. `lite verify` checks the hash
+-- chain itself.
+select 'topic ' || t.topic_id as thing,
+  'does not end with row ' || t.sequence_number || ' and the hash stored for it' as says
 from topics t left join topic_messages m on m.topic = t.topic and m.sequence_number = t.sequence_number
 where m.running_hash is null or m.running_hash <> t.running_hash
   or exists (select 1 from topic_messages o where o.topic = t.topic and o.sequence_number > t.sequence_number);
 
 -- name: feeds_wrong
 -- row: Wrong
--- Feeds whose cursors have a gap that no restore or import explains, or whose head is not the last; items that are
--- not JSON, or of no feed.
+-- Feeds with a cursor gap that no restore or import explains, or whose head is not the last item. Also items
+-- with invalid JSON or without a feed.
 with item (feed, cursor, before, payload) as (
   select feed, cursor, coalesce(lag(cursor) over (partition by feed order by cursor), case when exists (
     select 1 from retention_progress where what = 'items' and removed > 0) then cursor - 1 else 0 end), payload
   from feed_items
 ), jump (epoch) as (select seq from events where type = :restored)
 select 'feed ' || coalesce(f.name, cast(i.feed as text)) || ' item ' || i.cursor as thing,
-  case when f.name is null then 'is of no feed'
-  when not json_valid(i.payload) then 'is not JSON'
-  else 'follows item ' || i.before || ': those between are missing' end as says
+  case when f.name is null then 'belongs to no feed'
+  when not json_valid(i.payload) then 'is not valid JSON'
+  else 'follows item ' || i.before || ': the items in between are missing' end as says
 from item i left join feeds f on f.feed = i.feed
 where f.name is null or not json_valid(i.payload)
    or (i.cursor <> i.before + 1 and i.cursor - 1 not in (select epoch from jump)
        and not exists (select 1 from meta m where m.name = 'feed_gap ' || f.name || '/' || (i.cursor - 1)))
 union all
-select 'feed ' || name, 'has its head at ' || head || ', its last item is ' || last
+select 'feed ' || name, 'has its head at ' || head || ', but its last item is ' || last
 from (select f.name, f.head, coalesce((select max(cursor) from feed_items i where i.feed = f.feed), 0) as last
       from feeds f) h
 where head <> last and not (head > last and (head in (select epoch from jump)
@@ -381,17 +386,17 @@ where head <> last and not (head > last and (head in (select epoch from jump)
 
 -- name: nouns_wrong
 -- row: Wrong
--- Heads that the index lacks or has in another version, and nouns that nothing is the head of.
-select 'record ' || h.store || '/' || h.key as thing, 'is not in the index in its latest version' as says
+-- Records and objects that are missing or outdated in the search index, and index entries without a source.
+select 'record ' || h.store || '/' || h.key as thing, 'is missing or outdated in the search index' as says
 from record_heads h left join nouns n on n.in_bucket = 0 and n.place = h.store and n.key = h.key
 where n.version is distinct from h.version and (n.noun is not null or :all_indexed = 1)
 union all
-select 'object ' || b.name || '/' || h.key, 'is not in the index in its latest version'
+select 'object ' || b.name || '/' || h.key, 'is missing or outdated in the search index'
 from object_heads h join buckets b on b.bucket = h.bucket
   left join nouns n on n.in_bucket = 1 and n.place = b.name and n.key = h.key
 where n.version is distinct from h.version and (n.noun is not null or :all_indexed = 1)
 union all
-select 'noun ' || n.place || '/' || n.key, 'is in the index and nowhere else' from nouns n
+select 'noun ' || n.place || '/' || n.key, 'is in the search index, but has no record or object' from nouns n
 where case n.in_bucket
   when 0 then not exists (select 1 from record_heads h where h.store = n.place and h.key = n.key)
   else not exists (select 1 from object_heads h join buckets b on b.bucket = h.bucket
@@ -399,53 +404,54 @@ where case n.in_bucket
 
 -- name: nouns_unindexed
 -- row: Wrong
--- Nouns whose words the index does not have.
-select 'noun ' || n.place || '/' || n.key as thing, 'has no words in the index' as says
+-- Search entries that are missing from the full-text index.
+select 'noun ' || n.place || '/' || n.key as thing, 'is missing from the full-text index' as says
 from nouns n where n.noun not in (select rowid from nouns_words);
 
 -- name: exported_results
 -- row: ExportedResult
--- The results of some tasks (a JSON array of serials), in order. Texts are bytes, because they may be damaged.
+-- The results of the given tasks (a JSON array of serials), in order. Text is returned as bytes, because it
+-- may be damaged.
 select r.serial, r.idempotency_key, r.fencing_token, r.worker, r.ok, cast(r.output as blob) as output,
   cast(r.error as blob) as error, r.sha256, r.submitted_at, r.state
 from json_each(:serials) j cross join results r on r.serial = j.value order by r.serial, r.result;
 
 -- name: exported_inputs
 -- row: ExportedInput
--- What answered the parks of some tasks: a JSON array of serials.
+-- The inputs that resumed the given tasks (a JSON array of serials).
 select i.serial, i.park, i.input, i.key_id, i.resumed_at
 from json_each(:serials) j cross join task_inputs i on i.serial = j.value order by i.serial, i.park;
 
 -- name: exported_questions
 -- row: ExportedQuestion
--- The questions about some tasks, with their answers: a JSON array of serials.
+-- The questions and answers of the given tasks (a JSON array of serials).
 select q.serial, q.question_id, q.park, q.fencing_token, q.worker, q.key_id, q.text, q.answer_schema, q.asked_at, q.answer,
   q.answered_by, q.answer_key, q.answered_at
 from json_each(:serials) j cross join questions q on q.serial = j.value order by q.serial, q.question;
 
 -- name: exported_notes
 -- row: ExportedNote
--- The notes about some tasks: a JSON array of serials.
+-- The notes on the given tasks (a JSON array of serials).
 select n.note, n.serial, n.queue, n.note_id, n.worker, n.key_id, n.text, n.created_at
 from json_each(:serials) j cross join notes n on n.serial = j.value order by n.serial, n.note;
 
 -- name: exported_jobs
 -- row: ExportedJob
--- The model jobs of some tasks: a JSON array of serials.
+-- The model jobs of the given tasks (a JSON array of serials).
 select m.serial, m.job_id, m.fencing_token, m.key_id, m.model, m.status, m.usage, m.cost_usd, m.created_at, m.updated_at,
   m.worker
 from json_each(:serials) j cross join jobs m on m.serial = j.value order by m.serial, m.job;
 
 -- name: exported_queue_notes
 -- row: ExportedNote
--- A page of the notes about some queues themselves: a JSON array of their numbers.
+-- A page of the queue-level notes of the given queues (a JSON array of numbers).
 select n.note, n.serial, n.queue, n.note_id, n.worker, n.key_id, n.text, n.created_at
 from notes n where n.serial is null and n.note > :after and n.queue in (select value from json_each(:queues))
 order by n.note limit :limit;
 
 -- name: exported_records
 -- row: ExportedRecord
--- A page of all versions of all records but the tombstones.
+-- A page of all record versions, excluding tombstones.
 select r.store, r.key, r.version, r.value, r.created_at, case when exists (
   select 1 from records o where o.store = r.store and o.key = r.key and o.version = r.version - 1) then 0 else 1 end
   as is_oldest
@@ -453,27 +459,28 @@ from records r where (r.store, r.key, r.version) > (:store, :key, :version) and 
 order by r.store, r.key, r.version limit :limit;
 
 -- name: hold_queue
--- A queue gives no leases until an import ends: `paused` becomes 2, or 3 if the queue was paused already.
+-- Pause a queue during an import: `paused` becomes 2, or 3 if the queue was already paused.
 update queues set paused = paused + 2 where queue = :queue and paused < 2;
 
 -- name: open_held_queues
--- A queue that an import held is as it was before.
+-- Restore the `paused` value that a queue had before the import.
 update queues set paused = paused - 2 where queue = :queue and paused >= 2;
 
 -- name: import_task
--- An imported task, without its relatives. Its next token is above that of every lease it has had in either store.
+-- Insert a task without its relatives. Its next fencing token exceeds that of every lease it had in either
+-- store.
 insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, fencing_token, attempts,
                    failures, parks, depth, wait_reason, park_reason, parked_by, last_error, cancel_reason, cancel_at, uses)
 values (:task_id, :queue, :lane, :state, :priority, :created_at, :updated_at, :due, :not_before, :fencing_token, :attempts,
         :failures, :parks, :depth, :wait_reason, :park_reason, :parked_by, :last_error, :cancel_reason, :cancel_at, :uses);
 
 -- name: import_park_schema
--- What the input of its park must look like.
+-- Insert the schema for a parked task's input.
 insert into park_schemas (serial, park, input_schema)
 values ((select serial from tasks where task_id = :task_id), :park, :input_schema);
 
 -- name: import_result
--- A result with its receipt.
+-- Insert a result with its receipt.
 insert into results (result, idempotency_key, serial, fencing_token, worker, ok, output, error, sha256, submitted_at,
                      state)
 values (1 + max(coalesce((select max(result) from results), 0),
@@ -482,31 +489,31 @@ values (1 + max(coalesce((select max(result) from results), 0),
         :error, :sha256, :submitted_at, :state);
 
 -- name: import_input
--- What answered a park.
+-- Insert the input that resumed a parked task.
 insert into task_inputs (serial, park, input, key_id, resumed_at)
 values ((select serial from tasks where task_id = :task_id), :park, :input, :key_id, :resumed_at);
 
 -- name: import_question
--- A question with its answer.
+-- Insert a question with its answer.
 insert into questions (question_id, serial, queue, park, fencing_token, worker, key_id, text, answer_schema, asked_at,
                        answer, answered_by, answer_key, answered_at)
 values (:question_id, (select serial from tasks where task_id = :task_id), :queue, :park, :fencing_token, :worker,
         :key_id, :text, :answer_schema, :asked_at, :answer, :answered_by, :answer_key, :answered_at);
 
 -- name: import_note
--- A note about a task, or about a queue where `task_id` is null.
+-- Insert a note on a task, or on a queue if `task_id` is null.
 insert into notes (note_id, queue, serial, worker, key_id, text, created_at)
 values (:note_id, :queue, (select serial from tasks where task_id = :task_id), :worker, :key_id, :text, :created_at);
 
 -- name: import_job
--- A model job.
+-- Insert a model job.
 insert into jobs (job_id, serial, fencing_token, key_id, model, status, usage, cost_usd, created_at, updated_at, worker)
 values (:job_id, (select serial from tasks where task_id = :task_id), :fencing_token, :key_id, :model, :status, :usage,
         :cost_usd, :created_at, :updated_at, :worker);
 
 -- name: exported_details
 -- row: TaskDetails
--- The relatives, park schema, unique key and progress of some tasks: a JSON array of serials.
+-- The relatives, park schema, unique key and progress of the given tasks (a JSON array of serials).
 select t.serial, p.task_id as parent_id, d.task_id as requeued_from, s.input_schema,
   coalesce(u.unique_key, k.unique_key) as unique_key, coalesce(u.after_end, k.after_end) as after_end,
   case when u.queue = t.queue then 1 else 0 end as holds_key,
@@ -520,8 +527,8 @@ from json_each(:serials) j cross join tasks t on t.serial = j.value
 
 -- name: exported_links
 -- row: ExportedLink
--- The dependencies and inherited children of some tasks (a JSON array of serials), and their children and successors
--- outside some queues (a JSON array of numbers).
+-- The dependencies and inherited children of the given tasks (a JSON array of serials), plus their children
+-- and successors outside the given queues (a JSON array of numbers).
 select n.serial, n.role, n.other, n.task_id, n.queue, n.created_at from (
   select d.dependent as serial, d.is_child as role, o.serial as other, o.task_id, o.queue, o.created_at
   from json_each(:serials) j cross join task_deps d on d.dependent = j.value cross join tasks o on o.serial = d.dependency
@@ -535,52 +542,53 @@ select n.serial, n.role, n.other, n.task_id, n.queue, n.created_at from (
 
 -- name: exported_edits
 -- row: ExportedEdit
--- The edits of some tasks (a JSON array of serials), in order.
+-- The edits of the given tasks (a JSON array of serials), in order.
 select e.serial, e.change_id, e.key_id, e.edited_at, e.queue, e.priority, e.not_before, e.cancel_at, e.sha256, e.brief,
   e.title, e.attempts
 from json_each(:serials) j cross join task_edits e on e.serial = j.value order by e.serial, e.edit;
 
 -- name: exported_leaves
 -- row: ExportedLeaf
--- A page of the receipts that retention has kept.
+-- A page of the receipts of removed tasks.
 select r.leaf, r.task, l.queue, l.kind, l.effect,
   case when exists (select 1 from removed_tasks o where o.task = r.task and o.leaf > r.leaf) then 0 else 1 end as is_last
 from removed_tasks r cross join lanes l on l.lane = r.lane where r.leaf >= :first order by r.leaf limit :limit;
 
 -- name: exported_leaf_keys
 -- row: LeafKey
--- The hashed idempotency keys of some receipts: a JSON array of leaves.
+-- The hashed idempotency keys of the given receipts (a JSON array of leaves).
 select k.leaf, k.key from json_each(:leaves) j cross join removed_keys k on k.leaf = j.value;
 
 -- name: exported_tombstones
 -- row: ExportedTombstone
--- The tombstones of some tasks: a JSON array of ids.
+-- The tombstones of the given tasks (a JSON array of ids).
 select r.key as task_id, r.value, r.created_at, x.text
 from json_each(:task_ids) j cross join records r on r.store = :tombstones and r.key = j.value
   left join nouns n on n.in_bucket = 0 and n.place = r.store and n.key = r.key left join reflexes x on x.noun = n.noun;
 
 -- name: exported_costs
 -- row: CostRow
--- The costs of removed tasks on some days, in some queues: a JSON array of numbers.
+-- The costs of removed tasks in a range of days, for the given queues (a JSON array of numbers).
 select day, queue, worker, model, jobs, unpriced, cost_usd from removed_costs
 where day >= :first and day <= :last and queue in (select value from json_each(:queues))
 order by day, queue, worker, model;
 
 -- name: next_cost_day
 -- row: Scalar
--- The last of the next days for which there are costs of removed tasks.
+-- The last day in the next page of costs of removed tasks.
 select max(day) as value from (select day from removed_costs where day >= :first order by day limit :limit) c;
 
 -- name: exported_pauses
 -- row: ExportedPause
--- The timed pauses of some queues (a JSON array of numbers) that have not ended.
+-- The active timed pauses of the given queues (a JSON array of numbers).
 select queue, kind, resource, paused_until, reason from limit_states
 where queue in (select value from json_each(:queues)) and paused_until > :now
 order by queue, resource, kind;
 
 -- name: not_exported
 -- row: NotExported
--- Counts of the data that an export of some queues omits. Built-in buckets exist in every store, and have no time of creation.
+-- Counts of the data that an export of selected queues omits. Built-in buckets, which have no creation time,
+-- exist in every store and are not counted.
 select (select count(*) from events) as events,
   (select count(*) from keys where revoked_at is null and expires_at > :now) as keys,
   (select count(*) from leases) as leases, (select count(*) from retention_terms) as retention_periods,
@@ -592,7 +600,7 @@ select (select count(*) from events) as events,
 
 -- name: stored_parts_named
 -- row: StoredPart
--- The results, questions, notes and jobs that have some keys or ids: four JSON arrays.
+-- The results, questions, notes and jobs with the given keys or ids (four JSON arrays).
 select 'result' as type, r.idempotency_key as name, t.task_id, r.sha256 as detail
 from json_each(:results) j cross join results r on r.idempotency_key = j.value cross join tasks t on t.serial = r.serial
 union all
@@ -607,7 +615,7 @@ from json_each(:jobs) j cross join jobs m on m.job_id = j.value cross join tasks
 
 -- name: stored_parts_of
 -- row: StoredPart
--- The inputs (by park), edits (by change) and results (by token) of some tasks: a JSON array of ids.
+-- The inputs (by park), edits (by change) and results (by token) of the given tasks (a JSON array of ids).
 select 'input' as type, cast(i.park as text) as name, t.task_id, '' as detail
 from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join task_inputs i on i.serial = t.serial
 union all
@@ -619,14 +627,14 @@ from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join
 
 -- name: stored_versions
 -- row: StoredVersion
--- Some versions of records: a JSON array of triples of store, key and version.
+-- The given record versions (a JSON array of [store, key, version]).
 select r.store, r.key, r.version, r.created_at, octet_length(r.value) as size
 from json_each(:versions) j cross join records r
   on r.store = j.value ->> 0 and r.key = j.value ->> 1 and r.version = cast(j.value ->> 2 as bigint);
 
 -- name: stored_schedules
 -- row: ScheduleRow
--- Some schedules: a JSON array of names.
+-- The given schedules (a JSON array of names).
 select s.* from json_each(:names) j cross join schedules s on s.name = j.value;
 
 -- name: import_relatives
@@ -639,45 +647,45 @@ update tasks set parent = coalesce((select p.serial from tasks p where p.task_id
 where task_id = :task_id;
 
 -- name: import_link
--- A dependency or an inherited child of a task.
+-- Insert a dependency or an inherited child of a task.
 insert into task_deps (dependency, dependent, is_child)
 values ((select serial from tasks where task_id = :other_id), (select serial from tasks where task_id = :task_id),
         :is_child);
 
 -- name: defer_link
--- The same for a task that has not been imported yet.
+-- Remember a link to a dependency or inherited child that has not been imported yet.
 insert into import_links (serial, other_id, other_created_at, is_child, is_counted)
 values ((select serial from tasks where task_id = :task_id), :other_id, :other_created_at, :is_child, :is_counted);
 
 -- name: deferred_links
 -- row: PendingLink
--- A page of the deferred links of tasks in some queues: a JSON array of numbers.
+-- A page of the deferred links of tasks in the given queues (a JSON array of numbers).
 select i.serial, t.task_id, i.other_id, i.other_created_at, i.is_child, i.is_counted
 from import_links i cross join tasks t on t.serial = i.serial
 where t.queue in (select value from json_each(:queues)) order by i.serial, i.other_id limit :limit;
 
 -- name: drop_deferred_link
--- A deferred link has been resolved.
+-- Delete a deferred link once it is resolved.
 delete from import_links where serial = :serial and other_id = :other_id;
 
 -- name: import_missing_inputs
--- A task lacks a child or a dependency, so it cannot be requeued.
+-- Mark a task as missing a child or a dependency, so that it cannot be requeued.
 insert into missing_inputs (serial) select serial from tasks where task_id = :task_id and queue = :queue
 on conflict (serial) do nothing;
 
 -- name: import_task_key
--- The unique key that a task was enqueued with.
+-- Insert the unique key that a task was enqueued with.
 insert into task_keys (serial, unique_key, after_end)
 values ((select serial from tasks where task_id = :task_id), :unique_key, :unique_after);
 
 -- name: import_progress
--- A task's progress and checkpoint.
+-- Insert a task's progress and checkpoint.
 insert into progress (serial, fencing_token, line, fraction, told_at, checkpoint, saved_at)
 values ((select serial from tasks where task_id = :task_id), :fencing_token, :line, :fraction, :told_at, :checkpoint,
         :saved_at);
 
 -- name: import_edit
--- The values that a task had before an edit.
+-- Insert the values that a task had before an edit.
 insert into task_edits (
   change_id, serial, key_id, edited_at, queue, priority, not_before, cancel_at, sha256, brief, title, attempts)
 values (:change_id, (select serial from tasks where task_id = :task_id), :key_id, :edited_at, :queue, :priority,
@@ -685,7 +693,8 @@ values (:change_id, (select serial from tasks where task_id = :task_id), :key_id
 
 -- name: waiting_for_nothing
 -- row: TaskRow
--- Tasks of some queues (a JSON array of numbers) that wait for children or dependencies, none of which is unfinished.
+-- Tasks in the given queues (a JSON array of numbers) that are waiting although no child or dependency is
+-- pending.
 select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
 from json_each(:queues) j cross join lanes l on l.queue = j.value cross join tasks t on t.lane = l.lane and t.state = 2
   left join leases h on h.serial = t.serial
@@ -694,7 +703,7 @@ order by t.serial limit :limit;
 
 -- name: exported_items
 -- row: ExportedItem
--- A page of the items of all feeds. `payload` is null if it is larger than some bytes.
+-- A page of the items of all feeds. `payload` is null if it is larger than :bytes.
 select i.feed, f.name, f.head, i.cursor, case when octet_length(i.payload) <= :bytes then i.payload end as payload,
   i.published_at,
   case when i.cursor = (select max(n.cursor) from feed_items n where n.feed = i.feed) then 1 else 0 end as is_last
@@ -710,7 +719,7 @@ where (o.bucket, o.key, o.version) > (:bucket, :key, :version) order by o.bucket
 
 -- name: stored_items
 -- row: StoredItem
--- A feed's last item, and those with some cursors: a JSON array.
+-- A feed's last item, and the items with the given cursors (a JSON array).
 select i.cursor, i.published_at, octet_length(i.payload) as size from feed_items i
 where i.feed = :feed and i.cursor in (
   select value from json_each(:cursors) union all select max(n.cursor) from feed_items n where n.feed = :feed)
@@ -722,7 +731,7 @@ insert into feeds (name, head, updated_at) values (:name, :head, :updated_at)
 on conflict (name) do update set head = excluded.head, updated_at = excluded.updated_at where feeds.head = :read_head;
 
 -- name: import_object
--- A version of an object. The bucket is given by name, because it may be new in this transaction.
+-- Insert an object version. The bucket is given by name, because it may be new in this transaction.
 insert into objects (bucket, key, version, sha256, size, content_type, created_at)
 values ((select b.bucket from buckets b where b.name = :bucket), :key, :version, :sha256, :size, :content_type,
         :created_at);

@@ -1,11 +1,12 @@
 -- name: pages_wrong
 -- row: Text
--- What D1 finds wrong with the database's pages and tables; one row `ok` when nothing is. It allows no longer check.
+-- A quick integrity check, since D1 does not allow the full one. Returns the single row `ok` if there are no
+-- problems.
 pragma quick_check;
 
 -- name: import_task
 -- rows: as arrays
--- Imported tasks, numbered in the order given.
+-- Insert tasks, numbered in the order given.
 insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, fencing_token, attempts,
                    failures, parks, depth, wait_reason, park_reason, parked_by, last_error, cancel_reason, cancel_at, uses)
 select :task_id, :queue, :lane, :state, :priority, :created_at, :updated_at, :due, :not_before, :fencing_token, :attempts,
@@ -24,14 +25,14 @@ from given_rows j where tasks.task_id = :task_id;
 
 -- name: import_link
 -- rows: as arrays
--- Dependencies and inherited children.
+-- Insert dependencies and inherited children.
 insert into task_deps (dependency, dependent, is_child)
 select o.serial, t.serial, :is_child
 from given_rows j cross join tasks o on o.task_id = :other_id cross join tasks t on t.task_id = :task_id;
 
 -- name: import_result
 -- rows: as arrays
--- Results with their receipts, numbered in the order given.
+-- Insert results with their receipts, numbered in the order given.
 insert into results (result, idempotency_key, serial, fencing_token, worker, ok, output, error, sha256, submitted_at,
                      state)
 select 1 + j.key + max(coalesce((select max(result) from results), 0),

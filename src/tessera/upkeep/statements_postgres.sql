@@ -1,6 +1,7 @@
 -- name: numbers
 -- row: Numbers
--- The highest number that a store has handed out, of events, tokens, results and feeds; its last event; its epoch.
+-- The highest event, token, result, feed cursor or epoch number issued, the latest timestamp, and the last
+-- event.
 select greatest(coalesce((select max(seq) from events), 0), coalesce((select max(fencing_token) from tasks), 0),
     coalesce((select max(result) from results), 0), coalesce((select max(head) from feeds), 0),
     coalesce((select value from meta where name = 'epoch'), 0)) as highest,
@@ -11,12 +12,12 @@ select greatest(coalesce((select max(seq) from events), 0), coalesce((select max
 
 -- name: revoked_keys
 -- row: Text
--- The keys that count no more, as a JSON array.
+-- The ids of revoked API keys, as a JSON array.
 select coalesce(json_agg(key_id), '[]')::text as value from keys where revoked_at is not null;
 
 -- name: restore_sizes
 -- row: RestoreSizes
--- What a restore is about to change: tasks that have not ended, keys of a list, approvals nobody has used, feeds.
+-- Counts of what a restore will change: unfinished tasks, keys in :revoked, unused approvals and feeds.
 select (select count(*) from tasks where state < 3) as unfinished,
   (select count(*) from keys where revoked_at is null
    and key_id in (select json_array_elements_text(cast(:revoked as json)))) as keys,
@@ -24,8 +25,8 @@ select (select count(*) from tasks where state < 3) as unfinished,
   (select count(*) from feeds) as feeds;
 
 -- name: append_event_numbered
--- A line of the log, under the lock that all lines are written under, with a number of its own above every one before.
--- Results go on from it too.
+-- Append an event with an explicit sequence number, which must exceed all earlier ones, under the event log's
+-- lock. Result numbers also continue from it.
 with alone as materialized (select pg_advisory_xact_lock(1413829459, 2))
 insert into events (seq, at, type, data)
 select setval(pg_get_serial_sequence('results', 'result'), cast(:seq as bigint)), cast(:at as bigint),
@@ -33,14 +34,14 @@ select setval(pg_get_serial_sequence('results', 'result'), cast(:seq as bigint))
 from alone;
 
 -- name: revoke_keys
--- Keys that were revoked in the store that a backup replaces: a JSON array.
+-- Revoke the API keys that the replaced store had revoked (a JSON array of ids).
 update keys set revoked_at = :now
 where revoked_at is null and key_id in (select json_array_elements_text(cast(:revoked as json)));
 
 -- name: pages_wrong
 -- row: Text
--- What PostgreSQL itself has found wrong: pages that did not match their checksums since the counting began, indexes
--- that it does not use; one row `ok` when nothing is.
+-- Checksum failures since the statistics were last reset, and invalid indexes. Returns the single row `ok` if
+-- there are none.
 with found (value) as (
   select checksum_failures || ' pages of the database did not match their checksums'
   from pg_stat_database where datname = current_database() and checksum_failures > 0
@@ -53,8 +54,8 @@ select value from found union all select 'ok' where not exists (select 1 from fo
 
 -- name: references_wrong
 -- row: Wrong
--- Rows that name another one which is not there.
-select r.thing, 'names a row of ' || r.parent || ' that is not there' as says
+-- Rows with a dangling foreign key.
+select r.thing, 'refers to a missing row in ' || r.parent as says
 from (
   select 'tasks row ' || t.serial as thing, 'queues' as parent from tasks t
   where not exists (select 1 from queues q where q.queue = t.queue)
@@ -192,7 +193,7 @@ where t.serial > :after order by t.serial limit :limit;
 
 -- name: results_page
 -- row: ResultToCheck
--- A page of results with their tasks' names; texts as bytes, as on every engine.
+-- A page of results with their task ids. Text is returned as bytes, as on the other engines.
 select r.result, r.serial, t.task_id, r.fencing_token, r.ok, convert_to(r.output, 'UTF8') as output,
   case when r.error ~ ('^' || chr(64976) || '\\x([0-9a-f]{2})+$') then decode(substr(r.error, 4), 'hex')
   else convert_to(r.error, 'UTF8') end as error, r.sha256
@@ -201,13 +202,13 @@ where r.result > :after order by r.result limit :limit;
 
 -- name: nouns_unindexed
 -- row: Wrong
--- Nouns whose words the index does not have.
-select 'noun ' || n.place || '/' || n.key as thing, 'has no words in the index' as says
+-- Search entries that are missing from the full-text index.
+select 'noun ' || n.place || '/' || n.key as thing, 'is missing from the full-text index' as says
 from nouns n where not exists (select 1 from nouns_words w where w.noun = n.noun);
 
 -- name: sizes_to_check
 -- row: Sizes
--- How many rows there are to look at, for whoever watches.
+-- Row counts, for progress reporting and the totals of each check.
 select (select count(*) from tasks) as tasks, (select count(*) from results) as results,
   (select count(*) from leases) as leases, (select count(*) from record_heads) as records,
   (select count(*) from queues) as queues,
@@ -217,21 +218,22 @@ select (select count(*) from tasks) as tasks, (select count(*) from results) as 
 
 -- name: restores
 -- row: RestoredAt
--- The lines of the log that tell of a restore, and which line was the last before each.
+-- The sequence number of each restore event and of the event before it.
 select seq, (data::json ->> 'last_seq')::bigint as last_seq from events where type = :restored order by seq;
 
 -- name: removed_keys_wrong
 -- row: Wrong
--- Idempotency keys of removed tasks that belong to no result, and results that lack theirs.
-select 'key ' || encode(k.key, 'hex') as thing, 'names a result that is not there' as says
+-- Idempotency keys of removed tasks that have no result, and results whose key is missing.
+select 'key ' || encode(k.key, 'hex') as thing, 'refers to a result that does not exist' as says
 from removed_keys k left join removed_tasks r on r.leaf = k.leaf where coalesce(r.has_own_key, 0) = 0
 union all
-select 'leaf ' || r.leaf, 'lacks its idempotency key' from removed_tasks r
+select 'leaf ' || r.leaf, 'is missing its idempotency key' from removed_tasks r
 where r.has_own_key = 1 and not exists (select 1 from removed_keys k where k.leaf = r.leaf);
 
 -- name: exported_results
 -- row: ExportedResult
--- The results of some tasks (a JSON array of serials), in order. Texts are bytes, because they may be damaged.
+-- The results of the given tasks (a JSON array of serials), in order. Text is returned as bytes, because it
+-- may be damaged.
 select r.serial, r.idempotency_key, r.fencing_token, r.worker, r.ok, convert_to(r.output, 'UTF8') as output,
   case when r.error ~ ('^' || chr(64976) || '\\x([0-9a-f]{2})+$') then decode(substr(r.error, 4), 'hex')
   else convert_to(r.error, 'UTF8') end as error, r.sha256, r.submitted_at, r.state
@@ -240,41 +242,43 @@ from json_array_elements_text(cast(:serials as json)) j (value)
 
 -- name: exported_inputs
 -- row: ExportedInput
--- What answered the parks of some tasks: a JSON array of serials.
+-- The inputs that resumed the given tasks (a JSON array of serials).
 select i.serial, i.park, i.input, i.key_id, i.resumed_at
 from json_array_elements_text(cast(:serials as json)) j (value) join task_inputs i on i.serial = j.value::bigint order by i.serial, i.park;
 
 -- name: exported_questions
 -- row: ExportedQuestion
--- The questions about some tasks, with their answers: a JSON array of serials.
+-- The questions and answers of the given tasks (a JSON array of serials).
 select q.serial, q.question_id, q.park, q.fencing_token, q.worker, q.key_id, q.text, q.answer_schema, q.asked_at, q.answer,
   q.answered_by, q.answer_key, q.answered_at
 from json_array_elements_text(cast(:serials as json)) j (value) join questions q on q.serial = j.value::bigint order by q.serial, q.question;
 
 -- name: exported_notes
 -- row: ExportedNote
--- The notes about some tasks: a JSON array of serials.
+-- The notes on the given tasks (a JSON array of serials).
 select n.note, n.serial, n.queue, n.note_id, n.worker, n.key_id, n.text, n.created_at
 from json_array_elements_text(cast(:serials as json)) j (value) join notes n on n.serial = j.value::bigint order by n.serial, n.note;
 
 -- name: exported_jobs
 -- row: ExportedJob
--- The model jobs of some tasks: a JSON array of serials.
+-- The model jobs of the given tasks (a JSON array of serials).
 select m.serial, m.job_id, m.fencing_token, m.key_id, m.model, m.status, m.usage, m.cost_usd, m.created_at, m.updated_at,
   m.worker
 from json_array_elements_text(cast(:serials as json)) j (value) join jobs m on m.serial = j.value::bigint order by m.serial, m.job;
 
 -- name: exported_queue_notes
 -- row: ExportedNote
--- A page of the notes about some queues themselves: a JSON array of their numbers.
+-- A page of the queue-level notes of the given queues (a JSON array of numbers).
 select n.note, n.serial, n.queue, n.note_id, n.worker, n.key_id, n.text, n.created_at
 from notes n where n.serial is null and n.note > :after and n.queue in (select json_array_elements_text(cast(:queues as json))::bigint)
 order by n.note limit :limit;
 
 -- name: uses_wrong
 -- row: Wrong
--- Resources that keep another number of leases than use them: together with others, alone, and for something inside.
-select 'resource ' || resource as thing, 'is used by ' || kept || ' leases, counted ' || counted as says
+-- Resources whose stored lease counts (shared, exclusive, on a nested resource) differ from the actual
+-- counts.
+select 'resource ' || resource as thing,
+  'has stored lease counts ' || kept || ' (shared, exclusive, nested), but the actual counts are ' || counted as says
 from (
   select s.resource, s.leased || ', ' || s.alone || ', ' || s.inside as kept,
     coalesce(u.leased, 0) || ', ' || coalesce(u.alone, 0) || ', ' || coalesce(u.inside, 0) as counted
@@ -290,7 +294,7 @@ from (
 
 -- name: exported_details
 -- row: TaskDetails
--- The relatives, park schema, unique key and progress of some tasks: a JSON array of serials.
+-- The relatives, park schema, unique key and progress of the given tasks (a JSON array of serials).
 select t.serial, p.task_id as parent_id, d.task_id as requeued_from, s.input_schema,
   coalesce(u.unique_key, k.unique_key) as unique_key, coalesce(u.after_end, k.after_end) as after_end,
   case when u.queue = t.queue then 1 else 0 end as holds_key,
@@ -305,8 +309,8 @@ from json_array_elements_text(cast(:serials as json)) j (value)
 
 -- name: exported_links
 -- row: ExportedLink
--- The dependencies and inherited children of some tasks (a JSON array of serials), and their children and successors
--- outside some queues (a JSON array of numbers).
+-- The dependencies and inherited children of the given tasks (a JSON array of serials), plus their children
+-- and successors outside the given queues (a JSON array of numbers).
 select n.serial, n.role, n.other, n.task_id, n.queue, n.created_at from (
   select d.dependent as serial, d.is_child as role, o.serial as other, o.task_id, o.queue, o.created_at
   from json_array_elements_text(cast(:serials as json)) j (value)
@@ -323,7 +327,7 @@ select n.serial, n.role, n.other, n.task_id, n.queue, n.created_at from (
 
 -- name: exported_edits
 -- row: ExportedEdit
--- The edits of some tasks (a JSON array of serials), in order.
+-- The edits of the given tasks (a JSON array of serials), in order.
 select e.serial, e.change_id, e.key_id, e.edited_at, e.queue, e.priority, e.not_before, e.cancel_at, e.sha256, e.brief,
   e.title, e.attempts
 from json_array_elements_text(cast(:serials as json)) j (value)
@@ -331,12 +335,12 @@ from json_array_elements_text(cast(:serials as json)) j (value)
 
 -- name: exported_leaf_keys
 -- row: LeafKey
--- The hashed idempotency keys of some receipts: a JSON array of leaves.
+-- The hashed idempotency keys of the given receipts (a JSON array of leaves).
 select k.leaf, k.key from json_array_elements_text(cast(:leaves as json)) j (value) join removed_keys k on k.leaf = j.value::bigint;
 
 -- name: exported_tombstones
 -- row: ExportedTombstone
--- The tombstones of some tasks: a JSON array of ids.
+-- The tombstones of the given tasks (a JSON array of ids).
 select r.key as task_id, r.value, r.created_at, x.text
 from json_array_elements_text(cast(:task_ids as json)) j (value)
   join records r on r.store = :tombstones and r.key = j.value
@@ -344,21 +348,21 @@ from json_array_elements_text(cast(:task_ids as json)) j (value)
 
 -- name: exported_costs
 -- row: CostRow
--- The costs of removed tasks on some days, in some queues: a JSON array of numbers.
+-- The costs of removed tasks in a range of days, for the given queues (a JSON array of numbers).
 select day, queue, worker, model, jobs, unpriced, cost_usd from removed_costs
 where day >= :first and day <= :last and queue in (select json_array_elements_text(cast(:queues as json))::bigint)
 order by day, queue, worker, model;
 
 -- name: exported_pauses
 -- row: ExportedPause
--- The timed pauses of some queues (a JSON array of numbers) that have not ended.
+-- The active timed pauses of the given queues (a JSON array of numbers).
 select queue, kind, resource, paused_until, reason from limit_states
 where queue in (select json_array_elements_text(cast(:queues as json))::bigint) and paused_until > :now
 order by queue, resource, kind;
 
 -- name: stored_parts_named
 -- row: StoredPart
--- The results, questions, notes and jobs that have some keys or ids: four JSON arrays.
+-- The results, questions, notes and jobs with the given keys or ids (four JSON arrays).
 select 'result' as type, r.idempotency_key as name, t.task_id, r.sha256 as detail
 from json_array_elements_text(cast(:results as json)) j (value)
   join results r on r.idempotency_key = j.value join tasks t on t.serial = r.serial
@@ -377,7 +381,7 @@ from json_array_elements_text(cast(:jobs as json)) j (value)
 
 -- name: stored_parts_of
 -- row: StoredPart
--- The inputs (by park), edits (by change) and results (by token) of some tasks: a JSON array of ids.
+-- The inputs (by park), edits (by change) and results (by token) of the given tasks (a JSON array of ids).
 select 'input' as type, cast(i.park as text) as name, t.task_id, '' as detail
 from json_array_elements_text(cast(:task_ids as json)) j (value)
   join tasks t on t.task_id = j.value join task_inputs i on i.serial = t.serial
@@ -392,7 +396,7 @@ from json_array_elements_text(cast(:task_ids as json)) j (value)
 
 -- name: stored_versions
 -- row: StoredVersion
--- Some versions of records: a JSON array of triples of store, key and version.
+-- The given record versions (a JSON array of [store, key, version]).
 select r.store, r.key, r.version, r.created_at, octet_length(r.value) as size
 from json_array_elements(cast(:versions as json)) j (value)
   join records r
@@ -400,19 +404,20 @@ from json_array_elements(cast(:versions as json)) j (value)
 
 -- name: stored_schedules
 -- row: ScheduleRow
--- Some schedules: a JSON array of names.
+-- The given schedules (a JSON array of names).
 select s.* from json_array_elements_text(cast(:names as json)) j (value) join schedules s on s.name = j.value;
 
 -- name: deferred_links
 -- row: PendingLink
--- A page of the deferred links of tasks in some queues: a JSON array of numbers.
+-- A page of the deferred links of tasks in the given queues (a JSON array of numbers).
 select i.serial, t.task_id, i.other_id, i.other_created_at, i.is_child, i.is_counted
 from import_links i join tasks t on t.serial = i.serial
 where t.queue in (select json_array_elements_text(cast(:queues as json))::bigint) order by i.serial, i.other_id limit :limit;
 
 -- name: waiting_for_nothing
 -- row: TaskRow
--- Tasks of some queues (a JSON array of numbers) that wait for children or dependencies, none of which is unfinished.
+-- Tasks in the given queues (a JSON array of numbers) that are waiting although no child or dependency is
+-- pending.
 select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
 from json_array_elements_text(cast(:queues as json)) j (value)
   join lanes l on l.queue = j.value::bigint join tasks t on t.lane = l.lane and t.state = 2
@@ -421,14 +426,14 @@ where (t.wait_reason = 0 and t.pending_children = 0) or (t.wait_reason = 1 and t
 order by t.serial limit :limit;
 
 -- name: import_result
--- A result with its receipt. The sequence numbers it, as it numbers the results of submits.
+-- Insert a result with its receipt. Its number comes from the same sequence as those of submitted results.
 insert into results (idempotency_key, serial, fencing_token, worker, ok, output, error, sha256, submitted_at, state)
 values (:idempotency_key, (select serial from tasks where task_id = :task_id), :fencing_token, :worker, :ok, :output,
         :error, :sha256, :submitted_at, :state);
 
 -- name: stored_items
 -- row: StoredItem
--- A feed's last item, and those with some cursors: a JSON array.
+-- A feed's last item, and the items with the given cursors (a JSON array).
 select i.cursor, i.published_at, octet_length(i.payload) as size from feed_items i
 where i.feed = :feed and i.cursor = any (array(
   select j.value::bigint from json_array_elements_text(cast(:cursors as json)) j (value)

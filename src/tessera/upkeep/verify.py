@@ -1,16 +1,17 @@
-"""verify: everything a store claims about itself, computed again. A look: one snapshot, nothing written."""
+"""Check a store's integrity by recomputing its derived data from one read-only snapshot."""
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from tessera.core.canonical_json import receipt_hash
 from tessera.core.clock_and_chance import Runtime
-from tessera.core.errors import TesseraError
+from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import FINDINGS_PER_CHECK_MAX, VERIFY_BYTES_PAGE, VERIFY_ROWS_PAGE
 from tessera.core.names import EVENT_NUMBER, TOMBSTONES
+from tessera.core.progress import Tell
 from tessera.core.states import DEAD, STATES
 from tessera.core.timestamps import rfc3339
 from tessera.files.rows import BlobRow
@@ -25,209 +26,227 @@ from tessera.upkeep.event_audit import Audit
 from tessera.upkeep.models import Check, Finding, Verified
 from tessera.upkeep.rows import BlobSizes, BriefToCheck, RestoredAt, ResultToCheck, Sizes, Wrong
 
-Tell = Callable[[str, int, int], None]  # check, how many things are looked at, out of about how many
-Wrongs = Iterable[tuple[str, str]]  # what is wrong: the thing, and what to say of it
+Problem = tuple[str, str]  # the affected item, and a description of what is wrong with it
 
 
-def verify(tx: Transaction, runtime: Runtime, tell: Tell, roots: Sequence[str] = ()) -> Verified:
-    """Receipts, hashes, chains, counts, leases, waits, the log and the file itself, all of one instant. What
-    is wrong comes back as findings, at most FINDINGS_PER_CHECK_MAX a check; nothing is repaired. `roots` are
-    signed roots that were kept: the receipts of removed tasks must still be those.
+def verify(tx: Transaction, runtime: Runtime, on_progress: Tell, roots: Sequence[str] = ()) -> Verified:
+    """Run every integrity check on one snapshot. Nothing is repaired.
+
+    The result lists at most `FINDINGS_PER_CHECK_MAX` findings per check. `roots` are saved signed roots that
+    the receipts of removed tasks must still match.
     """
-    book = _Book(tell)
-    book.check("pages", 1, _damage(tx))
+    report = _Report(on_progress)
+    report.check("pages", 1, _check_database(tx))
     try:
-        _contents(tx, book, roots)
+        _check_contents(tx, report, roots)
     except TesseraError:
         raise
-    except Exception as error:  # pages so damaged that a statement stops: the first check has said so
-        if book.sound:
+    except Exception as error:  # damaged pages made a query fail, and the first check reported them
+        if report.ok:
             raise
-        book.note("pages", "file", f"the checks that follow could not be made: {type(error).__name__}")
+        report.add_problem(
+            "pages", "file", f"is too damaged to run the remaining checks: {type(error).__name__}"
+        )
     return Verified(
-        ok=book.sound, as_of=rfc3339(tx.now), checks=list(book.checks.values()), findings=book.findings
+        ok=report.ok, as_of=rfc3339(tx.now), checks=list(report.checks.values()), findings=report.findings
     )
 
 
-def _contents(tx: Transaction, book: _Book, roots: Sequence[str]) -> None:
+def verification_error(verified: Verified, summary: str) -> Unavailable:
+    """Return the error for an operation that was aborted by a failed verification, with the first finding."""
+    first = verified.findings[0]
+    return Unavailable(f"{summary}: {first.thing} {first.says} (use --unsound to override)", definite=True)
+
+
+def _check_contents(tx: Transaction, report: _Report, roots: Sequence[str]) -> None:
+    """Run all checks other than the database engine's own."""
     sizes: Sizes = tx.one("sizes_to_check")
     restores: list[RestoredAt] = tx.all("restores", restored=EVENT_NUMBER["store_restored"])
-    audit = Audit(sizes.events_removed, {one.seq: one.last_seq for one in restores})
-    book.check("references", sizes.tasks, _rows(tx, "references_wrong"))
-    book.check("briefs", sizes.tasks, _briefs(tx, book))
-    book.check("receipts", sizes.results, _receipts(tx, book, audit))
-    book.check("receipts", sizes.results, _rows(tx, "results_twice"))
-    book.check("leases", sizes.leases, _rows(tx, "leases_wrong"))
-    book.check("leases", sizes.leases, _rows(tx, "uses_wrong"))
-    book.check("waits", sizes.tasks, _rows(tx, "waits_wrong"))
-    book.check("waits", sizes.tasks, _rows(tx, "groups_wrong"))
-    book.check("waits", sizes.tasks, _rows(tx, "waiting_wrong"))
-    book.check("waits", sizes.tasks, _rows(tx, "relatives_wrong"))
-    book.check("counts", sizes.queues, _counts(tx))
-    book.check("events", sizes.events, _events(tx, book, audit))
-    book.check("tasks", sizes.tasks, _tasks(tx, book, audit))
-    book.check("records", sizes.records, _rows(tx, "record_chains_wrong"))
-    book.check("tombstones", sizes.records, _tombstones(tx))
-    book.check("documents", sizes.records, _rows(tx, "documents_wrong"))
+    audit = Audit(sizes.events_removed, {restore.seq: restore.last_seq for restore in restores})
+    report.check("references", sizes.tasks, _query_problems(tx, "references_wrong"))
+    report.check("briefs", sizes.tasks, _check_briefs(tx, report))
+    report.check("receipts", sizes.results, _check_receipts(tx, report, audit))
+    report.check("receipts", sizes.results, _query_problems(tx, "results_twice"))
+    report.check("leases", sizes.leases, _query_problems(tx, "leases_wrong"))
+    report.check("leases", sizes.leases, _query_problems(tx, "uses_wrong"))
+    report.check("waits", sizes.tasks, _query_problems(tx, "waits_wrong"))
+    report.check("waits", sizes.tasks, _query_problems(tx, "groups_wrong"))
+    report.check("waits", sizes.tasks, _query_problems(tx, "waiting_wrong"))
+    report.check("waits", sizes.tasks, _query_problems(tx, "relatives_wrong"))
+    report.check("counts", sizes.queues, _check_counts(tx))
+    report.check("events", sizes.events, _check_events(tx, report, audit))
+    report.check("tasks", sizes.tasks, _check_tasks(tx, report, audit))
+    report.check("records", sizes.records, _query_problems(tx, "record_chains_wrong"))
+    report.check("tombstones", sizes.records, _check_tombstones(tx))
+    report.check("documents", sizes.records, _query_problems(tx, "documents_wrong"))
     files: BlobSizes = tx.one("blob_sizes_to_check")
-    book.check("blobs", files.blobs, _blobs(tx, book))
-    book.check("blobs", files.blobs, _rows(tx, "chunks_wrong"))
-    book.check("objects", files.objects, _rows(tx, "object_chains_wrong"))
-    book.check("buckets", files.buckets, _rows(tx, "buckets_wrong"))
-    book.check("nouns", sizes.records + files.objects, _nouns(tx))
-    book.check("feeds", files.feeds, _rows(tx, "feeds_wrong", restored=EVENT_NUMBER["store_restored"]))
-    book.check("topics", files.topics, _rows(tx, "topics_wrong"))
-    book.check("removed", sizes.removed, receipt_check.wrong(tx, roots, book.at))
-    book.check("removed", sizes.removed, _rows(tx, "removed_keys_wrong"))
+    report.check("blobs", files.blobs, _check_blobs(tx, report))
+    report.check("blobs", files.blobs, _query_problems(tx, "chunks_wrong"))
+    report.check("objects", files.objects, _query_problems(tx, "object_chains_wrong"))
+    report.check("buckets", files.buckets, _query_problems(tx, "buckets_wrong"))
+    report.check("nouns", sizes.records + files.objects, _check_search_index(tx))
+    report.check(
+        "feeds", files.feeds, _query_problems(tx, "feeds_wrong", restored=EVENT_NUMBER["store_restored"])
+    )
+    report.check("topics", files.topics, _query_problems(tx, "topics_wrong"))
+    report.check("removed", sizes.removed, receipt_check.problems(tx, roots, report.advance))
+    report.check("removed", sizes.removed, _query_problems(tx, "removed_keys_wrong"))
 
 
-def _damage(tx: Transaction) -> Iterator[tuple[str, str]]:
-    """What SQLite finds. Over pages that are badly damaged it stops, which is a finding too."""
+def _check_database(tx: Transaction) -> Iterator[Problem]:
+    """Yield the problems that the database engine's own check finds, or the error that aborted it."""
     try:
-        said = [row.value for row in tx.all("pages_wrong")]
+        messages = [row.value for row in tx.all("pages_wrong")]
     except Exception as error:
-        said = [f"cannot be read through: {error}"]
-    yield from (("file", line) for line in said if line != "ok")
+        messages = [f"cannot be read completely: {error}"]
+    yield from (("file", line) for line in messages if line != "ok")
 
 
-class _Book:
-    """What has been looked at and what was wrong with it."""
+class _Report:
+    """Collector for the totals and findings of all checks. It also reports progress."""
 
-    def __init__(self, tell: Tell) -> None:
-        self._tell = tell
-        self._now = ("", 0)
+    def __init__(self, on_progress: Tell) -> None:
+        self._on_progress = on_progress
+        self._current = ("", 0)
         self.checks: dict[str, Check] = {}
         self.findings: list[Finding] = []
 
     @property
-    def sound(self) -> bool:
-        """Whether nothing was wrong so far."""
+    def ok(self) -> bool:
+        """True if no problem has been found so far."""
         return not self.findings
 
-    def check(self, name: str, size: int, wrongs: Wrongs) -> None:
-        """Make a check of about so many things; keep the first of what is wrong."""
-        self._now = (name, size)
-        self._tell(name, 0, size)
-        for thing, says in wrongs:
-            self.note(name, thing, says)
-        known = self.checks.get(name, Check(name, 0, 0))
-        self.checks[name] = Check(name, max(size, known.looked_at), known.wrong)
-        self._tell(name, size, size)
+    def check(self, name: str, size: int, problems: Iterable[Problem]) -> None:
+        """Record the problems of one check, which covers about `size` items."""
+        self._current = (name, size)
+        self._on_progress(name, 0, size)
+        for item, description in problems:
+            self.add_problem(name, item, description)
+        previous = self.checks.get(name, Check(name, 0, 0))
+        self.checks[name] = Check(name, max(size, previous.looked_at), previous.wrong)
+        self._on_progress(name, size, size)
 
-    def at(self, looked_at: int) -> None:
-        """So many things of the check under way are looked at."""
-        self._tell(self._now[0], looked_at, self._now[1])
+    def advance(self, looked_at: int) -> None:
+        """Report how many items the current check has covered."""
+        self._on_progress(self._current[0], looked_at, self._current[1])
 
-    def note(self, name: str, thing: str, says: str) -> None:
-        """Something is wrong."""
-        known = self.checks.get(name, Check(name, 0, 0))
-        self.checks[name] = Check(name, known.looked_at, known.wrong + 1)
-        if known.wrong < FINDINGS_PER_CHECK_MAX:
-            self.findings.append(Finding(name, thing, says))
+    def add_problem(self, name: str, item: str, description: str) -> None:
+        """Count a problem, and keep it as a finding unless the check already has the maximum."""
+        previous = self.checks.get(name, Check(name, 0, 0))
+        self.checks[name] = Check(name, previous.looked_at, previous.wrong + 1)
+        if previous.wrong < FINDINGS_PER_CHECK_MAX:
+            self.findings.append(Finding(name, item, description))
 
 
-def _rows(tx: Transaction, name: str, **params: object) -> Wrongs:
-    """What a statement that answers with wrong things says."""
+def _query_problems(tx: Transaction, name: str, **params: object) -> Iterable[Problem]:
+    """Return the problems that a SQL statement finds."""
     return ((row.thing, row.says) for row in tx.all(name, **params))
 
 
-def _pages(
-    tx: Transaction, book: _Book, name: str, key: str, limit: int, first: object = -(1 << 63)
+def _all_rows(
+    tx: Transaction, report: _Report, name: str, key: str, limit: int, first: object = -(1 << 63)
 ) -> Iterator[Any]:
-    """Every row of a statement that pages by `after`, in the order of its key; `first` is before them all."""
-    for page in _whole_pages(tx, book, name, key, limit, first):
+    """Yield every row of a statement that is paginated by `key`. `first` must sort before all keys."""
+    for page in _pages(tx, report, name, key, limit, first):
         yield from page
 
 
-def _whole_pages(
-    tx: Transaction, book: _Book, name: str, key: str, limit: int, first: object = -(1 << 63)
+def _pages(
+    tx: Transaction, report: _Report, name: str, key: str, limit: int, first: object = -(1 << 63)
 ) -> Iterator[list[Any]]:
-    """The same as lists."""
+    """Yield each page of a statement that is paginated by `key`, and report progress."""
     after, seen = first, 0
     while rows := tx.all(name, after=after, limit=limit):
         yield rows
         after, seen = getattr(rows[-1], key), seen + len(rows)
-        book.at(seen)
+        report.advance(seen)
 
 
-def _briefs(tx: Transaction, book: _Book) -> Iterator[tuple[str, str]]:
+def _check_briefs(tx: Transaction, report: _Report) -> Iterator[Problem]:
     row: BriefToCheck
-    for row in _pages(tx, book, "briefs_page", "serial", VERIFY_BYTES_PAGE):
+    for row in _all_rows(tx, report, "briefs_page", "serial", VERIFY_BYTES_PAGE):
         if row.brief is None:
             yield f"task {row.task_id}", "has no brief"
-        elif (found := hashlib.sha256(row.brief).hexdigest()) != row.sha256:
-            yield f"task {row.task_id}", f"keeps {row.sha256} of its brief, which has {found}"
+        elif (actual := hashlib.sha256(row.brief).hexdigest()) != row.sha256:
+            yield (
+                f"task {row.task_id}",
+                f"has stored brief hash {row.sha256}, but its brief hashes to {actual}",
+            )
 
 
-def _receipts(tx: Transaction, book: _Book, audit: Audit) -> Iterator[tuple[str, str]]:
+def _check_receipts(tx: Transaction, report: _Report, audit: Audit) -> Iterator[Problem]:
     row: ResultToCheck
-    for page in _whole_pages(tx, book, "results_page", "result", VERIFY_BYTES_PAGE):
+    for page in _pages(tx, report, "results_page", "result", VERIFY_BYTES_PAGE):
         emptied = {row.task_id for row in page if row.output == stored_results.REMOVED_OUTPUT and row.task_id}
         leaves = removed_tasks.of_tasks(tx, emptied)
         for row in page:
             audit.result(row.serial, bool(row.ok))
-            yield from _receipt_wrong(row, leaves)
+            yield from _check_receipt(row, leaves)
 
 
-def _receipt_wrong(row: ResultToCheck, leaves: dict[str, list[RemovedTask]]) -> Iterator[tuple[str, str]]:
-    """What is wrong with a result. Of one whose output was removed, the receipt is a leaf of the tree."""
-    thing = f"result {result_id(row.result)}"
+def _check_receipt(row: ResultToCheck, leaves: dict[str, list[RemovedTask]]) -> Iterator[Problem]:
+    """Check one result's receipt. If retention removed the output, the receipt must be in the signed tree."""
+    item = f"result {result_id(row.result)}"
     if row.task_id is None:
-        yield thing, "is of a task that does not exist"
+        yield item, "belongs to a task that does not exist"
     elif row.output == stored_results.REMOVED_OUTPUT:
-        if row.sha256 not in {one.sha256.hex() for one in leaves.get(row.task_id, []) if one.sha256}:
-            yield thing, f"of task {row.task_id} has no output, and its receipt is not in the signed tree"
-    elif (found := _receipt(row, row.task_id)) != row.sha256:
-        yield thing, f"of task {row.task_id} keeps receipt {row.sha256}, computed {found}"
+        if row.sha256 not in {leaf.sha256.hex() for leaf in leaves.get(row.task_id, []) if leaf.sha256}:
+            yield item, f"of task {row.task_id} has no output, and its receipt is not in the signed tree"
+    elif (actual := _compute_receipt(row, row.task_id)) != row.sha256:
+        yield (
+            item,
+            f"of task {row.task_id} has stored receipt {row.sha256}, but the computed receipt is {actual}",
+        )
 
 
-def _receipt(row: ResultToCheck, task_id: str) -> str:
-    """A result's receipt, computed again; a text that is none has no receipt."""
+def _compute_receipt(row: ResultToCheck, task_id: str) -> str:
+    """Recompute a result's receipt, or return a placeholder if its output or error is not valid text."""
     try:
         error = None if row.error is None else row.error.decode()
         return receipt_hash(task_id, row.fencing_token, bool(row.ok), row.output.decode(), error)
     except (UnicodeDecodeError, TesseraError):
-        return "none, since it is no text"
+        return "unavailable (the result is not valid text)"
 
 
-def _counts(tx: Transaction) -> Iterator[tuple[str, str]]:
-    kept, counted = ({row.name: row for row in tx.all(name)} for name in ("counts", "recount"))
-    for name in sorted(kept.keys() | counted.keys()):
-        if name not in kept:
+def _check_counts(tx: Transaction) -> Iterator[Problem]:
+    stored_counts, actual_counts = ({row.name: row for row in tx.all(name)} for name in ("counts", "recount"))
+    for name in sorted(stored_counts.keys() | actual_counts.keys()):
+        if name not in stored_counts:
             yield f"queue {name}", "has no counts"
             continue
         for state in STATES:
-            told, found = getattr(kept[name], state), getattr(counted[name], state)
-            if told != found:
-                yield f"queue {name}", f"counts {told} {state}, there are {found}"
+            stored, actual = getattr(stored_counts[name], state), getattr(actual_counts[name], state)
+            if stored != actual:
+                yield (
+                    f"queue {name}",
+                    f"has a stored count of {stored} {state} tasks, but the actual count is {actual}",
+                )
 
 
-def _blobs(tx: Transaction, book: _Book) -> Iterator[tuple[str, str]]:
+def _check_blobs(tx: Transaction, report: _Report) -> Iterator[Problem]:
     row: BlobRow
-    for row in _pages(tx, book, "blobs_to_check", "sha256", VERIFY_BYTES_PAGE, ""):
+    for row in _all_rows(tx, report, "blobs_to_check", "sha256", VERIFY_BYTES_PAGE, ""):
         if not intact(tx, row):
-            yield f"blob {row.sha256}", f"does not match its hash, or is not of {row.size} bytes"
+            yield f"blob {row.sha256}", f"does not match its hash or its size of {row.size} bytes"
 
 
-def _nouns(tx: Transaction) -> Iterator[tuple[str, str]]:
-    """Where the index of nouns differs from the heads; what an upgrade has left may be absent."""
-    yield from _rows(tx, "nouns_wrong", all_indexed=int(not index.left(tx)))
-    yield from _rows(tx, "nouns_unindexed")
+def _check_search_index(tx: Transaction) -> Iterator[Problem]:
+    """Check the search index. Missing entries are allowed while an upgrade is still indexing."""
+    yield from _query_problems(tx, "nouns_wrong", all_indexed=int(not index.left(tx)))
+    yield from _query_problems(tx, "nouns_unindexed")
 
 
-def _events(tx: Transaction, book: _Book, audit: Audit) -> Iterator[tuple[str, str]]:
-    for page in _whole_pages(tx, book, "events_to_check", "seq", VERIFY_ROWS_PAGE):
+def _check_events(tx: Transaction, report: _Report, audit: Audit) -> Iterator[Problem]:
+    for page in _pages(tx, report, "events_to_check", "seq", VERIFY_ROWS_PAGE):
         unknown = {row.task_id for row in page if row.serial is None and row.task_id is not None}
         removed = removed_tasks.of_tasks(tx, unknown)
         for row in page:
-            yield from audit.line(row, is_of_removed=row.task_id in removed)
-    yield from audit.numbers()
+            yield from audit.event(row, task_was_removed=row.task_id in removed)
+    yield from audit.gaps()
 
 
-def _tombstones(tx: Transaction) -> Iterator[tuple[str, str]]:
-    """Dead tasks without their tombstone, and tombstones of tasks that are not dead, nor were when they were
-    removed.
-    """
+def _check_tombstones(tx: Transaction) -> Iterator[Problem]:
+    """Find dead tasks without a tombstone, and tombstones that belong to no dead task, live or removed."""
     rows: list[Wrong] = tx.all("tombstones_wrong", tombstones=TOMBSTONES)
     removed = removed_tasks.of_tasks(tx, {row.thing.partition(" ")[2] for row in rows})
     for row in rows:
@@ -236,6 +255,6 @@ def _tombstones(tx: Transaction) -> Iterator[tuple[str, str]]:
             yield row.thing, row.says
 
 
-def _tasks(tx: Transaction, book: _Book, audit: Audit) -> Iterator[tuple[str, str]]:
-    for row in _pages(tx, book, "tasks_to_check", "serial", VERIFY_ROWS_PAGE):
+def _check_tasks(tx: Transaction, report: _Report, audit: Audit) -> Iterator[Problem]:
+    for row in _all_rows(tx, report, "tasks_to_check", "serial", VERIFY_ROWS_PAGE):
         yield from audit.task(row)

@@ -1,4 +1,4 @@
-"""alerts, dismiss_alert: what people are told of. How they are told is in tests/alerts."""
+"""The `alerts` and `dismiss_alert` operations. Delivery is tested in the parent directory."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from tests.support.refusals import refused
 VERBS = ("alerts", "dismiss_alert")
 
 
-def test_nobody_looks_yet(harness: StoreHarness) -> None:
-    """A store that no service with rules has served has no alerts, and says that nobody looks for any."""
-    answer = harness.store.alerts()
+def test_an_unwatched_store_has_no_alerts(harness: StoreHarness) -> None:
+    """A store that no service has watched has no alerts and reports `is_watched` as false."""
+    response = harness.store.alerts()
 
-    assert (answer.alerts, answer.is_watched, answer.next) == ([], False, None)
+    assert (response.alerts, response.is_watched, response.next) == ([], False, None)
 
 
 def test_refusals(harness: StoreHarness) -> None:
-    """Alerts name tasks of every queue, so an admin key is needed."""
+    """Alerts cover all queues, so they need an admin key."""
     keyed = harness.key(queues=["q"])
 
     refused(harness, "scope_denied", keyed.alerts)

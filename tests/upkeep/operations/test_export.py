@@ -1,4 +1,4 @@
-"""What an import refuses, and what it passes over. The conformance suite has the way there and back."""
+"""Entries that an import rejects or skips. The conformance suite covers the round trip."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ AT = "2026-01-01T00:00:00.000000Z"
 
 
 def entry(task_id: str, **more: Any) -> dict[str, Any]:
-    """A task as another store has exported it."""
-    told = dict(queue="q", kind="k", effect_class="read", priority=0, state="ready", brief={})
-    return {"type": "task", "task_id": task_id, "created_at": AT, "updated_at": AT, **told, **more}
+    """Return a task entry as another store would export it."""
+    defaults = dict(queue="q", kind="k", effect_class="read", priority=0, state="ready", brief={})
+    return {"type": "task", "task_id": task_id, "created_at": AT, "updated_at": AT, **defaults, **more}
 
 
-def test_what_is_no_entry_refuses_the_batch(harness: StoreHarness) -> None:
-    """Nothing of it is imported, and the refusal names its place."""
+def test_a_malformed_entry_fails_the_batch(harness: StoreHarness) -> None:
+    """Nothing in the batch is imported, and the error gives the entry's index."""
     for wrong in (1, {"type": "lease"}, {**entry("b"), "spare": 1}, {"type": "record", "store": "s"}):
         refusal = refused(harness, "invalid_request", harness.store.import_entries, [entry("a"), wrong])
         assert refusal.detail.startswith("entries[1]")
@@ -32,8 +32,8 @@ def test_what_is_no_entry_refuses_the_batch(harness: StoreHarness) -> None:
     refused(harness, "scope_denied", key.import_entries, [])
 
 
-def test_what_cannot_be_made_is_passed_over(harness: StoreHarness) -> None:
-    """The others are imported. What a task refers to and is not here is left out of it."""
+def test_entries_that_cannot_be_imported_are_skipped(harness: StoreHarness) -> None:
+    """The other entries are imported, and links to missing tasks are dropped."""
     forged = dict(
         type="result",
         task_id="a",
@@ -56,8 +56,8 @@ def test_what_cannot_be_made_is_passed_over(harness: StoreHarness) -> None:
     assert harness.store.verify().findings == []
 
 
-def test_an_admin_key_sees_its_queues_alone(harness: StoreHarness) -> None:
-    """An export has the queues of the key that asks, and an import makes nothing beyond its rights."""
+def test_an_admin_key_sees_only_its_queues(harness: StoreHarness) -> None:
+    """Export and import are limited to the queues and effect classes of the caller's API key."""
     harness.queue("other")
     mine, theirs = harness.enqueue(), harness.enqueue("other")
     store = harness.store

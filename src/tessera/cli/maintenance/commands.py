@@ -1,9 +1,9 @@
-"""Looking after a store's file: verify, backup, restore, doctor."""
+"""The `verify`, `backup`, `restore`, `new-epoch` and `doctor` commands."""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, TextIO
 
@@ -12,14 +12,13 @@ import click
 from tessera.cli.common import options
 
 if TYPE_CHECKING:
+    from tessera.core.progress import Tell
     from tessera.library import Tessera
-
-Tell = Callable[[str, int, int], None]
 
 
 @contextmanager
 def progress() -> Iterator[Tell]:
-    """A bar on standard error while something runs, if that is a terminal."""
+    """Show a progress bar on standard error, if it is a terminal, and yield the callback that updates it."""
     from rich.console import Console
     from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn
 
@@ -30,15 +29,15 @@ def progress() -> Iterator[Tell]:
         console=console,
         transient=True,
         disable=not console.is_terminal,
-        redirect_stdout=sys.stdout.isatty(),  # what is printed meanwhile goes above the bar, or into its file
-    ) as progress:
-        bar = progress.add_task("", total=None)
-        yield lambda what, done, of: progress.update(bar, description=what, completed=done, total=of)
+        redirect_stdout=sys.stdout.isatty(),  # print above the bar, unless stdout is redirected
+    ) as bars:
+        bar = bars.add_task("", total=None)
+        yield lambda step, done, total: bars.update(bar, description=step, completed=done, total=total)
 
 
 @contextmanager
 def _existing(url: str) -> Iterator[Tessera]:
-    """The store, opened only if it is there."""
+    """Open an existing store. Never create one."""
     import tessera
     from tessera.app import existing
 
@@ -54,22 +53,23 @@ def _existing(url: str) -> Iterator[Tessera]:
     type=click.File(encoding="utf-8", errors="replace"),
     multiple=True,
     metavar="FILE",
-    help="A signed root that you kept: the receipts of removed tasks must still lead to it. May be repeated.",
+    help="Also check the receipts of removed tasks against this saved signed root. May be repeated.",
 )
 @options.prints
 @options.takes_url
 def verify(url: str, say: Any, roots: tuple[TextIO, ...]) -> None:
-    """Compute again what the store claims about itself.
+    """Check the store's integrity.
 
-    Receipts, hashes, record chains, counts, leases, waits, the log and the file itself, all of one instant,
-    while others work. Exits 1 when something is wrong, and names the first of it.
+    Checks receipts, hashes, record versions, counts, leases, dependencies, the event log and the database
+    file. All checks use one snapshot, so workers can keep running. Nothing is repaired. Exits 1 if there are
+    problems, and lists the first few from each check.
 
     \b
     Example:
       tessera verify --json
     """
-    with _existing(url) as store, progress() as tell:
-        verified = store.verify(tell=tell, roots=[file.read() for file in roots])
+    with _existing(url) as store, progress() as on_progress:
+        verified = store.verify(tell=on_progress, roots=[file.read() for file in roots])
     say(verified)
     if not verified.ok:
         raise click.exceptions.Exit(1)
@@ -77,35 +77,36 @@ def verify(url: str, say: Any, roots: tuple[TextIO, ...]) -> None:
 
 @click.command()
 @click.argument("file")
-@click.option("--force", is_flag=True, help="Replace the file if it exists.")
-@click.option("--unsound", is_flag=True, help="Keep the copy even if something in it is wrong.")
+@click.option("--force", is_flag=True, help="Overwrite FILE if it exists.")
+@click.option("--unsound", is_flag=True, help="Keep the backup even if it fails verification.")
 @options.prints
 @options.takes_url
 def backup(url: str, say: Any, file: str, force: bool, unsound: bool) -> None:
-    """Copy the store to a file, as of one instant, while others work.
+    """Back up the store to a file.
 
-    The copy is verified before it gets its name: FILE is whole, or is what it was before.
+    The backup is a consistent snapshot, so workers can keep running. It is written to a temporary file and
+    verified first: if the backup fails, FILE is unchanged.
 
     \b
     Example:
       tessera backup nightly.db
     """
-    with _existing(url) as store, progress() as tell:
-        made = store.backup(file, force=force, unsound=unsound, tell=tell)
+    with _existing(url) as store, progress() as on_progress:
+        made = store.backup(file, force=force, unsound=unsound, tell=on_progress)
     say(made)
 
 
 @click.command()
 @click.argument("file")
-@click.option("--force", is_flag=True, help="Replace the store if it exists. One in use is never replaced.")
-@click.option("--unsound", is_flag=True, help="Take the backup even if something in it is wrong.")
+@click.option("--force", is_flag=True, help="Replace an existing store, unless it is in use.")
+@click.option("--unsound", is_flag=True, help="Restore the backup even if it fails verification.")
 @options.prints
 @options.takes_url
 def restore(url: str, say: Any, file: str, force: bool, unsound: bool) -> None:
-    """Make the store of a backup.
+    """Restore a store from a backup.
 
-    Its leases end, and every fencing token and event number jumps above all that were handed out since the
-    backup, so that whoever still works with those is refused.
+    Releases all leases, and moves fencing tokens and event numbers past any that were issued after the
+    backup. Workers that still hold an old token are rejected.
 
     \b
     Example:
@@ -113,21 +114,21 @@ def restore(url: str, say: Any, file: str, force: bool, unsound: bool) -> None:
     """
     import tessera
 
-    with progress() as tell:
-        restored = tessera.restore(file, url, force=force, unsound=unsound, tell=tell)
+    with progress() as on_progress:
+        restored = tessera.restore(file, url, force=force, unsound=unsound, tell=on_progress)
     say(restored)
 
 
 @click.command("new-epoch")
-@click.option("--yes", is_flag=True, help="Do not ask, as nobody does where there is no terminal.")
+@click.option("--yes", is_flag=True, help="Skip the confirmation prompt, which only appears on a terminal.")
 @options.prints
 @options.takes_url
 def new_epoch(url: str, say: Any, yes: bool) -> None:
-    """Let nothing count that was handed out before.
+    """Invalidate all leases and fencing tokens.
 
-    For a store that something else than `tessera restore` has brought back: pg_restore, a server taken back
-    to an earlier instant, a disk's snapshot. Its leases end, and every fencing token and number jumps above
-    all that were handed out since. Stop whatever works with the store first.
+    Run this after restoring a store without `tessera restore`, for example with pg_restore, point-in-time
+    recovery or a disk snapshot. It releases all leases, and moves fencing tokens and event numbers past any
+    that were issued before. Stop all workers and services that use the store first.
 
     \b
     Example:
@@ -138,7 +139,7 @@ def new_epoch(url: str, say: Any, yes: bool) -> None:
 
     existing(url)
     if not yes and sys.stdin.isatty():
-        click.confirm("End the store's leases, and refuse every token so far?", abort=True, err=True)
+        click.confirm("Release all leases and invalidate all fencing tokens?", abort=True, err=True)
     say(tessera.new_epoch(url))
 
 
@@ -146,10 +147,10 @@ def new_epoch(url: str, say: Any, yes: bool) -> None:
 @options.prints
 @options.takes_url
 def doctor(url: str, say: Any) -> None:
-    """Say what is wrong with the store, in plain words.
+    """Diagnose problems with the store and suggest fixes.
 
-    Looks at its file, disk, locks, pages and clock, and at what is late in it, and changes nothing. Exits 1
-    when something needs you to act.
+    Checks the database file, disk space, locks, the clock and overdue work. Changes nothing. Exits 1 if a
+    problem needs action.
 
     \b
     Example:

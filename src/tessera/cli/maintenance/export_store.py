@@ -1,4 +1,4 @@
-"""`tessera export` and `tessera import`: a store, or some of its queues, as lines of JSON."""
+"""The `export` and `import` commands, which copy a store or some of its queues as JSON Lines."""
 
 from __future__ import annotations
 
@@ -9,8 +9,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 import click
 import msgspec
 
-from tessera.cli.common import byte_streams as files
-from tessera.cli.common import options
+from tessera.cli.common import byte_streams, options
 from tessera.cli.maintenance.commands import progress
 from tessera.core.canonical_json import strict_json
 from tessera.core.safe_text import visible
@@ -27,44 +26,46 @@ if TYPE_CHECKING:
     "--output",
     "target",
     type=click.Path(dir_okay=False),
-    default=files.STANDARD,
+    default=byte_streams.STANDARD,
     metavar="FILE",
-    help="Where to write. Default: standard output.",
+    help="File to write. Default: standard output.",
 )
 @click.option(
     "--records/--no-records",
     default=None,
-    help="Include records, or not. Default: only if no queue is named.",
+    help="Include or omit records. Default: included unless QUEUE is given.",
 )
 @click.option(
     "--blobs/--no-blobs",
     default=None,
-    help="Include all blobs and objects, or not. With named queues, only the blobs that tasks and "
-    "records refer to. Default: only if no queue is named.",
+    help="Include or omit blobs and objects. With QUEUE, --blobs includes only the blobs that the exported "
+    "tasks and records refer to. Default: included unless QUEUE is given.",
 )
 @options.takes_store
 def export(
     store: Tessera, queues: tuple[str, ...], target: str, records: bool | None, blobs: bool | None
 ) -> None:
-    """Write the store, or some of its queues, as lines of JSON.
+    """Export the store or some queues as JSON Lines.
 
-    Without QUEUE, this includes records, feeds, buckets, objects and blobs. Others may work meanwhile.
-    `tessera import` reads the lines into another store. Exits 1 if something was left out. Data that was
-    not asked for or that no export contains, such as keys, is listed on standard error.
+    Without QUEUE, the export also includes records, feeds, buckets, objects and blobs. Workers can keep
+    running. Use `tessera import` to load the file into another store.
+
+    Data that you did not request or that exports never contain, such as API keys, is listed on standard
+    error. Exits 1 if requested data had to be skipped.
 
     \b
     Example:
       tessera export > store.jsonl
       tessera export builds --blobs --output builds.jsonl
     """
-    with files.opened(target) as file, progress() as tell:
-        for line in store.export(queues or None, records=records, blobs=blobs, tell=tell):
+    with byte_streams.opened(target) as file, progress() as on_progress:
+        for line in store.export(queues or None, records=records, blobs=blobs, tell=on_progress):
             file.write(strict_json(line) + b"\n")
     if absent := [f"{name.replace('_', ' ')} ({number:,})" for name, number in line["not_exported"].items()]:
         advice = "Use `tessera backup` or `tessera migrate-store` to copy the whole store."
         click.echo(f"Not exported: {', '.join(absent)}. {advice}", err=True)
     for name, reason in line["left_out"].items():
-        click.echo(visible(f"left out: {name}: {reason}"), err=True)
+        click.echo(visible(f"skipped: {name}: {reason}"), err=True)
     if line["left_out"]:
         raise click.exceptions.Exit(1)
 
@@ -74,30 +75,32 @@ def export(
 @options.prints
 @options.makes_store
 def import_(store: Tessera, say: Any, file: BinaryIO) -> None:
-    """Read what `export` has written. FILE may be - for standard input.
+    """Import a file written by `tessera export`.
 
-    Tasks keep their ids, receipts and idempotency keys. What the store has already stays as it is, so an
-    import that was cut short is begun again with the same command. Until the end the queues give no leases.
-    A task that was leased is ready. Exits 1 if something was left out.
+    Use - as FILE to read standard input. Tasks keep their ids, receipts and idempotency keys. Leased tasks
+    become ready. The imported queues are paused until the import finishes.
+
+    Existing data is never overwritten, so you can resume an interrupted import by running the same command
+    again. Exits 1 if any entries were skipped.
 
     \b
     Example:
       tessera import store.jsonl --store new.db
     """
-    with progress() as tell:
-        imported = store.import_lines(_lines(file, tell))
+    with progress() as on_progress:
+        imported = store.import_lines(_lines(file, on_progress))
     say(imported)
     if imported.passed_over:
         raise click.exceptions.Exit(1)
 
 
-def _lines(file: BinaryIO, tell: Tell) -> Iterator[dict[str, Any]]:
-    """Parse each line. A blank one becomes an empty object, so that errors have the right line number."""
+def _lines(file: BinaryIO, on_progress: Tell) -> Iterator[dict[str, Any]]:
+    """Parse each line as JSON. Blank lines become empty objects, to keep line numbers in errors correct."""
     try:
         size = _size(file)
         reader = TextReader(file)
         for number, line in enumerate(reader.lines(), 1):
-            tell(f"line {number:,}", reader.bytes_read, max(size, reader.bytes_read))
+            on_progress(f"line {number:,}", reader.bytes_read, max(size, reader.bytes_read))
             try:
                 yield msgspec.json.decode(line.strip() or "{}", type=dict[str, Any])
             except RecursionError as error:

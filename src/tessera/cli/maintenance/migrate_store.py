@@ -1,4 +1,4 @@
-"""Moving a store from one engine to another."""
+"""The `migrate-store` command, which copies a store to another database engine."""
 
 from __future__ import annotations
 
@@ -14,16 +14,19 @@ from tessera.cli.maintenance.commands import progress
 @click.command("migrate-store")
 @click.argument("source", metavar="FROM")
 @click.argument("target", metavar="TO")
-@click.option("--unsound", is_flag=True, help="Move the store even if something in it is wrong.")
+@click.option("--unsound", is_flag=True, help="Migrate the store even if it fails verification.")
 @options.prints
 def migrate_store(say: Any, source: str, target: str, unsound: bool) -> None:
-    """Move the whole store between SQLite, PostgreSQL and Cloudflare D1.
+    """Migrate a store between SQLite, PostgreSQL and D1.
 
-    FROM and TO are paths, postgresql:// or d1:// URLs. Stop every node and every program that has FROM open
-    first: it is refused while it is in use, and so is a TO that holds a store. Every task, result, key,
-    document and line of the log goes over, with its numbers. When it is cut off, run it again: it goes on
-    where it stopped. At the end both are compared row by row and TO is verified; FROM is left as it is. A
-    database's password belongs in PGPASSWORD or ~/.pgpass.
+    FROM and TO are file paths, postgresql:// URLs or d1:// URLs (Cloudflare D1). Stop every process that uses
+    FROM first. The command fails if FROM is in use or TO already contains a store.
+
+    Copies all tasks, results, API keys, documents and events with their original ids, then compares the two
+    stores row by row and verifies TO. FROM is not modified. To resume an interrupted migration, run the same
+    command again.
+
+    Put the database password in PGPASSWORD or ~/.pgpass.
 
     \b
     Example:
@@ -31,12 +34,12 @@ def migrate_store(say: Any, source: str, target: str, unsound: bool) -> None:
     """
     import tessera
 
-    # What psycopg has to say of a connection that was cut off is no more than the refusal says.
+    # Silence psycopg's log messages about lost connections. The command's own error reports them.
     logging.getLogger("psycopg").addHandler(logging.NullHandler())
     try:
-        with progress() as tell:
-            moved = tessera.migrate_store(source, target, unsound=unsound, tell=tell)
+        with progress() as on_progress:
+            moved = tessera.migrate_store(source, target, unsound=unsound, tell=on_progress)
     except KeyboardInterrupt:
-        click.echo("cut off: run the same command again, and it goes on where it stopped", err=True)
+        click.echo("Interrupted. Run the same command again to resume.", err=True)
         raise click.exceptions.Exit(1) from None
     say(moved)

@@ -1,4 +1,4 @@
-"""`tessera retention`: how long things are kept, and the proof of what was removed."""
+"""The `retention` commands, which set retention periods and prove the receipts of removed tasks."""
 
 from __future__ import annotations
 
@@ -14,30 +14,31 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
 
 FOREVER: Final = "forever"
-SORTS: Final = ("tasks", "outputs", "events", "items", "records", "objects")
-BACKUP: Final = "What is removed does not come back: `tessera backup FILE` keeps a copy."
+DATA_TYPES: Final = ("tasks", "outputs", "events", "items", "records", "objects")
+BACKUP_HINT: Final = "This cannot be undone. To keep a copy, run `tessera backup FILE` first."
 
 
 class Days(click.ParamType[float | None]):
-    """A number of days, or the word for good."""
+    """A number of days, or `forever`."""
 
     name = "days"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float | None:
-        """The days; None is for good."""
+        """Return the number of days, or None for `forever`."""
         if value == FOREVER:
             return None
         try:
             return float(str(value).removesuffix("d"))
         except ValueError:
-            self.fail(f"{value!r} is no number of days, nor the word {FOREVER}", param, ctx)
+            self.fail(f"{value!r} is not a number of days or {FOREVER!r}", param, ctx)
 
 
 @click.group()
 def retention() -> None:
-    """Say how long things are kept. Without a term nothing is ever removed.
+    """Manage how long data is kept.
 
-    Ids, idempotency keys and receipts of removed tasks stay, in a signed tree: docs/guides/retention.md.
+    Nothing is removed until you set a retention period. The ids, idempotency keys and receipts of removed
+    tasks are kept, and the receipts can be proved against a signed Merkle tree. See docs/guides/retention.md.
 
     \b
     Example:
@@ -49,7 +50,7 @@ def retention() -> None:
 @options.prints
 @options.takes_store
 def show(store: Tessera, say: Any) -> None:
-    """Show every term, and what it has removed so far.
+    """List the retention periods and how much each has removed.
 
     \b
     Example:
@@ -59,21 +60,27 @@ def show(store: Tessera, say: Any) -> None:
 
 
 @retention.command("set")
-@click.argument("what", type=click.Choice(SORTS))
+@click.argument("what", type=click.Choice(DATA_TYPES))
 @click.argument("name")
 @click.argument("days", type=Days())
-@click.option("--dry-run", is_flag=True, help="Only say what the term would remove now.")
-@click.option("--yes", is_flag=True, help="Do not ask. Needed without a terminal.")
+@click.option("--dry-run", is_flag=True, help="Show how much would be removed, without changing anything.")
+@click.option("--yes", is_flag=True, help="Skip the confirmation prompt. Required without a terminal.")
 @options.prints
 @options.takes_store
 def set_(
     store: Tessera, say: Any, what: str, name: str, days: float | None, dry_run: bool, yes: bool
 ) -> None:
-    """Keep WHAT of NAME for some DAYS, or forever. NAME '*' is each that has no term of its own.
+    """Set a retention period.
 
-    tasks, outputs and events are those of a queue, items those of a feed. records are the replaced versions
-    in a store, objects those in a bucket: the latest version always stays. The command first says what would
-    be removed now, and asks.
+    Keeps WHAT in NAME for DAYS days, or `forever`. Use '*' as NAME to set the default for names without their
+    own period. If existing data is older than that, the command shows how much and asks for confirmation.
+
+    \b
+    WHAT                    NAME
+    tasks, outputs, events  a queue
+    items                   a feed
+    records                 a record store (the latest version is always kept)
+    objects                 a bucket (the latest version is always kept)
 
     \b
     Example:
@@ -81,18 +88,20 @@ def set_(
       tessera retention set tasks builds 30
     """
     if days is not None:
-        found = store.expired(what, name, days)
+        expired = store.expired(what, name, days)
         if dry_run:
-            say(found)
+            say(expired)
             return
-        if found.number:
-            click.echo(f"{found.number:,} {what} are older, and will be removed. {BACKUP}", err=True)
+        if expired.number:
+            click.echo(
+                f"{expired.number:,} {what} are older than this and will be removed. {BACKUP_HINT}", err=True
+            )
             if not yes and not sys.stdin.isatty():
-                raise click.UsageError("Nobody is here to be asked: add --yes to set the term.")
+                raise click.UsageError("Cannot ask for confirmation without a terminal. Add --yes.")
             if not yes:
-                click.confirm("Set the term?", abort=True, err=True)
+                click.confirm("Set the retention period?", abort=True, err=True)
     elif dry_run:
-        raise click.UsageError(f"--dry-run: what is kept {FOREVER} is never removed")
+        raise click.UsageError(f"--dry-run needs a number of days: {FOREVER!r} removes nothing")
     say(store.set_retention(what, name, days))
 
 
@@ -100,7 +109,9 @@ def set_(
 @options.prints
 @options.takes_store
 def run(store: Tessera, say: Any) -> None:
-    """Remove all that is older than its term now. Else the reaper does it, a little at a time.
+    """Remove all expired data now.
+
+    Otherwise the service's reaper removes it gradually in the background.
 
     \b
     Example:
@@ -114,9 +125,10 @@ def run(store: Tessera, say: Any) -> None:
 @retention.command()
 @options.takes_store
 def root(store: Tessera) -> None:
-    """Print the signed root of the receipts of removed tasks. Keep it where nobody can change it.
+    """Print the signed root of the receipts of removed tasks.
 
-    `tessera verify --root FILE` tells later whether they are still the same.
+    Save it where it cannot be modified. Later, `tessera verify --root FILE` checks that those receipts have
+    not changed.
 
     \b
     Example:
@@ -124,7 +136,7 @@ def root(store: Tessera) -> None:
     """
     signed_root = store.retention().signed_root
     if signed_root is None:
-        raise click.ClickException("there is no root yet: retention has removed no task")
+        raise click.ClickException("there is no signed root yet, because retention has not removed any tasks")
     click.echo(signed_root, nl=False)
 
 
@@ -132,34 +144,36 @@ def root(store: Tessera) -> None:
 @options.task
 @click.option(
     "--root",
-    "kept",
+    "root_file",
     type=click.File("rb"),
     metavar="FILE",
-    help="A signed root that was published: prove it by that one, not by today's.",
+    help="Build the proof for this saved signed root. Default: the current root.",
 )
 @options.prints
 @options.takes_store
-def proof(store: Tessera, say: Any, task_id: str, kept: BinaryIO | None) -> None:
-    """Show what stays of a removed task, with its proof.
+def proof(store: Tessera, say: Any, task_id: str, root_file: BinaryIO | None) -> None:
+    """Show the receipts of a removed task, with their proofs.
 
-    With --json it is a file that the programs of `tessera retention verifier` check offline.
+    The --json output can be checked offline with a script from `tessera retention verifier`.
 
     \b
     Example:
       tessera retention proof pr-7 --root root.txt --json > proof.json
     """
-    if kept is None:
+    if root_file is None:
         say(store.removed_task(task_id))
         return
     try:
-        _, size, digest, *_ = decoded(kept.read()).splitlines()
+        _, size, digest, *_ = decoded(root_file.read()).splitlines()
         leaves = int(size)
     except ValueError:
-        raise click.BadParameter("not what `tessera retention root` prints", param_hint="--root") from None
+        raise click.BadParameter(
+            "expected the output of `tessera retention root`", param_hint="--root"
+        ) from None
     proved = store.removed_task(task_id, leaves)
     if proved.signed_root.splitlines()[2] != digest:
         raise click.ClickException(
-            "the receipts do not lead to that root: it is another store's, or they changed"
+            "the receipts do not match that root: it belongs to another store, or the receipts have changed"
         )
     say(proved)
 
@@ -167,9 +181,9 @@ def proof(store: Tessera, say: Any, task_id: str, kept: BinaryIO | None) -> None
 @retention.command()
 @click.argument("language", type=click.Choice(("python", "javascript")))
 def verifier(language: str) -> None:
-    """Print a program that checks a proof.
+    """Print a standalone script that checks a proof.
 
-    It is one file and needs nothing of Tessera.
+    The script is a single file and does not need Tessera.
 
     \b
     Example:

@@ -1,4 +1,4 @@
-"""Views of terms, and of what stays of removed tasks."""
+"""Terminal output for retention periods and the receipts of removed tasks."""
 
 from __future__ import annotations
 
@@ -11,44 +11,51 @@ from tessera.cli.common.text_layout import Group, Shown, Text
 from tessera.core.safe_text import visible
 
 
-def retention(answer: models.Retention) -> Shown:
-    """A line for each term, then the tree."""
-    rows = ((one.what, one.name, _days(one.days), one.removed) for one in answer.terms)
-    table = text_layout.table("what, name, kept, removed so far", rows, none="Everything is kept for good.")
-    if not answer.receipts:
-        return table
-    told = f"{answer.receipts:,} receipts of removed tasks are in the signed tree: tessera retention root"
-    return Group(table, Text(told))
-
-
-def term(answer: models.Term) -> Shown:
-    """One of them."""
-    return Text(visible(f"{answer.what} of {answer.name} are kept {_days(answer.days)}."))
-
-
-def expired(answer: models.Expired) -> Shown:
-    """What a term would remove."""
-    since = "" if answer.oldest_at is None else f", the oldest of {text_layout.moment(answer.oldest_at)}"
-    return Text(visible(f"{answer.number:,} {answer.what} of {answer.name} would be removed{since}."))
-
-
-def removed(answer: models.Removed) -> Shown:
-    """How many."""
-    return Text(f"{answer.removed:,} removed.")
-
-
-def removed_task(answer: models.RemovedTaskView) -> Shown:
-    """A line for each receipt."""
-    rows = (
-        (one.fencing_token, one.state, text_layout.moment(one.at), one.sha256, one.leaf)
-        for one in answer.receipts
+def retention(response: models.Retention) -> Shown:
+    """Show a table of retention periods and the number of receipts in the signed tree."""
+    rows = ((period.what, period.name, _days(period.days), period.removed) for period in response.terms)
+    table = text_layout.table(
+        "what, name, kept for, removed",
+        rows,
+        none="No retention periods are set. Everything is kept forever.",
     )
-    head = f"{answer.task_id} of {answer.queue} was removed by retention on {answer.removed_on}."
+    if not response.receipts:
+        return table
+    summary = (
+        f"The signed tree has {response.receipts:,} receipts of removed tasks. See `tessera retention root`."
+    )
+    return Group(table, Text(summary))
+
+
+def term(response: models.Term) -> Shown:
+    """Show one retention period."""
+    period = "forever" if response.days is None else f"for {_days(response.days)}"
+    return Text(visible(f"{response.what} of {response.name} are kept {period}."))
+
+
+def expired(response: models.Expired) -> Shown:
+    """Show how much a retention period would remove."""
+    oldest = "" if response.oldest_at is None else f" (oldest: {text_layout.moment(response.oldest_at)})"
+    return Text(visible(f"{response.number:,} {response.what} of {response.name} would be removed{oldest}."))
+
+
+def removed(response: models.Removed) -> Shown:
+    """Show how many items were removed."""
+    return Text(f"{response.removed:,} removed.")
+
+
+def removed_task(response: models.RemovedTaskView) -> Shown:
+    """Show a removed task and a table of its receipts."""
+    rows = (
+        (receipt.fencing_token, receipt.state, text_layout.moment(receipt.at), receipt.sha256, receipt.leaf)
+        for receipt in response.receipts
+    )
+    head = f"Task {response.task_id} in queue {response.queue} was removed on {response.removed_on}."
     return Group(Text(visible(head)), text_layout.table("token, state, at, receipt, leaf", rows, none=""))
 
 
 def _days(days: float | None) -> str:
-    return "for good" if days is None else f"{days:g} days"
+    return "forever" if days is None else f"{days:g} days"
 
 
 VIEWS: Final[dict[type, Callable[[Any], Shown]]] = {

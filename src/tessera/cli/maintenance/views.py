@@ -1,4 +1,4 @@
-"""Views of a store as a whole: verified, backed up, restored, diagnosed."""
+"""Terminal output for the maintenance commands."""
 
 from __future__ import annotations
 
@@ -11,95 +11,110 @@ from tessera.cli.common.text_layout import Group, Shown, Text
 from tessera.core.safe_text import visible
 
 LEVELS: Final = {"fine": "green", "note": "yellow", "act": "bold red"}
-WAITING: Final = ("failures", "questions", "queues")  # what a doctor notes of tasks
+TASK_SUBJECTS: Final = ("failures", "questions", "queues")  # `doctor` notes about tasks, not about the store
+REPAIR_HINT: Final = (
+    "Nothing was repaired. Stop all writers, save a copy of the store, then restore an earlier backup."
+)
 
 
-def verified(answer: models.Verified) -> Shown:
-    """A line a check, then the first of what is wrong."""
-    rows = ((one.name, one.looked_at, one.wrong) for one in answer.checks)
-    table = text_layout.table("check, looked at, wrong", rows, none="Nothing was checked.")
-    if answer.ok:
-        return Group(table, Text("The store is sound.", "green"))
-    lines = (Text(visible(f"{one.check}: {one.thing} {one.says}")) for one in answer.findings)
-    return Group(table, Text("The store is NOT sound:", "bold red"), *lines)
-
-
-def backed_up(answer: models.BackedUp) -> Shown:
-    """Where it is and how far it goes."""
-    reach = (
-        "an empty log"
-        if answer.last_event_at is None
-        else f"event {answer.last_seq} of {answer.last_event_at}"
+def verified(response: models.Verified) -> Shown:
+    """Show a table of the checks, followed by their findings."""
+    rows = ((check.name, check.looked_at, check.wrong) for check in response.checks)
+    table = text_layout.table("check, checked, problems", rows, none="Nothing was checked.")
+    if response.ok:
+        return Group(table, Text("The store passed all checks.", "green"))
+    lines = (
+        Text(visible(f"{finding.check}: {finding.thing} {finding.says}")) for finding in response.findings
     )
-    state = "verified" if answer.verified.ok else "NOT sound (tessera verify says what is wrong)"
-    return Text(visible(f"{answer.file}: {answer.bytes:,} bytes, {state}, up to {reach}."))
+    return Group(table, Text("The store FAILED verification:", "bold red"), *lines, Text(REPAIR_HINT))
 
 
-def restored(answer: models.Restored) -> Shown:
-    """What was done, and what to look after now."""
-    instant = answer.epoch.last_event_at or "its first moment"
+def backed_up(response: models.BackedUp) -> Shown:
+    """Show the backup's path, size and last event."""
+    extent = (
+        "no events"
+        if response.last_event_at is None
+        else f"up to event {response.last_seq} at {response.last_event_at}"
+    )
+    return Text(
+        visible(f"{response.file}: {response.bytes:,} bytes, {_verdict(response.verified)}, {extent}.")
+    )
+
+
+def _verdict(result: models.Verified) -> str:
+    return "verified" if result.ok else "FAILED verification (run `tessera verify` for details)"
+
+
+def restored(response: models.Restored) -> Shown:
+    """Show what a restore changed and what the user should check next."""
+    instant = response.epoch.last_event_at or "the store's creation"
     lines = [
-        f"{answer.store} is restored from {answer.file}, as of {instant}.",
-        "What the store did after that is no longer in it.",
-        *_begun(answer.epoch),
-        "Versions of records are counted on from the backup's: whoever read later ones reads them anew.",
+        f"Restored {response.store} from {response.file}, as of {instant}.",
+        "Later changes are not included.",
+        *_epoch_lines(response.epoch),
+        "Record versions continue from the backup. Clients that read later versions must read them again.",
     ]
-    if answer.moved_aside or not answer.replaced:  # else the store that was there has told which they are
+    # otherwise the revocations were copied from the replaced store
+    if response.moved_aside or not response.replaced:
         lines.append(
-            "Look over the keys (tessera keys list): one that was revoked after the backup counts again."
+            "API keys that were revoked after the backup are valid again. Check `tessera keys list`."
         )
-    if answer.moved_aside:
-        lines.append(f"The damaged file that was there is now {answer.moved_aside}.")
+    if response.moved_aside:
+        lines.append(f"The damaged store was moved to {response.moved_aside}.")
     return Text(visible("\n".join(lines)))
 
 
-def epoch(answer: models.Epoch) -> Shown:
-    """What does not count any more."""
-    return Text(visible("\n".join(_begun(answer))))
+def epoch(response: models.Epoch) -> Shown:
+    """Show what a new epoch invalidated."""
+    return Text(visible("\n".join(_epoch_lines(response))))
 
 
-def _begun(epoch: models.Epoch) -> list[str]:
+def _epoch_lines(epoch: models.Epoch) -> list[str]:
     return [
-        f"Leases ended: {epoch.leases_ended}. Their tasks are ready again, no failure counted.",
-        f"The fencing tokens of unfinished tasks ({epoch.tokens_raised}) and the numbers of the log go on",
-        f"from {epoch.epoch}: tokens handed out before are refused, and no number comes again.",
-        f"Unused approvals ended: {epoch.approvals_ended}. Keys revoked again: {epoch.keys_revoked}.",
+        f"Leases released: {epoch.leases_ended}. Their tasks are ready again, and no failure was counted.",
+        f"Event numbers and the fencing tokens of unfinished tasks ({epoch.tokens_raised}) continue from",
+        f"{epoch.epoch}. Earlier tokens are rejected, and no number is reused.",
+        f"Unused approvals expired: {epoch.approvals_ended}. API keys revoked again: {epoch.keys_revoked}.",
     ]
 
 
-def moved(answer: models.Moved) -> Shown:
-    """What was moved, and what is left to do."""
-    state = "verified" if answer.verified.ok else "NOT sound (tessera verify says what is wrong)"
+def moved(response: models.Moved) -> Shown:
+    """Show the result of a migration and the next step."""
     lines = [
-        f"{answer.target}: all {answer.rows:,} rows of {answer.source}, compared one by one, {state}.",
-        "Name the new store from now on (TESSERA_STORE, --store). The old one is as it was: whoever goes on",
-        "with it makes a second store of it, whose tokens and numbers mean something else.",
+        f"Copied and compared {response.rows:,} rows from {response.source} to {response.target}: "
+        f"{_verdict(response.verified)}.",
+        "Point TESSERA_STORE or --store at the new store. The old store is unchanged, but stop using it:",
+        "the two would diverge and issue conflicting fencing tokens and event numbers.",
     ]
     return Text(visible("\n".join(lines)))
 
 
-def imported(answer: models.Imported) -> Shown:
-    """How much has come, and what was left out, each with the reason."""
-    lines = [f"{answer.imported} imported, {answer.known} were there already."]
-    lines += [f"left out: {name}: {why}" for name, why in answer.passed_over.items()]
+def imported(response: models.Imported) -> Shown:
+    """Show the import's totals and the reason for each skipped entry."""
+    lines = [f"{response.imported} imported, {response.known} already present."]
+    lines += [f"skipped: {name}: {reason}" for name, reason in response.passed_over.items()]
     return Text(visible("\n".join(lines)))
 
 
-def diagnosis(answer: models.Diagnosis) -> Shown:
-    """A line for each thing that was looked at, and what to do under those that need it."""
+def diagnosis(response: models.Diagnosis) -> Shown:
+    """Show one line per check, with the suggested fix under each problem."""
     lines = []
-    for one in answer.advice:
+    for advice in response.advice:
         lines.append(
-            Text.assemble((f"{one.level:<5}", LEVELS[one.level]), (visible(f"{one.subject}: {one.says}"), ""))
+            Text.assemble(
+                (f"{advice.level:<5}", LEVELS[advice.level]),
+                (visible(f"{advice.subject}: {advice.says}"), ""),
+            )
         )
-        if one.do:
-            lines.append(Text(visible(f"      -> {one.do}")))
-    waits = any(one.subject in WAITING for one in answer.advice)
-    well = (
-        "The store is well. Tasks wait for somebody: see the notes." if waits else "Nothing needs you to act."
-    )
-    end = well if answer.ok else "Something needs you to act."
-    return Group(*lines, Text(end, "green" if answer.ok else "bold red"))
+        if advice.do:
+            lines.append(Text(visible(f"      -> {advice.do}")))
+    if not response.ok:
+        summary = "Action is needed: see the lines marked `act`."
+    elif any(advice.subject in TASK_SUBJECTS for advice in response.advice):
+        summary = "The store is healthy, but some tasks need attention: see the notes."
+    else:
+        summary = "No action is needed."
+    return Group(*lines, Text(summary, "green" if response.ok else "bold red"))
 
 
 VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {

@@ -1,4 +1,4 @@
-"""Views of alerts, of the rules for them, and of trial messages."""
+"""Terminal output for alerts, alert rules and test messages."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Shown, Text
 from tessera.core.limits import SECOND_US
 
-if TYPE_CHECKING:  # every other command would load them, too
+if TYPE_CHECKING:  # importing these at run time would slow down every other command
     from tessera.alerts.rules_file import Rules
     from tessera.alerts.trial_messages import Trial
 
 
 class RuleShown(Struct, frozen=True):
-    """A rule with its defaults; times are seconds."""
+    """An alert rule with its defaults filled in. Durations are in seconds."""
 
     when: str
     queues: list[str]
@@ -29,20 +29,20 @@ class RuleShown(Struct, frozen=True):
 
 
 class RulesShown(Struct, frozen=True):
-    """A file without its secrets: the rules, and where each channel leads."""
+    """The rules and channel destinations of a rules file, without secrets."""
 
     rules: list[RuleShown]
     channels: dict[str, str]
 
 
 class Trials(Struct, frozen=True):
-    """What came of each trial message."""
+    """The results of sending test messages."""
 
     trials: list[Trial]
 
 
 def shown(rules: Rules) -> RulesShown:
-    """The rules of a file as they may be shown."""
+    """Return the rules in a form that is safe to print."""
     return RulesShown(
         rules=[
             RuleShown(
@@ -59,30 +59,34 @@ def shown(rules: Rules) -> RulesShown:
     )
 
 
-def alerts(answer: models.Alerts) -> Shown:
-    """A line for each alert."""
+def alerts(response: models.Alerts) -> Shown:
+    """Show a table of open alerts."""
     rows = (
         (
-            one.alert_id,
-            text_layout.moment(one.opened_at),
-            one.title,
+            alert.alert_id,
+            text_layout.moment(alert.opened_at),
+            alert.title,
             ", ".join(
-                f"{sent.channel} {sent.times if sent.told_at else 'not taken yet'}" for sent in one.sent
+                f"{sent.channel} {sent.times if sent.told_at else 'not delivered yet'}" for sent in alert.sent
             ),
         )
-        for one in answer.alerts
+        for alert in response.alerts
     )
-    return text_layout.table("alert, since, what, messages", rows, none="No alerts.")
+    return text_layout.table("alert, since, title, messages", rows, none="No alerts.")
 
 
-def alert(answer: models.Alert) -> Shown:
-    """One alert, whole."""
-    facts = {"text": answer.text, "since": text_layout.moment(answer.opened_at), "outcome": answer.outcome}
-    return text_layout.Facts(answer.title, facts, "")
+def alert(response: models.Alert) -> Shown:
+    """Show the details of one alert."""
+    facts = {
+        "text": response.text,
+        "since": text_layout.moment(response.opened_at),
+        "outcome": response.outcome,
+    }
+    return text_layout.Facts(response.title, facts, "")
 
 
-def rules(answer: RulesShown) -> Shown:
-    """A line for each rule, then one for each channel."""
+def rules(response: RulesShown) -> Shown:
+    """Show a table of rules and a table of channels."""
     from tessera.alerts.rules_file import NEVER
 
     rows = (
@@ -94,25 +98,27 @@ def rules(answer: RulesShown) -> Shown:
             NEVER if rule.repeat is None else duration(rule.repeat),
             rule.quiet or "",
         )
-        for rule in answer.rules
+        for rule in response.rules
     )
-    drawn = text_layout.table("when, queues, tell, after, repeat, quiet", rows, none="")
-    return Group(drawn, Text(), text_layout.table("channel, leads to", answer.channels.items(), none=""))
+    rules_table = text_layout.table("when, queues, tell, after, repeat, quiet", rows, none="")
+    return Group(
+        rules_table, Text(), text_layout.table("channel, destination", response.channels.items(), none="")
+    )
 
 
 def duration(seconds: float) -> str:
-    """A duration as a file with rules has it, such as `1h30m`."""
-    left, written = round(seconds), ""
+    """Format a duration as in a rules file, such as `1h30m`."""
+    remaining, text = round(seconds), ""
     for unit, size in (("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1)):
-        number, left = divmod(left, size)
-        written += f"{number}{unit}" if number else ""
-    return written or "0s"
+        number, remaining = divmod(remaining, size)
+        text += f"{number}{unit}" if number else ""
+    return text or "0s"
 
 
-def trials(answer: Trials) -> Shown:
-    """A line for each trial message."""
-    rows = ((one.channel, one.to, one.says or "arrived") for one in answer.trials)
-    return text_layout.table("channel, leads to, trial message", rows, none="")
+def trials(response: Trials) -> Shown:
+    """Show a table of test message results."""
+    rows = ((trial.channel, trial.to, trial.says or "delivered") for trial in response.trials)
+    return text_layout.table("channel, destination, test message", rows, none="")
 
 
 VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {

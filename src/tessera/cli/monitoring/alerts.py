@@ -1,4 +1,4 @@
-"""`tessera alerts`: what people are told of, by which rules, and whether the messages arrive."""
+"""The `alerts` commands, which list and dismiss alerts, check a rules file and test its channels."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from tessera.cli.common import options
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
-Body = Callable[..., None]
+Command = Callable[..., None]
 
 
-def takes_file(body: Body) -> Body:
-    """Add `--alerts`, as `tessera serve` has it."""
+def takes_file(command: Command) -> Command:
+    """Add the `--alerts` option, which works as in `tessera serve`."""
     return click.option(
         "--alerts",
         "file",
@@ -24,15 +24,16 @@ def takes_file(body: Body) -> Body:
         metavar="FILE",
         required=True,
         show_envvar=True,
-        help="The file with the rules, as `tessera serve` takes it.",
-    )(body)
+        help="The alert rules file, as passed to `tessera serve`.",
+    )(command)
 
 
 @click.group()
 def alerts() -> None:
-    """Tell people what needs them: questions, dead tasks, queues that stand still.
+    """Manage alerts for questions, dead tasks and stalled queues.
 
-    `tessera serve --alerts FILE` sends the messages; docs/guides/alerts.md has a file to start from.
+    Notifications are sent by `tessera serve --alerts FILE`. See docs/guides/alerts.md for an example rules
+    file.
 
     \b
     Example:
@@ -45,16 +46,16 @@ def alerts() -> None:
 @options.prints
 @options.takes_store
 def list_(store: Tessera, say: Any, **page: Any) -> None:
-    """List what people are told of and what is not over, oldest first.
+    """List open alerts, oldest first.
 
     \b
     Example:
       tessera alerts list
     """
-    answer = store.alerts(**page)
-    say(answer)
-    if not answer.is_watched:
-        click.echo("No service tells of these: start one with tessera serve --alerts FILE", err=True)
+    response = store.alerts(**page)
+    say(response)
+    if not response.is_watched:
+        click.echo("No service is sending alerts. Start one with `tessera serve --alerts FILE`.", err=True)
 
 
 @alerts.command()
@@ -62,7 +63,7 @@ def list_(store: Tessera, say: Any, **page: Any) -> None:
 @options.prints
 @options.takes_store
 def dismiss(store: Tessera, say: Any, alert_id: str) -> None:
-    """End an alert that needs nobody any more. What it is about stays as it is.
+    """Close an alert without changing its tasks or queue.
 
     \b
     Example:
@@ -75,7 +76,7 @@ def dismiss(store: Tessera, say: Any, alert_id: str) -> None:
 @takes_file
 @options.prints
 def rules(say: Any, file: str) -> None:
-    """Check a file, and show who is told of what by it.
+    """Validate a rules file and show its rules and channels.
 
     \b
     Example:
@@ -92,7 +93,9 @@ def rules(say: Any, file: str) -> None:
 @takes_file
 @options.prints
 def test(say: Any, file: str, channels: tuple[str, ...]) -> None:
-    """Send a trial message to every channel of a file, or to some. Exits 1 if one does not take it.
+    """Send a test message to alert channels.
+
+    Without CHANNEL, tests every channel in the rules file. Exits 1 if any delivery fails.
 
     \b
     Example:
@@ -105,8 +108,8 @@ def test(say: Any, file: str, channels: tuple[str, ...]) -> None:
     rules = read_rules(file)
     if unknown := [name for name in channels if name not in rules.channels]:
         known = ", ".join(rules.channels)
-        raise click.UsageError(f"{unknown[0]} is no channel of {file}: it has {known}")
-    answer = Trials(trials(rules, channels or tuple(rules.channels)))
-    say(answer)
-    if not all(trial.arrived for trial in answer.trials):
+        raise click.UsageError(f"channel {unknown[0]} is not defined in {file} (available: {known})")
+    response = Trials(trials(rules, channels or tuple(rules.channels)))
+    say(response)
+    if not all(trial.arrived for trial in response.trials):
         raise click.exceptions.Exit(1)

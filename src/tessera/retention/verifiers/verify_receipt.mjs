@@ -1,18 +1,19 @@
-// Check what stays of a removed task: that its receipts are leaves of a signed tree.
+// Verify that the receipts of a removed task are included in a signed Merkle tree.
 //
 //     node verify_receipt.mjs PROOF [--root ROOT] [--key KEY] [--result RESULT]
 //
-// PROOF   what `tessera retention proof TASK --json` prints.
-// ROOT    a signed root that was kept, as `tessera retention root` prints it: the proof must be for that tree.
-//         So give the same --root to `tessera retention proof`.
-// KEY     the public key that the store's owner has published; left out, the one in PROOF counts.
-// RESULT  results that somebody kept, as `tessera tasks results TASK --json` prints them: each must have its receipt
-//         here.
+// PROOF   A file with the output of `tessera retention proof TASK --json`.
+// ROOT    A file with the saved output of `tessera retention root`. The proof must be for that root, so pass
+//         the same --root to `tessera retention proof`.
+// KEY     The public key that the store's owner published. Default: the key in PROOF.
+// RESULT  A file with the saved output of `tessera tasks results TASK --json`. Each result in it must match a
+//         receipt in PROOF.
 //
-// Needs nothing but Node. Exit code 0: all holds; 1: the line that begins with FAILED says what does not;
-// 2: there is nothing to check, and the line that begins with error says why.
-// A leaf is the SHA-256 of a zero byte and of five words: task, token, state, time, receipt. The tree is that of
-// RFC 9162, the signature Ed25519 (RFC 8032) over the text before the empty line.
+// Requires only Node. Exits 0 if the proof is valid, 1 if it is not (see the line that starts with FAILED),
+// and 2 if the input cannot be read (see the line that starts with error).
+//
+// A leaf is the SHA-256 of a zero byte and five space-separated fields: task, token, state, time and receipt.
+// The tree follows RFC 9162. The signature is Ed25519 (RFC 8032) over the text before the empty line.
 
 import { createHash, createPublicKey, verify } from "node:crypto";
 import { readFileSync } from "node:fs";
@@ -21,106 +22,106 @@ import { parseArgs } from "node:util";
 class Failed extends Error {}
 class Unreadable extends Error {}
 
-const ED25519 = Buffer.from("302a300506032b6570032100", "hex"); // before the 32 bytes of a key, in DER
+const ED25519 = Buffer.from("302a300506032b6570032100", "hex"); // DER prefix of a 32-byte public key
 const sha256 = (...parts) => parts.reduce((hash, part) => hash.update(part), createHash("sha256")).digest();
 
-/** The size and the hash of a signed root. */
-function opened(note, key) {
+/** Verify a signed root's signature, and return its size and hash. */
+function verifiedRoot(note, key) {
   const [body, signatures = ""] = note.replaceAll("\r\n", "\n").split(/\n\n(.*)/s);
   const [origin, size, digest] = body.split("\n");
   const [, name, keyId, text] = /^([^+]*)\+([0-9a-f]{8})\+(.*)$/s.exec(key) ?? [];
   const kindAndKey = Buffer.from(text ?? "", "base64");
   for (const line of signatures.split("\n")) {
-    const [dash, signer, told = ""] = line.split(" ");
-    const raw = Buffer.from(told, "base64");
+    const [dash, signer, encoded = ""] = line.split(" ");
+    const raw = Buffer.from(encoded, "base64");
     if (dash !== "\u2014" || signer !== name || name !== origin || raw.subarray(0, 4).toString("hex") !== keyId) continue;
     if (kindAndKey.length !== 33 || kindAndKey[0] !== 1 || raw.length !== 68) continue;
-    const made = { key: Buffer.concat([ED25519, kindAndKey.subarray(1)]), format: "der", type: "spki" };
-    if (verify(null, `${body}\n`, createPublicKey(made), raw.subarray(4))) {
+    const publicKey = { key: Buffer.concat([ED25519, kindAndKey.subarray(1)]), format: "der", type: "spki" };
+    if (verify(null, `${body}\n`, createPublicKey(publicKey), raw.subarray(4))) {
       return [Number(size), Buffer.from(digest, "base64")];
     }
   }
   throw new Failed("the root is not signed with this key");
 }
 
-/** The root that a proof leads to from a leaf; undefined if it is no proof for that place. */
-function rootBy(entry, leaf, size, proof) {
-  let [found, place, last] = [sha256("\0", entry), leaf, size - 1];
-  for (const one of proof.map((hex) => Buffer.from(hex, "hex"))) {
+/** Return the root computed from a leaf and its proof, or undefined if the proof does not fit the leaf's index. */
+function rootFromProof(entry, leaf, size, proof) {
+  let [node, index, last] = [sha256("\0", entry), leaf, size - 1];
+  for (const sibling of proof.map((hex) => Buffer.from(hex, "hex"))) {
     if (last === 0) return undefined;
-    if (place % 2 || place === last) {
-      found = sha256("\x01", one, found);
-      while (place && place % 2 === 0) [place, last] = [place / 2, Math.floor(last / 2)];
+    if (index % 2 || index === last) {
+      node = sha256("\x01", sibling, node);
+      while (index && index % 2 === 0) [index, last] = [index / 2, Math.floor(last / 2)];
     } else {
-      found = sha256("\x01", found, one);
+      node = sha256("\x01", node, sibling);
     }
-    [place, last] = [Math.floor(place / 2), Math.floor(last / 2)];
+    [index, last] = [Math.floor(index / 2), Math.floor(last / 2)];
   }
-  return last === 0 && leaf >= 0 && leaf < size ? found : undefined;
+  return last === 0 && leaf >= 0 && leaf < size ? node : undefined;
 }
 
-/** The one text of a JSON value (RFC 8785). */
+/** Serialize a value as canonical JSON (RFC 8785). */
 function canonical(value) {
   if (Array.isArray(value)) return `[${value.map(canonical).join(",")}]`;
   if (value === null || typeof value !== "object") return JSON.stringify(value);
   return `{${Object.keys(value).sort().map((key) => `${JSON.stringify(key)}:${canonical(value[key])}`).join(",")}}`;
 }
 
-/** The text of a file in UTF-8, or in the UTF-16 that PowerShell's `>` writes. */
-function content(path) {
+/** Read a text file in UTF-8, or in the UTF-16 that PowerShell's `>` writes. */
+function readText(path) {
   try {
     const read = readFileSync(path);
     return new TextDecoder(read[0] === 0xff && read[1] === 0xfe ? "utf-16le" : "utf-8", { fatal: true }).decode(read);
   } catch (error) {
-    throw new Unreadable(`${path}: ${error.code === "ENOENT" ? "No such file or directory" : "no text"}`);
+    throw new Unreadable(`${path}: ${error.code === "ENOENT" ? "No such file or directory" : "not a text file"}`);
   }
 }
 
-/** The JSON in a file. */
-function json(path) {
-  const text = content(path);
+/** Read a JSON file. */
+function readJson(path) {
+  const text = readText(path);
   try {
     return JSON.parse(text);
   } catch {
-    throw new Unreadable(`${path}: no JSON`);
+    throw new Unreadable(`${path}: not valid JSON`);
   }
 }
 
-/** The line about results that somebody kept: the receipt of each, computed anew, must be here. */
-function kept(result, task, receipts) {
+/** Recompute the receipt of each saved result and check that it is in the proof. Return a summary line. */
+function checkResults(result, task, receipts) {
   const results = [result?.results ?? result].flat();
   for (const { task_id, fencing_token, ok, output, error } of results) {
     if ([task_id, fencing_token, ok, output, error].includes(undefined)) {
-      throw new Unreadable("--result: not what `tessera tasks results TASK --json` prints");
+      throw new Unreadable("--result: not the output of `tessera tasks results --json`");
     }
     const found = sha256(canonical({ task_id, fencing_token, ok, output, error })).toString("hex");
     if (task_id !== task || !receipts.has(found)) {
-      throw new Failed(`the result of ${task_id} under token ${fencing_token} has no receipt here`);
+      throw new Failed(`the result of ${task_id} with token ${fencing_token} matches no receipt`);
     }
   }
-  return `${results.length} results are those that their receipts were given for`;
+  return `${results.length} results match their receipts`;
 }
 
-/** Check what is asked; the lines that say what was found. */
-function* main(path, asked) {
-  const proof = json(path);
+/** Run the requested checks, and yield a line of output for each that passes. */
+function* main(path, options) {
+  const proof = readJson(path);
   if (!Array.isArray(proof?.receipts) || !proof.signed_root || !proof.public_key) {
-    throw new Unreadable(`${path}: not what \`tessera retention proof TASK --json\` prints`);
+    throw new Unreadable(`${path}: not the output of \`tessera retention proof --json\``);
   }
-  const key = asked.key ?? proof.public_key;
-  const [size, root] = opened(asked.root === undefined ? proof.signed_root : content(asked.root), key);
+  const key = options.key ?? proof.public_key;
+  const [size, root] = verifiedRoot(options.root === undefined ? proof.signed_root : readText(options.root), key);
   if (size !== proof.size) {
-    throw new Failed(`the root is of ${size} leaves, the proof for ${proof.size}: make it with that --root`);
+    throw new Failed(`the root has ${size} leaves, but the proof has ${proof.size}: recreate it with --root`);
   }
-  for (const one of proof.receipts) {
-    const entry = `${proof.task_id} ${one.fencing_token} ${one.state} ${one.at} ${one.sha256 ?? "-"}`;
-    if (!rootBy(entry, one.leaf, size, one.proof)?.equals(root)) {
-      throw new Failed(`leaf ${one.leaf}: its proof does not lead to the root`);
+  for (const receipt of proof.receipts) {
+    const entry = `${proof.task_id} ${receipt.fencing_token} ${receipt.state} ${receipt.at} ${receipt.sha256 ?? "-"}`;
+    if (!rootFromProof(entry, receipt.leaf, size, receipt.proof)?.equals(root)) {
+      throw new Failed(`leaf ${receipt.leaf}: its proof does not lead to the root`);
     }
-    yield `leaf ${one.leaf} of ${size}: ${entry}`;
+    yield `leaf ${receipt.leaf} of ${size}: ${entry}`;
   }
-  if (asked.result !== undefined) {
-    yield kept(json(asked.result), proof.task_id, new Set(proof.receipts.map((one) => one.sha256)));
+  if (options.result !== undefined) {
+    yield checkResults(readJson(options.result), proof.task_id, new Set(proof.receipts.map((receipt) => receipt.sha256)));
   }
   yield `signed by ${key}`;
 }
@@ -128,7 +129,7 @@ function* main(path, asked) {
 try {
   const text = { type: "string" };
   const { values, positionals } = parseArgs({ allowPositionals: true, options: { root: text, key: text, result: text } });
-  if (positionals.length !== 1) throw new Unreadable("name one file: node verify_receipt.mjs PROOF");
+  if (positionals.length !== 1) throw new Unreadable("expected one file: node verify_receipt.mjs PROOF");
   for (const line of main(positionals[0], values)) process.stdout.write(`${line}\n`);
 } catch (failure) {
   process.exitCode = failure instanceof Failed ? 1 : 2;

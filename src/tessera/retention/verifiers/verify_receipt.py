@@ -1,18 +1,19 @@
-"""Check what stays of a removed task: that its receipts are leaves of a signed tree.
+"""Verify that the receipts of a removed task are included in a signed Merkle tree.
 
     python verify_receipt.py PROOF [--root ROOT] [--key KEY] [--result RESULT]
 
-PROOF   what `tessera retention proof TASK --json` prints.
-ROOT    a signed root that was kept, as `tessera retention root` prints it: the proof must be for that tree.
-        So give the same --root to `tessera retention proof`.
-KEY     the public key that the store's owner has published; left out, the one in PROOF counts.
-RESULT  results that somebody kept, as `tessera tasks results TASK --json` prints them: each must have its
-        receipt here.
+PROOF   A file with the output of `tessera retention proof TASK --json`.
+ROOT    A file with the saved output of `tessera retention root`. The proof must be for that root, so pass
+        the same --root to `tessera retention proof`.
+KEY     The public key that the store's owner published. Default: the key in PROOF.
+RESULT  A file with the saved output of `tessera tasks results TASK --json`. Each result in it must match a
+        receipt in PROOF.
 
-Needs nothing but Python. Exit code 0: all holds; 1: the line that begins with FAILED says what does not;
-2: there is nothing to check, and the line that begins with error says why.
-A leaf is the SHA-256 of a zero byte and of five words: task, token, state, time, receipt. The tree is that of
-RFC 9162, the signature Ed25519 (RFC 8032) over the text before the empty line.
+Requires only Python. Exits 0 if the proof is valid, 1 if it is not (see the line that starts with FAILED),
+and 2 if the input cannot be read (see the line that starts with error).
+
+A leaf is the SHA-256 of a zero byte and five space-separated fields: task, token, state, time and receipt.
+The tree follows RFC 9162. The signature is Ed25519 (RFC 8032) over the text before the empty line.
 """
 
 from __future__ import annotations
@@ -35,57 +36,57 @@ ROOT_OF_MINUS_ONE = pow(2, (PRIME - 1) // 4, PRIME)
 
 
 class Failed(Exception):
-    """Something does not hold."""
+    """A check failed."""
 
 
 class Unreadable(Exception):
-    """A file that is to be checked is none, or is something else."""
+    """An input file is missing or has the wrong format."""
 
 
-def added(one: Point, other: Point) -> Point:
-    """Two points of the curve, added."""
-    a = (one[1] - one[0]) * (other[1] - other[0]) % PRIME
-    b = (one[1] + one[0]) * (other[1] + other[0]) % PRIME
-    c, d = 2 * one[3] * other[3] * CURVE % PRIME, 2 * one[2] * other[2] % PRIME
+def add_points(first: Point, second: Point) -> Point:
+    """Return the sum of two points on the curve."""
+    a = (first[1] - first[0]) * (second[1] - second[0]) % PRIME
+    b = (first[1] + first[0]) * (second[1] + second[0]) % PRIME
+    c, d = 2 * first[3] * second[3] * CURVE % PRIME, 2 * first[2] * second[2] % PRIME
     e, f, g, h = b - a, d - c, d + c, b + a
     return e * f % PRIME, g * h % PRIME, f * g % PRIME, e * h % PRIME
 
 
-def times(number: int, point: Point) -> Point:
-    """A point, so many times."""
-    found: Point = (0, 1, 1, 0)
+def multiply(number: int, point: Point) -> Point:
+    """Multiply a point by a scalar."""
+    result: Point = (0, 1, 1, 0)
     while number:
         if number & 1:
-            found = added(found, point)
-        point, number = added(point, point), number >> 1
-    return found
+            result = add_points(result, point)
+        point, number = add_points(point, point), number >> 1
+    return result
 
 
-def point_of(text: bytes) -> Point:
-    """The point that 32 bytes stand for; raises ValueError for none."""
+def decode_point(text: bytes) -> Point:
+    """Decode a point from 32 bytes. Raise `ValueError` if the encoding is invalid."""
     sign, y = text[31] >> 7, int.from_bytes(text, "little") & (1 << 255) - 1
     square = (y * y - 1) * pow(CURVE * y * y + 1, PRIME - 2, PRIME) % PRIME
     x = pow(square, (PRIME + 3) // 8, PRIME)
     if (x * x - square) % PRIME:
         x = x * ROOT_OF_MINUS_ONE % PRIME
     if y >= PRIME or (x * x - square) % PRIME or (x == 0 and sign):
-        raise ValueError("no point")
+        raise ValueError("invalid point")
     x = PRIME - x if x & 1 != sign else x
     return x, y, 1, x * y % PRIME
 
 
-BASE = point_of((4 * pow(5, PRIME - 2, PRIME) % PRIME).to_bytes(32, "little"))
+BASE = decode_point((4 * pow(5, PRIME - 2, PRIME) % PRIME).to_bytes(32, "little"))
 
 
 def is_signed(public: bytes, message: bytes, signature: bytes) -> bool:
-    """Whether a signature is that of a message."""
+    """Return True if `signature` is a valid Ed25519 signature of `message`."""
     try:
-        key, commitment = point_of(public), point_of(signature[:32])
+        key, commitment = decode_point(public), decode_point(signature[:32])
     except (ValueError, IndexError):
         return False
     number = int.from_bytes(signature[32:], "little")
-    asked = int.from_bytes(hashlib.sha512(signature[:32] + public + message).digest(), "little") % ORDER
-    left, right = times(number, BASE), added(commitment, times(asked, key))
+    challenge = int.from_bytes(hashlib.sha512(signature[:32] + public + message).digest(), "little") % ORDER
+    left, right = multiply(number, BASE), add_points(commitment, multiply(challenge, key))
     same = (
         (left[0] * right[2] - right[0] * left[2]) % PRIME
         == 0
@@ -94,16 +95,16 @@ def is_signed(public: bytes, message: bytes, signature: bytes) -> bool:
     return len(signature) == 64 and number < ORDER and same
 
 
-def opened(note: str, key: str) -> tuple[int, bytes]:
-    """The size and the hash of a signed root."""
+def verified_root(note: str, key: str) -> tuple[int, bytes]:
+    """Verify a signed root's signature, and return its size and hash."""
     body, _, signatures = note.replace("\r\n", "\n").partition("\n\n")
     try:
         origin, size, digest = body.split("\n")
         name, key_id, text = key.split("+", 2)
         kind_and_key = base64.b64decode(text, validate=True)
         for line in signatures.splitlines():
-            dash, signer, told = line.split(" ")
-            raw = base64.b64decode(told, validate=True)
+            dash, signer, encoded = line.split(" ")
+            raw = base64.b64decode(encoded, validate=True)
             ours = (dash, signer, raw[:4].hex(), kind_and_key[:1]) == ("\u2014", name, key_id, b"\1")
             if ours and name == origin and is_signed(kind_and_key[1:], f"{body}\n".encode(), raw[4:]):
                 return int(size), base64.b64decode(digest, validate=True)
@@ -112,88 +113,94 @@ def opened(note: str, key: str) -> tuple[int, bytes]:
     raise Failed("the root is not signed with this key")
 
 
-def root_by(entry: str, leaf: int, size: int, proof: list[str]) -> bytes | None:
-    """The root that a proof leads to from a leaf; None if it is no proof for that place."""
-    found, place, last = hashlib.sha256(b"\0" + entry.encode()).digest(), leaf, size - 1
-    for one in map(bytes.fromhex, proof):
+def root_from_proof(entry: str, leaf: int, size: int, proof: list[str]) -> bytes | None:
+    """Return the root computed from a leaf and its proof, or None if the proof has the wrong length."""
+    node, index, last = hashlib.sha256(b"\0" + entry.encode()).digest(), leaf, size - 1
+    for sibling in map(bytes.fromhex, proof):
         if last == 0:
             return None
-        if place & 1 or place == last:
-            found = hashlib.sha256(b"\1" + one + found).digest()
-            while place and not place & 1:
-                place, last = place >> 1, last >> 1
+        if index & 1 or index == last:
+            node = hashlib.sha256(b"\1" + sibling + node).digest()
+            while index and not index & 1:
+                index, last = index >> 1, last >> 1
         else:
-            found = hashlib.sha256(b"\1" + found + one).digest()
-        place, last = place >> 1, last >> 1
-    return found if last == 0 and 0 <= leaf < size else None
+            node = hashlib.sha256(b"\1" + node + sibling).digest()
+        index, last = index >> 1, last >> 1
+    return node if last == 0 and 0 <= leaf < size else None
 
 
-def content(path: str) -> str:
-    """The text of a file in UTF-8, or in the UTF-16 that PowerShell's `>` writes."""
+def read_text(path: str) -> str:
+    """Read a text file in UTF-8, or in the UTF-16 that PowerShell's `>` writes."""
     try:
         with open(path, "rb") as file:
             read = file.read()
         return read.decode("utf-16" if read[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig")
     except (OSError, ValueError) as error:
-        raise Unreadable(f"{path}: {getattr(error, 'strerror', None) or 'no text'}") from None
+        raise Unreadable(f"{path}: {getattr(error, 'strerror', None) or 'not a text file'}") from None
 
 
-def document(path: str) -> Any:
-    """The JSON in a file."""
+def read_json(path: str) -> Any:
+    """Read a JSON file."""
     try:
-        return json.loads(content(path))
+        return json.loads(read_text(path))
     except ValueError:
-        raise Unreadable(f"{path}: no JSON") from None
+        raise Unreadable(f"{path}: not valid JSON") from None
 
 
 def main(args: argparse.Namespace) -> Iterator[str]:
-    """Check what is asked; the lines that say what was found."""
-    proof = document(args.proof)
+    """Run the requested checks, and yield a line of output for each that passes."""
+    proof = read_json(args.proof)
     try:
         task, receipts = proof["task_id"], proof["receipts"]
         key = proof["public_key"] if args.key is None else args.key
-        note = proof["signed_root"] if args.root is None else content(args.root)
-        words = [
-            (f"{task} {one['fencing_token']} {one['state']} {one['at']} {one['sha256'] or '-'}", one)
-            for one in receipts
+        note = proof["signed_root"] if args.root is None else read_text(args.root)
+        entries = [
+            (
+                f"{task} {receipt['fencing_token']} {receipt['state']} {receipt['at']} "
+                f"{receipt['sha256'] or '-'}",
+                receipt,
+            )
+            for receipt in receipts
         ]
     except (KeyError, TypeError):
-        raise Unreadable(f"{args.proof}: not what `tessera retention proof TASK --json` prints") from None
-    size, root = opened(note, key)
+        raise Unreadable(f"{args.proof}: not the output of `tessera retention proof --json`") from None
+    size, root = verified_root(note, key)
     if size != proof["size"]:
-        raise Failed(f"the root is of {size} leaves, the proof for {proof['size']}: make it with that --root")
-    for entry, one in words:
+        raise Failed(
+            f"the root has {size} leaves, but the proof has {proof['size']}: recreate it with --root"
+        )
+    for entry, receipt in entries:
         try:
-            found = root_by(entry, one["leaf"], size, one["proof"])
+            computed = root_from_proof(entry, receipt["leaf"], size, receipt["proof"])
         except (ValueError, TypeError):
-            found = None
-        if found != root:
-            raise Failed(f"leaf {one['leaf']}: its proof does not lead to the root")
-        yield f"leaf {one['leaf']} of {size}: {entry}"
+            computed = None
+        if computed != root:
+            raise Failed(f"leaf {receipt['leaf']}: its proof does not lead to the root")
+        yield f"leaf {receipt['leaf']} of {size}: {entry}"
     if args.result is not None:
-        yield kept(document(args.result), task, {one["sha256"] for one in receipts})
+        yield check_results(read_json(args.result), task, {receipt["sha256"] for receipt in receipts})
     yield f"signed by {key}"
 
 
-def kept(result: Any, task: str, receipts: set[str | None]) -> str:
-    """The line about results that somebody kept: the receipt of each, computed anew, must be here."""
+def check_results(result: Any, task: str, receipts: set[str | None]) -> str:
+    """Recompute the receipt of each saved result and check that it is in the proof. Return a summary line."""
     result = result.get("results", result) if isinstance(result, dict) else result
     results = result if isinstance(result, list) else [result]
-    for one in results:
+    for saved in results:
         try:
-            told = {name: one[name] for name in ("task_id", "fencing_token", "ok", "output", "error")}
+            fields = {name: saved[name] for name in ("task_id", "fencing_token", "ok", "output", "error")}
         except (KeyError, TypeError):
-            raise Unreadable("--result: not what `tessera tasks results TASK --json` prints") from None
-        found = hashlib.sha256(canonical(told).encode()).hexdigest()
-        if told["task_id"] != task or found not in receipts:
+            raise Unreadable("--result: not the output of `tessera tasks results --json`") from None
+        computed = hashlib.sha256(canonical(fields).encode()).hexdigest()
+        if fields["task_id"] != task or computed not in receipts:
             raise Failed(
-                f"the result of {told['task_id']} under token {told['fencing_token']} has no receipt here"
+                f"the result of {fields['task_id']} with token {fields['fencing_token']} matches no receipt"
             )
-    return f"{len(results)} results are those that their receipts were given for"
+    return f"{len(results)} results match their receipts"
 
 
 def canonical(value: Any) -> str:
-    """The one text of a JSON value (RFC 8785): that of JavaScript, with its keys in order."""
+    """Serialize a value as canonical JSON (RFC 8785): JavaScript's format, with sorted keys."""
     if isinstance(value, dict):
         keys = sorted(value, key=lambda key: key.encode("utf-16-be"))
         return "{" + ",".join(f"{canonical(key)}:{canonical(value[key])}" for key in keys) + "}"
@@ -203,10 +210,10 @@ def canonical(value: Any) -> str:
 
 
 def number(value: float) -> str:
-    """JavaScript's text of a number: the shortest digits that read back as it."""
+    """Format a number as JavaScript does, with the fewest digits that round-trip."""
     sign, digits, exponent = Decimal(repr(value)).normalize().as_tuple()
     text, minus = "".join(map(str, digits)), "-" if sign and value else ""
-    point = len(text) + int(exponent)  # how many digits stand before the decimal point
+    point = len(text) + int(exponent)  # digits before the decimal point
     if value == 0 or len(text) <= point <= 21:
         return minus + text + "0" * (point - len(text))
     if 0 < point <= 21:
@@ -224,10 +231,10 @@ if __name__ == "__main__":
     for option in ("--root", "--key", "--result"):
         parser.add_argument(option, metavar=option[2:].upper())
     try:
-        for said_line in main(parser.parse_args()):
-            sys.stdout.write(said_line + "\n")
-    except Unreadable as nothing:
-        sys.stderr.write(f"error: {nothing}\n")
+        for output_line in main(parser.parse_args()):
+            sys.stdout.write(output_line + "\n")
+    except Unreadable as unreadable:
+        sys.stderr.write(f"error: {unreadable}\n")
         sys.exit(2)
     except Failed as failure:
         sys.stdout.write(f"FAILED {failure}\n")

@@ -1,4 +1,4 @@
-"""People are told what needs them, by a real service to real receivers: once, then again until it is over."""
+"""A real service sends alerts to real receivers, and repeats them until they close."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 import tessera
-from tests.alerts.receiver import Got, Receiver
+from tests.alerts.receiver import Received, Receiver
 from tests.alerts.rules import written
 from tests.service.running import Running, serving
 
@@ -15,7 +15,7 @@ QUESTIONS = '[[rules]]\nwhen = "question"\ntell = ["desk"]\nrepeat = "1s"\n'
 
 
 def parked(service: Running, task_id: str, reason: str = "which one?") -> float:
-    """Let a task ask a question; when it did."""
+    """Park a new task with a question, and return the current time."""
     service.enqueue("q", task_id=task_id)
     token = service.claim("q").json["fencing_token"]
     asked = {"task_id": task_id, "fencing_token": token, "reason": reason}
@@ -31,7 +31,7 @@ SCHEMA = {
 
 
 def asked(service: Running, task_id: str) -> float:
-    """Ask a question about a task that goes on, with a schema for its answer; when that was."""
+    """Ask a question with an answer schema without parking its task, and return the current time."""
     service.enqueue("q", task_id=task_id)
     token = service.claim("q").json["fencing_token"]
     question = {"task_id": task_id, "fencing_token": token, "question": "which one?", "answer_schema": SCHEMA}
@@ -39,15 +39,17 @@ def asked(service: Running, task_id: str) -> float:
     return time.monotonic()
 
 
-def is_end(message: Got) -> bool:
-    """Whether it says that something is over."""
+def is_closing(message: Received) -> bool:
+    """Return True for a closing message."""
     return message.type == "alert.closed"
 
 
-def test_a_question_is_told_until_it_is_answered(tmp_path: Path) -> None:
-    """A question that was parked while nobody received is there within two seconds of the receiver, which
-    checks its signature. It is repeated under one id, marked, also after the service was killed and after the
-    receiver was away. Its end says who has answered. What looks like a key in the question is struck out.
+def test_a_question_is_repeated_until_it_is_answered(tmp_path: Path) -> None:
+    """A question's alert is repeated until the question is answered.
+
+    It arrives within two seconds of the receiver starting. Reminders keep the same id, even after the service
+    is killed or the receiver is down. The closing message names who answered. API keys in the question are
+    redacted.
     """
     early = Receiver()
     early.close()
@@ -57,43 +59,44 @@ def test_a_question_is_told_until_it_is_answered(tmp_path: Path) -> None:
         service.queue("q")
         key = service.key()
         parked(service, "a", reason=f"is {key} good?")
-        time.sleep(2.5)  # the receiver is away for some tries
+        time.sleep(2.5)  # let several attempts fail
         receiver, up = Receiver(early.port), time.monotonic()
         first = receiver.wait(lambda message: True)
         assert first.at - up < 2
         receiver.wait(lambda message: message.type == "alert.repeated")
         assert key not in str([message.data for message in receiver.got])
-        assert "is tessera_[struck out] good?" in first.data["text"]
+        assert "is tessera_[redacted] good?" in first.data["text"]
         service.stop(signal.SIGKILL)
     before = len(receiver.got)
     with serving(tmp_path, "--alerts", rules) as service:
         up = time.monotonic()
         again = receiver.wait(lambda message: message not in receiver.got[:before])
-        assert again.at - up < 2.5  # a second of it is the pause between two messages
+        assert again.at - up < 2.5  # includes the one-second repeat interval
         receiver.close()
         time.sleep(1.5)
         receiver = Receiver(early.port)
         receiver.wait(lambda message: True)
         assert service.post("/v1/tasks/resume", {"task_id": "a", "input": 1}).status == 200
-        end = receiver.wait(is_end)
+        end = receiver.wait(is_closing)
         shown = service.get("/v1/alerts").body.decode() + service.log.read_text()
 
-    told = [message for message in receiver.got if not is_end(message)]
-    assert {message.id for message in (first, again, *told)} == {first.id}
+    reminders = [message for message in receiver.got if not is_closing(message)]
+    assert {message.id for message in (first, again, *reminders)} == {first.id}
     assert (first.type, again.type) == ("alert.opened", "alert.repeated")
-    assert [message.data["sent_before"] for message in told] == sorted(
-        {message.data["sent_before"] for message in told}
+    assert [message.data["sent_before"] for message in reminders] == sorted(
+        {message.data["sent_before"] for message in reminders}
     )
     assert (end.data["alert_id"], end.data["outcome"]) == (first.id, "answered by admin")
-    assert end.data["sent_before"] > max(message.data["sent_before"] for message in told)
+    assert end.data["sent_before"] > max(message.data["sent_before"] for message in reminders)
     assert end.id != first.id
     assert not [word for word in ("Traceback", "/hook", "hidden", "whsec_") if word in shown]
 
 
-def test_a_question_is_there_within_two_seconds(tmp_path: Path, receiver: Receiver) -> None:
-    """With service and receiver up, a parked question arrives within two seconds, also while other receivers
-    are slow or answer 500, and so does one that leaves its task going on; the command that it names has the
-    form of the answer. Those that fail are tried again with growing pauses.
+def test_a_question_arrives_within_two_seconds(tmp_path: Path, receiver: Receiver) -> None:
+    """A question arrives within two seconds, even while other receivers are slow or failing.
+
+    This holds for parked and running tasks. The suggested command includes an answer template. Failed
+    deliveries are retried with exponential backoff.
     """
     slow, broken = Receiver(slow_seconds=30), Receiver(status=500)
     moved = Receiver(status=302)
@@ -112,25 +115,25 @@ def test_a_question_is_there_within_two_seconds(tmp_path: Path, receiver: Receiv
         first, second, third = broken.wait_for_refusals(3)[-3:]
         assert third - second > second - first > 1
         assert "w asks: which one?" in slow.people[0]
-        assert service.stop(timeout=15) == 0  # though two channels have not answered yet
+        assert service.stop(timeout=15) == 0  # although two deliveries are still in flight
         log = service.log.read_text()
     for one in (slow, broken, moved):
         one.close()
 
-    assert len(receiver.got) == 2  # nothing came by the redirect
-    assert log.count("channel broken did not take a message: the answer was 500") == 1
+    assert len(receiver.got) == 2  # the redirect was not followed
+    assert log.count("delivery to channel broken failed: the receiver returned 500") == 1
     assert "redirects are not followed" in log
 
 
 def test_tasks_that_die_of_one_cause_are_one_message(tmp_path: Path, receiver: Receiver) -> None:
-    """Twenty tasks of two queues whose errors differ in their ids alone are one message; it is over once all
-    are requeued or dismissed. One that died before anybody was to be told is not told of, another cause is
-    its own message.
+    """Dead tasks with the same cause share one alert, which closes when all are requeued or dismissed.
+
+    A different cause gets its own alert. Tasks that died before alerts were enabled are not reported.
     """
     rules = '[[rules]]\nwhen = "dead"\nqueues = ["build*"]\ntell = ["desk"]\nafter = "1s"\n'
 
     def kill(service: Running, queues: list[str], errors: dict[str, str]) -> None:
-        """Let tasks fail for good with these errors, all in one instant."""
+        """Dead-letter one task with each error, in a single batch."""
         submits = []
         for place, (task_id, error) in enumerate(errors.items()):
             queue = queues[place % len(queues)]
@@ -149,55 +152,51 @@ def test_tasks_that_die_of_one_cause_are_one_message(tmp_path: Path, receiver: R
         kill(service, ["other"], {"elsewhere": "no disk"})
         errors = {name: f"no disk after {number}.25 s" for number, name in enumerate(names)}
         kill(service, ["build-a", "build-b"], errors)
-        told = receiver.wait(lambda message: True)
+        opened = receiver.wait(lambda message: True)
         kill(service, ["build-a"], {"another": "no memory"})
         receiver.wait(lambda message: message.data["tasks"] == 1)
         for name in names[1:]:
             assert service.post("/v1/tasks/requeue", {"task_id": name}).status in (200, 201)
         assert service.post("/v1/changes/dismiss", {"task_ids": names[:1]}).status == 200
-        end = receiver.wait(is_end)
+        end = receiver.wait(is_closing)
 
-    assert (told.data["tasks"], sorted(told.data["queues"])) == (20, ["build-a", "build-b"])
-    assert (end.data["alert_id"], end.data["outcome"]) == (told.id, "requeued or dismissed")
+    assert (opened.data["tasks"], sorted(opened.data["queues"])) == (20, ["build-a", "build-b"])
+    assert (end.data["alert_id"], end.data["outcome"]) == (opened.id, "requeued or dismissed")
     assert len(receiver.got) == 3
 
 
-def test_a_queue_that_stands_still_is_told(tmp_path: Path, receiver: Receiver) -> None:
-    """A queue with ready tasks from which nobody claims is told of, and that it is claimed from again. One
-    that was paused is not. What somebody dismisses is over, and stays so.
-    """
+def test_a_stalled_queue_opens_an_alert(tmp_path: Path, receiver: Receiver) -> None:
+    """A stalled queue opens an alert that a claim closes. A paused queue does not, and a dismissal lasts."""
     rules = '[[rules]]\nwhen = "stalled"\ntell = ["desk"]\nafter = "1s"\n'
     with serving(tmp_path, "--alerts", written(tmp_path, rules, desk=receiver)) as service:
         for queue in ("q", "paused"):
             service.queue(queue)
             service.enqueue(queue)
         service.post("/v1/queues/pause", {"name": "paused"})
-        told = receiver.wait(lambda message: True)
+        opened = receiver.wait(lambda message: True)
         lease = service.claim("q").json
-        assert receiver.wait(is_end).data["outcome"] == "claimed from again"
+        assert receiver.wait(is_closing).data["outcome"] == "tasks are being claimed again"
         held = {name: lease[name] for name in ("task_id", "fencing_token")}
         assert service.post("/v1/tasks/release", held).status == 200  # a live lease means not stalled
-        second = receiver.wait(lambda message: message.id not in (told.id, f"{told.id}_end"))
+        second = receiver.wait(lambda message: message.id not in (opened.id, f"{opened.id}_end"))
         listed = service.get("/v1/alerts").json
         assert service.post(f"/v1/alerts/{second.id}/dismiss").status == 200
         receiver.wait(lambda message: message.id == f"{second.id}_end")
         time.sleep(2.5)
         assert service.get("/v1/alerts").json["alerts"] == []
 
-    assert told.data["queues"] == ["q"]
+    assert opened.data["queues"] == ["q"]
     assert listed["is_watched"]
     assert [(one["alert_id"], one["sent"][0]["channel"]) for one in listed["alerts"]] == [(second.id, "desk")]
     assert len(receiver.got) == 4
 
 
-def test_one_of_several_nodes_tells(tmp_path: Path, dsn: str, receiver: Receiver) -> None:
-    """Of two services on one database one tells; when it is killed the other goes on, and nothing is told
-    twice but what is marked.
-    """
+def test_only_one_node_sends_alerts(tmp_path: Path, dsn: str, receiver: Receiver) -> None:
+    """Only one of two services sends alerts. The other takes over after a kill, without duplicates."""
     rules = written(tmp_path, QUESTIONS.replace('"1s"', '"1h"'), desk=receiver)
     nodes = [tmp_path / "one", tmp_path / "two"]
-    for folder in nodes:
-        folder.mkdir()
+    for directory in nodes:
+        directory.mkdir()
     with (
         tessera.open(dsn) as store,
         serving(nodes[0], "--store", dsn, "--alerts", rules) as one,
@@ -214,12 +213,12 @@ def test_one_of_several_nodes_tells(tmp_path: Path, dsn: str, receiver: Receiver
 
         asked = ask("a")
         assert receiver.wait(lambda message: True).at - asked < 2
-        tells = [node for node in (one, two) if "this node tells" in node.log.read_text()]
-        assert len(tells) == 1
-        tells[0].stop(signal.SIGKILL)
+        senders = [node for node in (one, two) if "this node is sending alerts" in node.log.read_text()]
+        assert len(senders) == 1
+        senders[0].stop(signal.SIGKILL)
         asked = ask("b")
         assert receiver.wait(lambda message: "b" in message.data["task_ids"]).at - asked < 3
         store.resume("a", 1)
-        assert receiver.wait(is_end).data["task_ids"] == ["a"]
+        assert receiver.wait(is_closing).data["task_ids"] == ["a"]
 
     assert len([message for message in receiver.got if not message.data["sent_before"]]) == 2

@@ -1,4 +1,4 @@
-"""A store in which everything has happened once: what a copy must hold and a check must look at."""
+"""Sample data that uses every feature once, for testing copies and integrity checks."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.alerts.rules import look_once
 
 
 def build(store: tessera.Tessera, world: World) -> dict[str, Any]:
-    """Fill a store. Returns the lease that is live at the end, and a key and an approval that were issued."""
+    """Fill a store, and return its live lease, an API key and an approval."""
     store.define_queue("q", lease_seconds=600, heartbeat_seconds=60, max_attempts=2, backoff_base_seconds=0)
     store.define_queue("other")
     look_once(store, world.runtime())
@@ -71,7 +71,7 @@ def build(store: tessera.Tessera, world: World) -> dict[str, Any]:
 
 
 def sql(path: str, text: str) -> None:
-    """Do something to a file behind everybody's back."""
+    """Run SQL directly on a store's file, bypassing Tessera."""
     connection = apsw.Connection(path)
     connection.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 0)
     connection.execute(text).fetchall()
@@ -79,7 +79,7 @@ def sql(path: str, text: str) -> None:
 
 
 def contents(path: str) -> dict[str, list[tuple[Any, ...]]]:
-    """Every row of every table."""
+    """Return every row of every table."""
     connection = apsw.Connection(path)
     tables = [name for (name,) in connection.execute("select name from sqlite_schema where type = 'table'")]
     with connection:
