@@ -34,7 +34,7 @@ tell = ["desk"]
 repeat = "30m"
 """
 MISTAKES = [
-    ('when = "question"', 'when = "qestion"', 10, "Not one of question, dead, stalled"),
+    ('when = "question"', 'when = "qestion"', 10, "Must be one of question, dead, stalled"),
     ("when =", "wen =", 10, "did you mean 'when'?"),
     ('tell = ["desk"]', 'tell = ["desc"]', 15, "channel 'desc' is not defined: did you mean 'desk'?"),
     ('tell = ["desk"]\n', "", 9, "Field 'tell' is missing"),

@@ -130,5 +130,5 @@ def test_a_backup_of_a_database_is_postgresqls(sample: SampleStore, dsn: str) ->
     """`backup` and `restore` reject a PostgreSQL store and point to PostgreSQL's own tools."""
     with tessera.open(dsn) as store, pytest.raises(InvalidRequest, match="pg_dump"):
         store.backup(sample.directory / "b.db")
-    with pytest.raises(InvalidRequest, match="pg_restore, then `tessera new-epoch`"):
+    with pytest.raises(InvalidRequest, match="pg_restore, then run `tessera new-epoch`"):
         tessera.restore(sample.backup(), dsn)

@@ -15,9 +15,8 @@ from tessera.core.models import NULL
 from tessera.core.names import EFFECT_CLASSES, TOMBSTONES
 from tessera.core.states import DEAD, INPUT, STATES, WAIT_REASONS, WAITING
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
-from tessera.handover import handover, titles
 from tessera.limits import resources
-from tessera.queue import briefs, removed_tasks, stored_results, tasks
+from tessera.queue import briefs, handover, removed_tasks, stored_results, tasks, titles
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 from tessera.upkeep.entries import (

@@ -30,9 +30,8 @@ from tessera.core.states import (
     STATE_NUMBER,
     WAITING,
 )
-from tessera.handover import titles
 from tessera.limits import resources, task_groups
-from tessera.queue import briefs, failures, removed_tasks, tasks, unique_tasks
+from tessera.queue import briefs, failures, removed_tasks, tasks, titles, unique_tasks
 from tessera.queue.rows import KeyHolder, QueueRow, TaskRow
 from tessera.recall import plain_text
 from tessera.upkeep.entries import Entry, RecordEntry, TaskEntry, references
