@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tests.storage.forked import make_store
+from tests.storage.after_fork_in_child import make_store
 from tests.storage.sound import sound
 
 

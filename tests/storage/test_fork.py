@@ -12,7 +12,7 @@ import pytest
 import tessera
 from tessera.core.errors import TesseraError
 from tessera.library import Tessera
-from tests.storage.forked import Child, holds, put
+from tests.storage.after_fork_in_child import Child, holds, put
 
 ACTS: dict[str, Callable[[Tessera], object]] = {
     "verb": lambda store: put(store),

@@ -14,7 +14,7 @@ from tessera.library import Tessera
 from tessera.storage.port import Transaction
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.testing import LoopThread
-from tests.storage.forked import Child, holds, put
+from tests.storage.after_fork_in_child import Child, holds, put
 
 BARRED = "Unavailable: this process was forked from one that had the store open and was using it"
 

@@ -122,7 +122,7 @@ class Round:
     def _until_in_line(self, number: int) -> None:
         pause = threading.Event()
         for _ in range(int(PATIENCE / 0.0002)):
-            if len(self._engine._meeting) >= number:
+            if len(self._engine._group_commit) >= number:
                 return
             pause.wait(0.0002)
 

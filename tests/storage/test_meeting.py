@@ -4,23 +4,23 @@ from __future__ import annotations
 
 import threading
 
-from tessera.storage.sqlite.group_commit import GroupCommit, Place
+from tessera.storage.sqlite.group_commit import GroupCommit, Waiter
 from tessera.storage.verb_jobs import Job
 
 PATIENCE = 10.0  # seconds; more than any of these threads needs
 
 
-def a_place() -> Place:
+def a_place() -> Waiter:
     """A thread's place with a job."""
-    return Place(Job(lambda tx, runtime: None, ()))
+    return Waiter(Job(lambda tx, runtime: None, ()))
 
 
 class Sleeper(threading.Thread):
     """A thread that joins a meeting, and notes whether it leads once it goes on."""
 
-    def __init__(self, meeting: GroupCommit, place: Place) -> None:
+    def __init__(self, meeting: GroupCommit, waiter: Waiter) -> None:
         super().__init__(daemon=True)
-        self.meeting, self.place = meeting, place
+        self.meeting, self.place = meeting, waiter
         self.leads: bool | None = None
         waiting = len(meeting)
         self.start()
@@ -67,7 +67,7 @@ def test_one_without_a_job_leads_alone() -> None:
     """Nobody is taken together with a place that has no job; those before and after it are."""
     meeting, own = GroupCommit(), a_place()
     assert meeting.join(own)
-    before, alone, after = (Sleeper(meeting, place) for place in (a_place(), Place(None), a_place()))
+    before, alone, after = (Sleeper(meeting, waiter) for waiter in (a_place(), Waiter(None), a_place()))
     assert meeting.take(a_place(), 0) == [before.place]
     meeting.leave(own)
     assert alone.went_on() is True
@@ -80,7 +80,7 @@ def test_one_without_a_job_gives_up() -> None:
     """A place without a job waits only so long, and is not in line any more."""
     meeting = GroupCommit()
     assert meeting.join(a_place())
-    assert not meeting.join(Place(None), 0.001)
+    assert not meeting.join(Waiter(None), 0.001)
     assert len(meeting) == 0
 
 

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 import tessera
-from tessera.storage.sqlite.lasting_locks import LogPlace, Writing
+from tessera.storage.sqlite.lasting_locks import WalPosition, Writing
 
 OPENS_AND_CLOSES = (
     "import sqlite3, sys; c = sqlite3.connect(sys.argv[1]); c.execute('select * from queues'); c.close()"
@@ -103,23 +103,23 @@ def test_a_look_whose_state_was_written_over_begins_again(path: str) -> None:
 @pytest.mark.parametrize(
     ("end", "holds"),
     [
-        (LogPlace(9, 1, 5, 5), True),  # commits since, nothing newer moved
-        (LogPlace(9, 1, 5, 9), False),  # a checkpoint is moving what came after
-        (LogPlace(0, 2, 0, 0), False),  # the log has started again under a look that needed it
+        (WalPosition(9, 1, 5, 5), True),  # commits since, nothing newer moved
+        (WalPosition(9, 1, 5, 9), False),  # a checkpoint is moving what came after
+        (WalPosition(0, 2, 0, 0), False),  # the log has started again under a look that needed it
     ],
 )
-def test_what_a_look_can_rely_on(end: LogPlace, holds: bool) -> None:
+def test_what_a_look_can_rely_on(end: WalPosition, holds: bool) -> None:
     """Where the log was and is tells whether a look has seen one state."""
-    assert LogPlace(5, 1, 3, 3).holds(end) is holds
+    assert WalPosition(5, 1, 3, 3).holds(end) is holds
 
 
 @pytest.mark.parametrize(
     ("end", "holds"),
-    [(LogPlace(4, 2, 0, 0), True), (LogPlace(4, 2, 4, 4), False), (LogPlace(4, 3, 0, 0), False)],
+    [(WalPosition(4, 2, 0, 0), True), (WalPosition(4, 2, 4, 4), False), (WalPosition(4, 3, 0, 0), False)],
 )
-def test_a_look_that_needs_no_log(end: LogPlace, holds: bool) -> None:
+def test_a_look_that_needs_no_log(end: WalPosition, holds: bool) -> None:
     """What is all in the file may be read while the log starts again, not while it is moved after that."""
-    assert LogPlace(5, 1, 5, 5).holds(end) is holds
+    assert WalPosition(5, 1, 5, 5).holds(end) is holds
 
 
 def test_the_right_to_write_is_for_one_process(path: str) -> None:

@@ -12,7 +12,7 @@ from tessera.storage.port import LostRace, Transaction
 from tessera.storage.postgres.array_parameters import arrays_of
 from tessera.storage.postgres.connection import Dsn
 from tessera.storage.postgres.database import Database
-from tessera.storage.postgres.statements import Asked, Link
+from tessera.storage.postgres.statements import Asked, Pipeline
 from tessera.storage.postgres.writer import Writer
 from tessera.storage.verb_jobs import Job
 from tests.storage.pooler import Pooler
@@ -30,8 +30,8 @@ def test_reads_travel_with_the_opening(
 ) -> None:
     """A claim is two round trips, and so is a submit."""
     trips: list[str] = []
-    flush = Link.flush
-    monkeypatch.setattr(Link, "flush", lambda self: (trips.append(""), flush(self)))
+    flush = Pipeline.flush
+    monkeypatch.setattr(Pipeline, "flush", lambda self: (trips.append(""), flush(self)))
     for task in range(3):
         store.enqueue(queue="q", kind="k", brief={"n": task})
     for after_the_first in (False, True):
@@ -56,19 +56,19 @@ def test_what_was_sent_ahead_is_undone_too(dsn: str, store: tessera.Tessera, sen
     def fail(tx: Transaction, runtime: Runtime) -> None:
         tx.write("set_meta", name="reaper_last_run", value=7)
         if sent_ahead:
-            assert writer.link is not None
-            writer.link.send()
+            assert writer.pipeline is not None
+            writer.pipeline.send()
         raise LostRace("on purpose")
 
     with pytest.raises(LostRace):
         writer.run([Job(fail, ())])
-    link = writer.link
+    pipeline = writer.pipeline
     assert store.health().reaper_last_run is None
     job = Job(lambda tx, runtime: tx.all("all_queues"), ())
     writer.run([job])
 
     assert [queue.name for queue in job.outcome] == ["q"]
-    assert writer.link is link
+    assert writer.pipeline is pipeline
     writer.close()
     database.close()
 
@@ -80,8 +80,8 @@ def test_a_failure_of_what_was_sent_ahead_comes_with_the_answers(dsn: str, store
 
     def add(tx: Transaction, runtime: Runtime) -> None:
         tx.write("set_meta", name=None, value=7)
-        assert writer.link is not None
-        writer.link.send()
+        assert writer.pipeline is not None
+        writer.pipeline.send()
         tx.write("set_meta", name="reaper_last_run", value=7)
 
     with pytest.raises(psycopg.errors.NotNullViolation):
@@ -95,13 +95,13 @@ def test_a_batch_is_sent_ahead(store: tessera.Tessera, monkeypatch: pytest.Monke
     """The rows of a large batch are on their way before the log's lines are made, and all arrive."""
     store.enqueue_batch([{"queue": "q", "kind": "k", "brief": {"n": number}} for number in range(100)])
     sent: list[list[str]] = []
-    send = Link.send
+    send = Pipeline.send
 
-    def noted(self: Link) -> None:
+    def noted(self: Pipeline) -> None:
         sent.append([one.statement.name for one in self._expected if isinstance(one, Asked)])
         send(self)
 
-    monkeypatch.setattr(Link, "send", noted)
+    monkeypatch.setattr(Pipeline, "send", noted)
     leases = store.claim_batch("q", "w", 100)
 
     assert sent == [["save_task"], ["save_task", "insert_lease"]]

@@ -73,11 +73,11 @@ def test_a_look_cannot_write(engine: DirectEngine) -> None:
 
 def test_one_bad_verb_in_a_backlog(engine: DirectEngine, caplog: pytest.LogCaptureFixture) -> None:
     """Verbs that meet share a transaction; one that breaks takes none of the others with it."""
-    started, go_on = threading.Event(), threading.Event()
+    started, after_fork_in_parent = threading.Event(), threading.Event()
 
     def slow(tx: Any, runtime: Any) -> str:
         started.set()
-        go_on.wait(10)
+        after_fork_in_parent.wait(10)
         return "slow"
 
     def broken(tx: Any, runtime: Any) -> None:
@@ -98,9 +98,9 @@ def test_one_bad_verb_in_a_backlog(engine: DirectEngine, caplog: pytest.LogCaptu
     for name, *verb in (("a", enqueue, OWNER, SPEC), ("bad", broken), ("b", enqueue, OWNER, SPEC)):
         threads.append(threading.Thread(target=call, args=(name, *verb)))
         threads[-1].start()
-    while len(engine._meeting) < 3:  # until the three stand in line behind the slow one
-        go_on.wait(0.001)
-    go_on.set()
+    while len(engine._group_commit) < 3:  # until the three stand in line behind the slow one
+        after_fork_in_parent.wait(0.001)
+    after_fork_in_parent.set()
     for thread in threads:
         thread.join()
 
@@ -114,11 +114,11 @@ def test_one_bad_verb_in_a_backlog(engine: DirectEngine, caplog: pytest.LogCaptu
 
 def test_threads_that_meet_share_a_commit(engine: DirectEngine) -> None:
     """Verbs of threads that stand in line together are one transaction; each thread has its own answer."""
-    started, go_on = threading.Event(), threading.Event()
+    started, after_fork_in_parent = threading.Event(), threading.Event()
 
     def slow(tx: Any, runtime: Any) -> None:
         started.set()
-        go_on.wait(10)
+        after_fork_in_parent.wait(10)
 
     answers: list[Any] = []
     first = threading.Thread(target=engine.submit, args=(slow,))
@@ -131,9 +131,9 @@ def test_threads_that_meet_share_a_commit(engine: DirectEngine) -> None:
     ]
     for thread in others:
         thread.start()
-    while len(engine._meeting) < 5:
-        go_on.wait(0.001)
-    go_on.set()
+    while len(engine._group_commit) < 5:
+        after_fork_in_parent.wait(0.001)
+    after_fork_in_parent.set()
     for thread in (first, *others):
         thread.join()
 

@@ -145,15 +145,15 @@ def load(
 
     Raises `ValueError` if a name is defined twice, or if an override or lock refers to an unknown statement.
     """
-    blocks = ours = _blocks(features, package, "statements")
+    blocks = original = _blocks(features, package, "statements")
     locks: dict[str, Block] = {}
     if dialect.name is not None:
         replacements = _blocks(features, package, f"statements_{dialect.name}")
         locks = _blocks(features, package, f"locks_{dialect.name}")
         if unknown := (replacements.keys() | locks.keys()) - blocks.keys():
             raise ValueError(f"{dialect.name} replaces statements that do not exist: {sorted(unknown)}")
-        blocks = ours | replacements
-    return Statements(blocks, ours, locks, dialect)
+        blocks = original | replacements
+    return Statements(blocks, original, locks, dialect)
 
 
 @cache
@@ -177,10 +177,10 @@ def _blocks(features: Iterable[str], package: Path, stem: str) -> dict[str, Bloc
     return blocks
 
 
-def _struct(feature: str, name: str) -> type[Row]:
+def _row_type(feature: str, name: str) -> type[Row]:
     """Find a row type by name: first in the feature's `rows.py`, then in `core`, then in other features."""
-    for folder in (feature, "core", *FEATURES):
-        found = getattr(import_module(f"tessera.{folder.replace('/', '.')}.rows"), name, None)
+    for directory in (feature, "core", *FEATURES):
+        found = getattr(import_module(f"tessera.{directory.replace('/', '.')}.rows"), name, None)
         if isinstance(found, type) and issubclass(found, Row):
             return found
     raise ValueError(f"row type {name}, used by a statement in {feature}, is not defined in any rows.py")
@@ -199,8 +199,8 @@ def _statement(name: str, block: Block, dialect: Dialect) -> Statement:
     text = block.text
     row, remembered = _ROW.search(text), _REMEMBERED.search(text)
     sql = _sql(text)
-    for ours, theirs in dialect.words:
-        sql = re.sub(rf"\b{ours}\b", theirs, sql)
+    for original, replacement in dialect.words:
+        sql = re.sub(rf"\b{original}\b", replacement, sql)
     params = _params(text)
     places = {param: f"{dialect.place}{place}" for place, param in enumerate(params, 1)}
     return Statement(
@@ -208,8 +208,8 @@ def _statement(name: str, block: Block, dialect: Dialect) -> Statement:
         text=_PARAMETER.sub(lambda found: places[found[1]], sql),
         params=params,
         bind=_binder(params),
-        row=_struct(block.feature, row[1]) if row else None,
-        remembered_until=tuple(one.strip() for one in remembered[1].split(",")) if remembered else (),
+        row=_row_type(block.feature, row[1]) if row else None,
+        remembered_until=tuple(writer.strip() for writer in remembered[1].split(",")) if remembered else (),
         as_rows=dialect.name is not None and _AS_ROWS.search(text) is not None,
     )
 
@@ -217,8 +217,8 @@ def _statement(name: str, block: Block, dialect: Dialect) -> Statement:
 def _binder(params: tuple[str, ...]) -> Bind:
     """Return a function that converts named parameters to a positional tuple."""
     if not params:
-        return lambda given: ()
+        return lambda values: ()
     if len(params) == 1:
         only = params[0]
-        return lambda given: (given[only],)
+        return lambda values: (values[only],)
     return itemgetter(*params)

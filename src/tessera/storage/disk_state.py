@@ -17,7 +17,7 @@ from tessera.core.clock_and_chance import Runtime
 from tessera.core.limits import DISK_LOOK_SECONDS, SECOND_US
 
 READ_ONLY: Final = "the store's disk has become read-only: check the system log; reads still work"
-NO_RIGHT: Final = "the store's files are not writable: check their permissions and attributes (lsattr)"
+NO_PERMISSION: Final = "the store's files are not writable: check their permissions and attributes (lsattr)"
 FAILING: Final = "the store's disk reports I/O errors: check the system log"
 _REASONS: Final = {errno.EROFS: READ_ONLY, errno.EIO: FAILING}
 # After one of these errors, the commit may or may not have reached the write-ahead log.
@@ -39,14 +39,14 @@ class Disk:
         self._path = path
         self._index = index
         self._elapsed_us = runtime.elapsed_us
-        self._asked_us: int | None = None
+        self._checked_us: int | None = None
         self._trouble: str | None = None
 
     def trouble(self) -> str | None:
         """Return the reason why the disk is not writable, or None. Checks at most once per millisecond."""
         now_us = self._elapsed_us()
-        if self._asked_us is None or now_us - self._asked_us >= DISK_LOOK_SECONDS * SECOND_US:
-            self._trouble, self._asked_us = trouble(self._path, self._index), now_us
+        if self._checked_us is None or now_us - self._checked_us >= DISK_LOOK_SECONDS * SECOND_US:
+            self._trouble, self._checked_us = trouble(self._path, self._index), now_us
         return self._trouble
 
 
@@ -59,10 +59,10 @@ def trouble(path: str, index: int) -> str | None:
     except OSError as error:
         if error.errno in (errno.EROFS, errno.EIO):
             return _REASONS[error.errno]
-    return why_not_written(path) or NO_RIGHT
+    return unwritable_reason(path) or NO_PERMISSION
 
 
-def why_not_written(path: str) -> str | None:
+def unwritable_reason(path: str) -> str | None:
     """Return the reason why this user cannot write a store's files, or None.
 
     Closing the database file would drop this process's locks on it, so it is opened only if there is no
@@ -70,21 +70,21 @@ def why_not_written(path: str) -> str | None:
     """
     names = [name for name in (f"{path}-wal", f"{path}-shm") if os.path.exists(name)]
     if not all(os.access(name, os.W_OK) for name in (path, *names)):
-        return READ_ONLY if os.statvfs(path).f_flag & os.ST_RDONLY else NO_RIGHT
+        return READ_ONLY if os.statvfs(path).f_flag & os.ST_RDONLY else NO_PERMISSION
     try:
         os.close(os.open(names[0] if names else path, os.O_RDWR))
     except OSError as error:
-        return _REASONS.get(error.errno or 0, NO_RIGHT)
+        return _REASONS.get(error.errno or 0, NO_PERMISSION)
     return None
 
 
-def told_of(error: apsw.IOError) -> tuple[str, bool]:
+def describe_io_error(error: apsw.IOError) -> tuple[str, bool]:
     """Return a message for a SQLite I/O error, and True if the operation definitely changed nothing."""
     code = getattr(error, "extendedresult", 0)
     if code in (apsw.SQLITE_IOERR_READ, apsw.SQLITE_IOERR_SHORT_READ):
         return "the store's file could not be read: check the system log", True
-    says = "could not write to the store's disk: check the system log"
+    detail = "could not write to the store's disk: check the system log"
     limit, _ = resource.getrlimit(resource.RLIMIT_FSIZE)
     if limit != resource.RLIM_INFINITY:
-        says = f"{says}, and whether a file has reached the size limit of {limit:,} bytes (ulimit -f)"
-    return says, code not in _UNKNOWN
+        detail = f"{detail}, and whether a file has reached the size limit of {limit:,} bytes (ulimit -f)"
+    return detail, code not in _UNKNOWN

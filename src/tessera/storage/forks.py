@@ -22,32 +22,32 @@ from tessera.core.errors import Unavailable
 from tessera.storage.store_files import identity
 
 USED_BY_PARENT = "a forked process cannot use its parent's store: open the store again in the child"
-_BARRED = (
+_FORBIDDEN = (
     "this process was forked from one that had the store open and was using it: start a fresh process "
     "(spawn, not fork) to open the store"
 )
 
 
-class Forks(Protocol):
+class ForkHooks(Protocol):
     """The hooks that an engine provides for `fork()`."""
 
-    def stand_still(self) -> None:
+    def before_fork(self) -> None:
         """Pause the engine before the fork."""
 
-    def go_on(self) -> None:
+    def after_fork_in_parent(self) -> None:
         """Resume the engine in the parent."""
 
-    def forked(self) -> None:
+    def after_fork_in_child(self) -> None:
         """Disable the engine in the child."""
 
 
-_open: weakref.WeakSet[Forks] = weakref.WeakSet()
-_still: list[Forks] = []
-_one_at_a_time = threading.Lock()  # serializes forks from different threads
-_barred: set[tuple[int, int]] = set()  # (device, inode) of the files that this process must not open
+_open: weakref.WeakSet[ForkHooks] = weakref.WeakSet()
+_paused: list[ForkHooks] = []
+_fork_lock = threading.Lock()  # serializes forks from different threads
+_forbidden: set[tuple[int, int]] = set()  # (device, inode) of the files that this process must not open
 
 
-def watch(engine: Forks) -> None:
+def register_fork_hooks(engine: ForkHooks) -> None:
     """Register an engine's fork hooks."""
     _open.add(engine)
 
@@ -60,47 +60,47 @@ def abandon(connection: apsw.Connection) -> None:
     connection.close(True)
 
 
-def bar(path: str, *connections: object) -> None:
+def forbid_reopen(path: str, *connections: object) -> None:
     """Leak inherited connections in the child, and forbid it to open their file.
 
     Closing a connection that another thread was using during the fork would harm the parent.
     """
-    keep(*connections)
+    keep_alive(*connections)
     if (file := identity(path)) is not None:
-        _barred.add(file)
+        _forbidden.add(file)
 
 
-def keep(*things: object) -> None:
+def keep_alive(*objects: object) -> None:
     """Keep objects alive for the rest of the process, so that their finalizers never run."""
     import ctypes
 
-    for thing in things:
-        ctypes.pythonapi.Py_IncRef(ctypes.py_object(thing))
+    for obj in objects:
+        ctypes.pythonapi.Py_IncRef(ctypes.py_object(obj))
 
 
-def refuse_barred(path: str) -> None:
-    """Raise `Unavailable` if `bar` has forbidden this process to open the file."""
-    if _barred and identity(path) in _barred:
-        raise Unavailable(_BARRED, definite=True)
+def check_not_forbidden(path: str) -> None:
+    """Raise `Unavailable` if `forbid_reopen` has forbidden this process to open the file."""
+    if _forbidden and identity(path) in _forbidden:
+        raise Unavailable(_FORBIDDEN, definite=True)
 
 
 def _before() -> None:
-    _one_at_a_time.acquire()
+    _fork_lock.acquire()
     for engine in list(_open):
-        engine.stand_still()
-        _still.append(engine)
+        engine.before_fork()
+        _paused.append(engine)
 
 
 def _in_parent() -> None:
-    while _still:
-        _still.pop().go_on()
-    _one_at_a_time.release()
+    while _paused:
+        _paused.pop().after_fork_in_parent()
+    _fork_lock.release()
 
 
 def _in_child() -> None:
-    while _still:
-        _still.pop().forked()
-    _one_at_a_time.release()
+    while _paused:
+        _paused.pop().after_fork_in_child()
+    _fork_lock.release()
 
 
 os.register_at_fork(before=_before, after_in_parent=_in_parent, after_in_child=_in_child)

@@ -56,7 +56,7 @@ Operation = Generator[Step, Any, Answer]
 
 
 def carry_out(
-    act: Operation[Answer],
+    operation: Operation[Answer],
     engine: Engine,
     caller: object,
     take: Callable[[], Any] = bytes,
@@ -78,16 +78,16 @@ def carry_out(
         return step.compute() if isinstance(step, Work) else take()
 
     try:
-        step = next(act)
+        step = next(operation)
         while True:
             try:
-                came = outcome(step)
+                value = outcome(step)
             except Exception as error:
-                step = act.throw(error)
+                step = operation.throw(error)
             else:
-                step = act.send(came)
+                step = operation.send(value)
     except StopIteration as end:
-        answer: Answer = end.value
-        return answer
+        result: Answer = end.value
+        return result
     finally:
-        act.close()
+        operation.close()

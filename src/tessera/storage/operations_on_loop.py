@@ -16,7 +16,7 @@ _OUTSIDE = ThreadPoolExecutor(OUTSIDE_AT_ONCE, thread_name_prefix="tessera-outsi
 
 
 async def carry_out_on_loop(
-    act: Operation[Answer],
+    operation: Operation[Answer],
     engine: EngineOnLoop,
     caller: object,
     take: Callable[[], Awaitable[Any]] | None = None,
@@ -42,16 +42,16 @@ async def carry_out_on_loop(
         return engine.compute(step.compute)
 
     try:
-        step = next(act)
+        step = next(operation)
         while True:
             try:
-                came = await outcome(step)
+                value = await outcome(step)
             except Exception as error:
-                step = act.throw(error)
+                step = operation.throw(error)
             else:
-                step = act.send(came)
+                step = operation.send(value)
     except StopIteration as end:
-        answer: Answer = end.value
-        return answer
+        result: Answer = end.value
+        return result
     finally:
-        act.close()
+        operation.close()

@@ -44,7 +44,7 @@ class Pending:
         self._due += self.after
         self.clear()
 
-    def to_call(self) -> list[Callable[[], None]]:
+    def take_callbacks(self) -> list[Callable[[], None]]:
         """Remove and return the due callbacks. A callback may run another operation that adds new ones."""
         due, self._due = self._due, []
         return due
@@ -67,11 +67,11 @@ class PendingTransaction(ABC):
     wrote: bool
     writable = True
 
-    def __init__(self, gathered: Pending) -> None:
-        self._counts = gathered.counts
-        self._events = gathered.events
-        self._ready = gathered.ready
-        self._after = gathered.after
+    def __init__(self, pending: Pending) -> None:
+        self._counts = pending.counts
+        self._events = pending.events
+        self._ready = pending.ready
+        self._after = pending.after
         self.passed_over: set[int] = set()  # queues whose overdue work this operation skips
 
     @property
@@ -108,5 +108,5 @@ class PendingTransaction(ABC):
     def pass_over(self, queue: int) -> None:
         self.passed_over.add(queue)
 
-    def after_commit(self, tell: Callable[[], None]) -> None:
-        self._after.append(tell)
+    def after_commit(self, callback: Callable[[], None]) -> None:
+        self._after.append(callback)

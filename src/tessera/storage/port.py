@@ -85,7 +85,7 @@ class Transaction(Protocol):
     def ready(self, queue: int) -> None:
         """Wake the queue's waiting claims after the commit. `count` does this when a task becomes ready."""
 
-    def after_commit(self, tell: Callable[[], None]) -> None:
+    def after_commit(self, callback: Callable[[], None]) -> None:
         """Register a callback to run after the commit. A rollback or retry discards it."""
 
 
@@ -116,7 +116,7 @@ class Engine(Protocol):
         - `presses`: the operation may run ahead of other queued operations.
         """
 
-    def read(self, look: Verb, *args: Any) -> Any:
+    def read(self, query: Verb, *args: Any) -> Any:
         """Run a read-only operation concurrently with the writer and return its result."""
 
     def close(self) -> None:
@@ -146,13 +146,13 @@ class EngineOnLoop(Protocol):
         immediately. `then` must not raise.
         """
 
-    def read(self, look: Verb, *args: Any) -> Awaitable[Any]:
+    def read(self, query: Verb, *args: Any) -> Awaitable[Any]:
         """Run a read-only operation concurrently with the writer."""
 
     def compute(self, work: Callable[[], Any]) -> Awaitable[Any]:
         """Run a function in a worker thread."""
 
-    def watch(self, tell: Callable[[News], None]) -> None:
+    def watch(self, callback: Callable[[News], None]) -> None:
         """Register a callback to run on the loop after each commit that changed something."""
 
     def close(self) -> None:

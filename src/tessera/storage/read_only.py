@@ -11,8 +11,8 @@ class ReadOnly:
     __slots__ = ()
     writable = True
 
-    def _refuse(self, *_: object, **__: object) -> NoReturn:
+    def _reject(self, *_: object, **__: object) -> NoReturn:
         raise AssertionError("a read-only operation must not write")
 
-    write = save = save_all = save_any = count = event = ready = after_commit = _refuse
-    alarm = quiet = pass_over = quiet_until = _refuse
+    write = save = save_all = save_any = count = event = ready = after_commit = _reject
+    alarm = quiet = pass_over = quiet_until = _reject

@@ -29,9 +29,9 @@ class Clock:
         """
         with self._lock:
             elapsed = self._elapsed_us()
-            goes_on = self.last + elapsed - self._last_elapsed
-            put_back = goes_on - reading >= CLOCK_STEP_US
-            self.last = max(reading, seen, goes_on if put_back else self.last)
+            advanced = self.last + elapsed - self._last_elapsed
+            stepped_back = advanced - reading >= CLOCK_STEP_US
+            self.last = max(reading, seen, advanced if stepped_back else self.last)
             self._last_elapsed = elapsed
             return self.last
 

@@ -12,7 +12,7 @@ from typing import Any, Protocol
 from tessera.core.errors import Unavailable
 from tessera.core.limits import READERS_MAX
 from tessera.storage.engine_metrics import EngineMetrics
-from tessera.storage.forks import USED_BY_PARENT, keep, watch
+from tessera.storage.forks import USED_BY_PARENT, keep_alive, register_fork_hooks
 from tessera.storage.port import Answer, News, Verb
 from tessera.storage.verb_jobs import Job, answer, resolve
 
@@ -46,7 +46,7 @@ class _BaseEngine:
         self._read_pool = read_pool
         self._closing = threading.Lock()
         self._closed_reason: str | None = None
-        watch(self)
+        register_fork_hooks(self)
 
     def close(self) -> None:
         """Finish the queued operations and disconnect. A second call does nothing."""
@@ -58,18 +58,18 @@ class _BaseEngine:
                     self._read_pool.shutdown()
                 self._backend.close()
 
-    def stand_still(self) -> None:
+    def before_fork(self) -> None:
         """Do nothing: the child never uses the inherited connections."""
 
-    def go_on(self) -> None:
+    def after_fork_in_parent(self) -> None:
         """Do nothing: the engine was not paused."""
 
-    def forked(self) -> None:
+    def after_fork_in_child(self) -> None:
         """Disable the engine in the child, without closing the parent's connections."""
         if self._closed_reason is None:
             self._closed_reason = USED_BY_PARENT
             self._closing = threading.Lock()
-            keep(self._backend, self._read_pool)
+            keep_alive(self._backend, self._read_pool)
 
 
 class RemoteEngine(_BaseEngine):

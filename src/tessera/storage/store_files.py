@@ -40,7 +40,7 @@ def existing(path: str) -> str:
     return path
 
 
-def made_private(path: str) -> None:
+def create_private(path: str) -> None:
     """Create a store's file with owner-only permissions, unless it exists.
 
     SQLite gives the sidecar files the same permissions.
@@ -68,9 +68,9 @@ def partial(file: str, runtime: Runtime, mode: int) -> Iterator[str]:
     try:
         yield name
     finally:
-        for end in ("", *SIDECARS):
+        for suffix in ("", *SIDECARS):
             with suppress(FileNotFoundError):
-                os.unlink(name + end)
+                os.unlink(name + suffix)
 
 
 class StoreFiles:
@@ -85,7 +85,7 @@ class StoreFiles:
         self._names = [path, f"{path}-wal", f"{path}-shm"]
         self._held = [identity(name) for name in self._names]
 
-    def are_lost(self) -> bool:
+    def are_replaced(self) -> bool:
         """Return True if any of the files has been removed or replaced."""
         return [identity(name) for name in self._names] != self._held
 
@@ -150,9 +150,9 @@ def _link(name: str, file: str) -> None:
         os.rename(name, file)  # the file system does not support hard links
 
 
-def same(one: str, other: str) -> bool:
+def same(first: str, second: str) -> bool:
     """Return True if two paths refer to the same file."""
     try:
-        return os.path.samefile(one, other)
+        return os.path.samefile(first, second)
     except FileNotFoundError:
-        return os.path.realpath(one) == os.path.realpath(other)
+        return os.path.realpath(first) == os.path.realpath(second)

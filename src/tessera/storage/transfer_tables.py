@@ -51,7 +51,11 @@ def tables() -> tuple[Table, ...]:
     found: dict[str, Table] = {}
     waiting = [name for name in named if kinds[name] == "table" and not name.startswith("sqlite_")]
     while waiting:
-        name = next(one for one in waiting if _refers_to(file, one).isdisjoint({*waiting} - {one}))
+        name = next(
+            candidate
+            for candidate in waiting
+            if _refers_to(file, candidate).isdisjoint({*waiting} - {candidate})
+        )
         waiting.remove(name)
         info = list(file.execute(f"pragma table_info({name})"))
         columns = tuple(row[1] for row in info)
@@ -65,11 +69,11 @@ def _refers_to(file: apsw.Connection, name: str) -> set[str]:
     return {row[2] for row in file.execute(f"pragma foreign_key_list({name})")}
 
 
-def after(table: Table, start: Row | None, place: Callable[[int], str]) -> str:
+def after(table: Table, start: Row | None, placeholder: Callable[[int], str]) -> str:
     """Return the WHERE and ORDER BY clauses that select the rows after key `start`, in key order."""
     key = ", ".join(table.key)
-    places = ", ".join(place(number) for number in range(1, len(table.key) + 1))
-    return f"{'' if start is None else f'where ({key}) > ({places}) '}order by {key}"
+    placeholders = ", ".join(placeholder(number) for number in range(1, len(table.key) + 1))
+    return f"{'' if start is None else f'where ({key}) > ({placeholders}) '}order by {key}"
 
 
 class Source(Protocol):
@@ -111,13 +115,13 @@ class Target(Protocol):
     def kept(self, table: Table, row: Row) -> Row:
         """Return a row as this database would store it. Some databases cannot store all text unchanged."""
 
-    def write(self, statement: str, given: Iterable[dict[str, object]]) -> None:
+    def write(self, statement: str, param_sets: Iterable[dict[str, object]]) -> None:
         """Run a catalogue statement once per parameter set, atomically."""
 
     def rows(self, table: Table, start: Row | None = None) -> Iterator[Row]:
         """Yield a table's rows after key `start`, in key order."""
 
-    def look(self, look: Verb, *args: Any) -> Any:
+    def look(self, query: Verb, *args: Any) -> Any:
         """Run a read-only operation on the copied data."""
 
     def finish(self) -> None:

@@ -89,13 +89,13 @@ def run_grouped(jobs: list[Job], run: Callable[[Job, Verb, tuple[Any, ...]], Any
         (job,) = jobs
         job.outcome = run(job, job.verb, job.args)
         return
-    for verb, alike in grouped(jobs):
-        if len(alike) == 1:
-            alike[0].outcome = run(alike[0], alike[0].verb, alike[0].args)
+    for verb, similar in grouped(jobs):
+        if len(similar) == 1:
+            similar[0].outcome = run(similar[0], similar[0].verb, similar[0].args)
             continue
-        outcomes = run(alike[0], verb, ([job.args for job in alike],))
-        each = outcomes if isinstance(outcomes, list) else [outcomes] * len(alike)
-        for job, outcome in zip(alike, each, strict=True):
+        outcomes = run(similar[0], verb, ([job.args for job in similar],))
+        each = outcomes if isinstance(outcomes, list) else [outcomes] * len(similar)
+        for job, outcome in zip(similar, each, strict=True):
             job.outcome = outcome
 
 
@@ -107,11 +107,11 @@ def grouped(jobs: list[Job]) -> list[tuple[Verb, list[Job]]]:
     if len(jobs) == 1:
         return [(jobs[0].verb, jobs)]
     groups: dict[object, tuple[Verb, list[Job]]] = {}
-    for place, job in enumerate(jobs):
+    for index, job in enumerate(jobs):
         if (group := groups.get(id(job.verb))) is not None:
             group[1].append(job)
         elif (many := getattr(job.verb, "for_many", None)) is not None:
             groups[id(job.verb)] = (many, [job])
         else:
-            groups[place] = (job.verb, [job])
+            groups[index] = (job.verb, [job])
     return list(groups.values())

@@ -24,41 +24,41 @@ from tessera.storage.transfer_tables import WHOLE, Row, Table, tables
 _KEY: Final = ("a", "b", "c", "d")  # a changed row's key columns; most tables use fewer
 _CHANGES: Final = f"create table changes (place integer primary key, name text not null, {', '.join(_KEY)})"
 _FEW: Final = 500  # block writes once at most this many changes remain
-_AT_ONCE: Final = 5_000
+_CHANGES_PER_BATCH: Final = 5_000
 _IS_COPIED: Final = f"exists (select 1 from holds where hold = {Hold.COPYING:d} and until > unixepoch())"
 
 
-def copy(database: Database, target: SqliteTarget, tell: Tell) -> None:
+def copy(database: Database, target: SqliteTarget, on_progress: Tell) -> None:
     """Copy all rows of a store into a new file, as of the end of the copy."""
     with held(database, Hold.COPYING):
-        database.ask([*_forgetting(), Asked(_CHANGES), *_noting()])
+        database.ask([*_drop_triggers(), Asked(_CHANGES), *_noting()])
         try:
             done, of = 0, sum(_sizes(database))
             for table in tables():
                 for page in _pages(database, table):
-                    tell(f"copy {table.name}", done, of)
+                    on_progress(f"copy {table.name}", done, of)
                     _put(target, table, page)
                     done += len(page)
-            place, left, before = 0, _last_change(database), math.inf
+            position, left, before = 0, _last_change(database), math.inf
             while _FEW < left < before:  # catch up as long as the backlog shrinks
-                tell("copy changes", place, place + left)
-                _follow(database, target, place, place + left)
-                place, before = place + left, left
-                left = _last_change(database) - place
+                on_progress("copy changes", position, position + left)
+                _apply_changes(database, target, position, position + left)
+                position, before = position + left, left
+                left = _last_change(database) - position
             with held(database):
-                _follow(database, target, place, _last_change(database))
+                _apply_changes(database, target, position, _last_change(database))
                 if _sizes(database) != [target.count(table) for table in _long_tables()]:
                     raise Unavailable("the copy does not match the store; try again", definite=True)
         finally:
-            database.ask(list(_forgetting()))
+            database.ask(list(_drop_triggers()))
 
 
-def _follow(database: Database, target: SqliteTarget, after: int, last: int) -> None:
+def _apply_changes(database: Database, target: SqliteTarget, after: int, last: int) -> None:
     """Recopy the rows affected by the changes numbered from `after` + 1 to `last`."""
-    for first in range(after, last, _AT_ONCE):
-        these = f"from changes where place > {first} and place <= {min(first + _AT_ONCE, last)}"
+    for first in range(after, last, _CHANGES_PER_BATCH):
+        these = f"from changes where place > {first} and place <= {min(first + _CHANGES_PER_BATCH, last)}"
         changed = {name for (name,) in database.ask([Asked(f"select distinct name {these}")]).rows[0]}
-        for table in (one for one in tables() if one.name in changed):
+        for table in (candidate for candidate in tables() if candidate.name in changed):
             keys = f"select distinct {', '.join(_KEY[: len(table.key)])} {these} and name = '{table.name}'"
             if table.name not in WHOLE:
                 target.exchange(table, map(tuple, database.ask([Asked(keys)]).rows[0]), [])
@@ -99,7 +99,7 @@ def _noting() -> Iterator[Asked]:
             )
 
 
-def _forgetting() -> Iterator[Asked]:
+def _drop_triggers() -> Iterator[Asked]:
     for table in tables():
         for action in ("insert", "update", "delete"):
             yield Asked(f"drop trigger if exists changes_{table.name}_{action}")

@@ -13,7 +13,7 @@ from tessera.core.limits import REMEMBERED_ROWS_MAX
 from tessera.storage import hints
 from tessera.storage.d1.backoff import Backoff
 from tessera.storage.d1.statements import Asked, Prepared, prepared
-from tessera.storage.d1.worker import Address, Answer, Away, NoAnswer, Worker
+from tessera.storage.d1.worker import Address, Answer, NoResponse, Unreachable, Worker
 from tessera.storage.engine_metrics import EngineMetrics
 from tessera.storage.hints import Read
 from tessera.storage.port import News
@@ -56,18 +56,18 @@ class Database:
         while True:
             try:
                 return self.run(batch)
-            except (Away, NoAnswer) as error:
+            except (Unreachable, NoResponse) as error:
                 self.wait_or_raise(backoff, error)
 
     def backoff(self) -> Backoff:
         """Start the retry deadline of one step."""
         return Backoff(self.runtime, self.closing)
 
-    def wait_or_raise(self, backoff: Backoff, error: Away | NoAnswer) -> None:
+    def wait_or_raise(self, backoff: Backoff, error: Unreachable | NoResponse) -> None:
         """Pause before retrying a batch that had no effect. Raises `Unavailable` after the deadline."""
         if backoff.wait():
             return
-        if isinstance(error, Away):
+        if isinstance(error, Unreachable):
             raise error
         raise Unavailable(
             f"the store's D1 database is not responding ({error})", definite=True, inside=self.shown
@@ -88,7 +88,7 @@ class Database:
         """Cache queue names and rarely changing rows from a statement's result."""
         if statement.row is self.prepared["queue_numbered"].row:
             self._names |= {row.queue: row.name for row in rows}
-        if statement.is_steady and rows:
+        if statement.is_cacheable and rows:
             if len(self._remembered) >= REMEMBERED_ROWS_MAX:
                 self._remembered.clear()
             self._remembered[statement.name, values] = rows[0]
@@ -106,7 +106,7 @@ class Database:
         if queue not in self._names:
             statement = self.prepared["queue_numbered"]
             answer = self.ask([Asked(statement.text, (queue,))])
-            self.remember(statement, (queue,), statement.made(answer.rows[0]))
+            self.remember(statement, (queue,), statement.decode(answer.rows[0]))
         return self._names[queue]
 
     def close(self) -> None:

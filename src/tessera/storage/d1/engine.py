@@ -16,14 +16,14 @@ from tessera.storage.d1.database import Database
 from tessera.storage.d1.migrate import migrate
 from tessera.storage.d1.readers import look_at
 from tessera.storage.d1.statements import spelled
-from tessera.storage.d1.worker import Away
+from tessera.storage.d1.worker import Unreachable
 from tessera.storage.d1.writer import Writer
 from tessera.storage.port import News, NotThereYet, Verb
 from tessera.storage.remote_engine import Deliver, RemoteEngine, RemoteLoopEngine
 from tessera.storage.verb_jobs import Job, answer, name_of
 
 
-class Line:
+class JobQueue:
     """A job queue, and the thread that runs its jobs in batches."""
 
     def __init__(self, database: Database, name: str, deliver: Deliver) -> None:
@@ -71,11 +71,11 @@ class _Backend:
 
     def __init__(self, database: Database, deliver: Deliver) -> None:
         self._database = database
-        self._lines = {name: Line(database, name, deliver) for name in ("claiming", "holding", "other")}
+        self._queues = {name: JobQueue(database, name, deliver) for name in ("claiming", "holding", "other")}
         self._poller: threading.Thread | None = None
 
     def add(self, job: Job) -> None:
-        self._lines[self._database.hints.pools.get(name_of(job.verb), "other")].add(job)
+        self._queues[self._database.hints.pools.get(name_of(job.verb), "other")].add(job)
 
     def reader(self, query: Verb, *args: Any) -> Callable[[], Any]:
         return partial(look_at, self._database, query, *args)
@@ -83,13 +83,13 @@ class _Backend:
     def listen(self, callback: Callable[[News], None]) -> None:
         self._database.watch = callback
         self._poller = threading.Thread(
-            target=_look_for_others, args=(self._database, callback), name="tessera-news", daemon=True
+            target=_poll_commits, args=(self._database, callback), name="tessera-news", daemon=True
         )
         self._poller.start()
 
     def drain(self) -> None:
-        for line in self._lines.values():
-            line.close()
+        for queue in self._queues.values():
+            queue.close()
 
     def close(self) -> None:
         self._database.closing.set()
@@ -117,7 +117,7 @@ class D1LoopEngine(RemoteLoopEngine):
     def __init__(self, url: str, runtime: Runtime, loop: asyncio.AbstractEventLoop) -> None:
         try:
             self._database = opened(url, runtime)
-        except Away as error:
+        except Unreachable as error:
             raise NotThereYet(error.detail, definite=True, inside=error.inside) from error
         super().__init__(partial(_Backend, self._database), self._database.meter, loop)
 
@@ -133,7 +133,7 @@ def opened(url: str, runtime: Runtime) -> Database:
     return database
 
 
-def _look_for_others(database: Database, tell: Callable[[News], None]) -> None:
+def _poll_commits(database: Database, callback: Callable[[News], None]) -> None:
     """Poll for commits by other processes, because D1 has no notifications."""
     statement = database.prepared["commits_of_others"]
     last: object = None
@@ -143,5 +143,5 @@ def _look_for_others(database: Database, tell: Callable[[News], None]) -> None:
         except TesseraError:
             continue
         if found != last and last is not None:
-            tell(News(foreign=True))
+            callback(News(foreign=True))
         last = found

@@ -24,7 +24,7 @@ from tessera.storage.d1.statements import (
     prepared,
     spelled,
 )
-from tessera.storage.d1.worker import Refused, TooLarge
+from tessera.storage.d1.worker import Rejected, TooLarge
 from tessera.storage.hints import Read
 
 MARK: Final = "mark"  # the guard that fails while another process has locked the store
@@ -40,7 +40,7 @@ def require(condition: Part, name: str) -> Asked:
     return spelled(statement.text, statement.bind({"is_so": condition, "what": f"lost {name} "}))
 
 
-def conflict_in(error: Refused) -> str | None:
+def conflict_in(error: Rejected) -> str | None:
     """Return the name of the guard or unique constraint that aborted a batch, or None for other errors."""
     found = _CONFLICT.search(str(error))
     return None if found is None else found[1] or found[0]
@@ -54,7 +54,7 @@ def small(sizes: Sequence[Asked]) -> list[Asked]:
     ]
 
 
-def is_too_large(error: Refused) -> bool:
+def is_too_large(error: Rejected) -> bool:
     """Return True if a guard from `small` aborted the batch."""
     return conflict_in(error) == _SIZE
 
@@ -73,7 +73,7 @@ def unchanged(reads: Mapping[Read, Sequence[Any]]) -> Iterator[Asked]:
     for read, rows in reads.items():
         if (statement := prepared()[read.name]).telling:
             expected[read.name].append((read, statement.fingerprints(rows)))
-    conditions = [one for name, same in expected.items() for one in _conditions(prepared()[name], same)]
+    conditions = [entry for name, same in expected.items() for entry in _conditions(prepared()[name], same)]
     for terms, values in combined(conditions):
         # Unlike a chain of `and`, a `case` does not add to the depth of the expression.
         failures = " ".join(f"when not ({term}) then 0" for term in terms)
@@ -90,8 +90,10 @@ def _conditions(statement: Prepared, expected: list[tuple[Read, list[str]]]) -> 
     together: list[tuple[object, ...]] = []
     are_many = len(expected) > _SINGLE_COMPARISONS_MAX and compares_many(statement)
     for read, fingerprints in expected:
-        parts = list(chunks(fingerprints, lambda one: len(one.encode()) + 1, D1_JSON_BYTES_MAX // 4)) or [[]]
-        if are_many and len(parts) == 1 and not any(isinstance(one, bytes) for one in read.values):
+        parts = list(chunks(fingerprints, lambda entry: len(entry.encode()) + 1, D1_JSON_BYTES_MAX // 4)) or [
+            []
+        ]
+        if are_many and len(parts) == 1 and not any(isinstance(entry, bytes) for entry in read.values):
             together.append((*read.values, ";".join(fingerprints) or None))
             continue
         offset = 0

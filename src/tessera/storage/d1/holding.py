@@ -29,14 +29,14 @@ def held(database: Database, hold: Hold = Hold.WRITING) -> Iterator[None]:
 
     Raises `Unavailable` on entry if another process has the lock, and on exit if it expired in the meantime.
     """
-    if not _ask(database, "hold", hold):
+    if not _acquire(database, "hold", hold):
         raise Unavailable("another process is copying or verifying this store: wait for it", definite=True)
     done = threading.Event()
     renewing = threading.Thread(target=_renew, args=(database, hold, done), name="tessera-hold", daemon=True)
     renewing.start()
     try:
         yield
-        if not _ask(database, "keep_hold", hold):
+        if not _acquire(database, "keep_hold", hold):
             raise Unavailable(
                 "the database was unreachable for so long that the store lock expired; try again",
                 definite=True,
@@ -47,13 +47,13 @@ def held(database: Database, hold: Hold = Hold.WRITING) -> Iterator[None]:
         database.ask([spelled(database.prepared["let_go"].text, (hold, database.node))])
 
 
-def _ask(database: Database, name: str, hold: Hold) -> bool:
+def _acquire(database: Database, name: str, hold: Hold) -> bool:
     statement = database.prepared[name]
-    given = statement.bind({"hold": hold, "holder": database.node, "seconds": HELD_SECONDS})
-    return bool(database.ask([spelled(statement.text, given)]).rows[0])
+    args = statement.bind({"hold": hold, "holder": database.node, "seconds": HELD_SECONDS})
+    return bool(database.ask([spelled(statement.text, args)]).rows[0])
 
 
 def _renew(database: Database, hold: Hold, done: threading.Event) -> None:
     while not done.wait(_RENEW_SECONDS):
         with suppress(TesseraError):  # the next renewal is still in time
-            _ask(database, "keep_hold", hold)
+            _acquire(database, "keep_hold", hold)

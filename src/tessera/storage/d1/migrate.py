@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from tessera.core.errors import Unavailable
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.statements import Asked, spelled
-from tessera.storage.d1.worker import Away, NoAnswer, Refused
+from tessera.storage.d1.worker import NoResponse, Rejected, Unreachable
 from tessera.storage.sqlite.migrate import Migration, migrations, schema
 
 # The tables that only D1 needs: commit markers and store locks.
@@ -37,7 +37,7 @@ _TABLES: Final = (
 )
 
 
-class Found(NamedTuple):
+class SchemaState(NamedTuple):
     """The schema version and completeness of a database."""
 
     version: int | None  # None if the database is empty
@@ -61,41 +61,41 @@ def migrate(database: Database, *, whole: bool = True) -> None:
             )
         missing = known if version is None else known[version : version + 1]
         text = schema(known) if version is None else missing[0][2]
-        batch = [Asked(one) for one in statements_of(text)] + list(_recorded(database, missing))
+        batch = [Asked(sql) for sql in statements_of(text)] + list(_recorded(database, missing))
         if version is None:
-            made = database.runtime.new_id("st_")
+            store_id = database.runtime.new_id("st_")
             batch += [
                 *map(Asked, OWN),
-                Asked("insert into meta (name, value) values ('store_id', ?1)", (made,)),
+                Asked("insert into meta (name, value) values ('store_id', ?1)", (store_id,)),
             ]
         try:
             database.run(batch)
-        except (Away, NoAnswer) as error:
+        except (Unreachable, NoResponse) as error:
             if (found := look_at_schema(database)).version == version:  # otherwise the migration committed
                 database.wait_or_raise(backoff, error)
                 continue
-        except Refused as refused:
+        except Rejected as rejected:
             if look_at_schema(database).version == version:
-                raise Unavailable(f"the store could not be upgraded: {refused}", definite=True) from refused
+                raise Unavailable(f"the store could not be upgraded: {rejected}", definite=True) from rejected
         database.runtime.reach("migrate.written")
         found, backoff = look_at_schema(database), database.backoff()
     if whole and found.is_part:
         raise Unavailable(f"{PART}: {MOVE_ON}", definite=True)
 
 
-def look_at_schema(database: Database) -> Found:
+def look_at_schema(database: Database) -> SchemaState:
     """Read a database's schema state. Raises `Unavailable` if it contains another program's tables."""
     try:
         [[version, database.node]], _, part = database.ask(list(map(Asked, _FOUND))).rows
-    except Refused as refused:
+    except Rejected as rejected:
         if database.ask([Asked(_TABLES)]).rows[0]:
             raise Unavailable(
                 "this D1 database contains other tables and no Tessera store: create a dedicated database",
                 definite=True,
                 inside=database.shown,
-            ) from refused
-        return Found(None, is_part=False)
-    return Found(version, bool(part))
+            ) from rejected
+        return SchemaState(None, is_part=False)
+    return SchemaState(version, bool(part))
 
 
 def statements_of(script: str) -> Iterator[str]:

@@ -52,7 +52,7 @@ class ReadAhead:
         # After a search has failed, repeat it only at the 2nd, 4th, 8th... read, to keep the cost linear.
         if window > 1 and self._unpredicted[name].bit_count() <= 1:
             for guesses in self._loops(read, params):
-                new = (one for one in dict.fromkeys(guesses) if one != read and one not in known)
+                new = (entry for entry in dict.fromkeys(guesses) if entry != read and entry not in known)
                 if likely := list(islice(new, window - 1)):
                     self._window[name] = window
                     return likely
@@ -72,17 +72,19 @@ class ReadAhead:
         if previous is None:
             varying = [0] if len(params) == 1 else []
         else:
-            varying = [place for place, old in enumerate(previous.values) if old != read.values[place]]
+            varying = [
+                position for position, old in enumerate(previous.values) if old != read.values[position]
+            ]
         lists = [_Items(items) for items in self._lists.values() if len(items) > 1] if varying else []
         # A column named like the parameter is the best evidence, and the only one at the first read.
         for by_name in (True,) if previous is None else (True, False):
             for items in lists:
                 columns = [
                     items.columns_with(
-                        [_item(one.values[place]) for one in (read, previous or read)],
-                        params[place] if by_name else None,
+                        [_item(entry.values[position]) for entry in (read, previous or read)],
+                        params[position] if by_name else None,
                     )
-                    for place in varying
+                    for position in varying
                 ]
                 for choice in range(max(map(len, columns)) if all(columns) else 0):
                     chosen = [some[choice % len(some)] for some in columns]
@@ -129,12 +131,14 @@ def _item(value: object) -> object:
 
 def _reads_after(read: Read, varying: list[int], items: list[tuple[object, ...]]) -> Iterator[Read]:
     """Yield the read with each item's values at the `varying` positions, starting at the current item."""
-    current = tuple(_item(read.values[place]) for place in varying)
+    current = tuple(_item(read.values[position]) for position in varying)
     if current not in items:
         return
     start, values = items.index(current), list(read.values)
     for item in items[start:] + items[:start]:
         if all(isinstance(value, int | str) for value in item):
-            for place, value in zip(varying, item, strict=True):
-                values[place] = f"[{value}]" if _ONE_NUMBER.fullmatch(str(read.values[place])) else value
+            for position, value in zip(varying, item, strict=True):
+                values[position] = (
+                    f"[{value}]" if _ONE_NUMBER.fullmatch(str(read.values[position])) else value
+                )
             yield Read(read.name, tuple(values))

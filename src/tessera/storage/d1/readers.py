@@ -15,7 +15,7 @@ from tessera.storage.port import Verb
 _TRIES_MAX: Final = 8  # attempts before a query gives up because of concurrent writes
 
 
-def look_at(database: Database, look: Verb, *args: Any) -> Any:
+def look_at(database: Database, query: Verb, *args: Any) -> Any:
     """Run a read-only operation on a consistent snapshot.
 
     If a write lands between its round trips, it is retried with all its reads prefetched together.
@@ -23,21 +23,21 @@ def look_at(database: Database, look: Verb, *args: Any) -> Any:
     earlier: Reads | None = None
     for _ in range(_TRIES_MAX):
         reads = Reads(database, args)
-        guessed = database.hints.reads_of(database, look, [args])
+        guessed = database.hints.reads_of(database, query, [args])
         if earlier is None:
             reads.prefetch(guessed)
         else:
             reads.repeat(earlier, guessed)
         found, error = None, None
         try:
-            found = look(D1Snapshot(reads), database.runtime, *args)
+            found = query(D1Snapshot(reads), database.runtime, *args)
         except TooLarge as too_large:
             raise guards.request_too_large(too_large) from too_large
         except Exception as raised:  # reported only if the rows were consistent
             error = raised
         reads.raise_failure()
         # The first retry usually takes one round trip, which is no more than a comparison.
-        if reads.is_one_state or (earlier is not None and reads.are_current(reads.asked)):
+        if reads.is_consistent or (earlier is not None and reads.are_current(reads.used_reads)):
             if error is not None:
                 raise error
             return found
@@ -45,7 +45,7 @@ def look_at(database: Database, look: Verb, *args: Any) -> Any:
     raise Unavailable("the rows kept changing while they were read; try again", definite=True)
 
 
-def look_long(database: Database, look: Verb, *args: Any) -> Any:
+def run_large_query(database: Database, query: Verb, *args: Any) -> Any:
     """Run a large query without caching. The caller must block writes with `held`."""
     reads = Reads(database, keep=False)
-    return look(D1Snapshot(reads), database.runtime, *args)
+    return query(D1Snapshot(reads), database.runtime, *args)

@@ -15,28 +15,28 @@ from tessera.storage.d1.database import Database
 from tessera.storage.d1.read_ahead import ReadAhead
 from tessera.storage.d1.rows import Opening
 from tessera.storage.d1.statements import Asked, Part, Prepared, first_page, spelled
-from tessera.storage.d1.worker import Refused, TooLarge
+from tessera.storage.d1.worker import Rejected, TooLarge
 from tessera.storage.hints import ColumnOf, Read
 
 # Statements with large, immutable results. They need no consistent snapshot and are never prefetched.
-_LASTING: Final = frozenset({"chunk"})
+_IMMUTABLE: Final = frozenset({"chunk"})
 # Frequent statements that return one row, of at most 2 MB. A few of them need no size check.
 _ONE_ROW: Final = frozenset({"task_named", "task_numbered", "brief_of", "result_keyed", "chunk"})
 _UNCHECKED_READS_MAX: Final = 4
 _TIMES_MIN_US: Final = 10**15  # September 2001; smaller parameters are counts or row numbers
 _PREFETCHED_READS_MAX: Final = 2_000
-_NONE_HELD: Final = "select 0 as value"  # a constant result, which needs no round trip
+_CONSTANT_ZERO: Final = "select 0 as value"  # a constant result, which needs no round trip
 
 
 class Reads:
-    """The cached reads of one attempt. They form a consistent snapshot if `is_one_state` is True."""
+    """The cached reads of one attempt. They form a consistent snapshot if `is_consistent` is True."""
 
     def __init__(self, database: Database, requests: Sequence[object] = (), *, keep: bool = True) -> None:
         """Create the cache. `requests` are used to predict reads, and `keep=False` disables caching."""
         self._database = database
         self._keeps = keep
         self._opening = database.prepared["opening"]
-        self._answers: dict[Read, list[Any]] = {}
+        self._results: dict[Read, list[Any]] = {}
         self._ahead = ReadAhead(requests)
         self._now = 0
         self._earlier: Reads | None = None
@@ -50,18 +50,18 @@ class Reads:
     def now(self) -> int:
         """The timestamp of the first round trip. Makes one if there has been none."""
         if not self._now:
-            self._ask([])
+            self._request([])
         return self._now
 
     @property
-    def is_one_state(self) -> bool:
+    def is_consistent(self) -> bool:
         """True if no write was committed between the round trips."""
         return len(self.commits) <= 1
 
     @property
-    def asked(self) -> list[Read]:
+    def used_reads(self) -> list[Read]:
         """The reads used so far, to prefetch for a retry."""
-        return [read for read in self.used if read.name not in _LASTING]
+        return [read for read in self.used if read.name not in _IMMUTABLE]
 
     def read(self, name: str, params: dict[str, object]) -> Read:
         """Build a `Read` from named parameters."""
@@ -73,23 +73,23 @@ class Reads:
 
     def rows(self, read: Read) -> list[Any]:
         """Return the rows of a read, fetching them if they are not cached."""
-        if self._database.prepared[read.name].text == _NONE_HELD:
+        if self._database.prepared[read.name].text == _CONSTANT_ZERO:
             return [Scalar(0)]
-        if read not in self._answers:
-            read = self._as_asked_earlier(read)
-        if read not in self._answers:
+        if read not in self._results:
+            read = self._earlier_equivalent(read)
+        if read not in self._results:
             self._fetch(read)
         if not self._keeps:
-            return self._answers.pop(read)
+            return self._results.pop(read)
         self._ahead.note_read(read)
-        rows = self.used[read] = self._answers[read]
+        rows = self.used[read] = self._results[read]
         return list(rows)  # the caller may change its list
 
     def prefetch(self, reads: Iterable[Read]) -> None:
         """Fetch likely reads in one round trip. If they are too large, each is fetched when needed."""
         if wanted := list(islice(dict.fromkeys(reads), _PREFETCHED_READS_MAX)):
             with suppress(TooLarge):
-                self._ask(wanted)
+                self._request(wanted)
 
     def repeat(self, earlier: Reads, guessed: Iterable[Read]) -> None:
         """Prefetch for a retry of a read-only operation, so that it needs only this round trip.
@@ -98,15 +98,15 @@ class Reads:
         every attempt would need a second round trip for it, and any write in between would fail that attempt.
         """
         self._earlier = earlier
-        self.prefetch([*guessed, *earlier.asked])
+        self.prefetch([*guessed, *earlier.used_reads])
 
     def are_current(self, reads: Iterable[Read]) -> bool:
         """Return True if the reads form a consistent snapshot, checking with the database if necessary."""
-        if self.is_one_state:
+        if self.is_consistent:
             return True
         try:
             self._send(list(self.comparisons(reads)))
-        except Refused as error:
+        except Rejected as error:
             if isinstance(error, TooLarge) or guards.conflict_in(error):
                 return False
             raise
@@ -121,7 +121,7 @@ class Reads:
         if self._failure is not None:
             raise self._failure
 
-    def _as_asked_earlier(self, read: Read) -> Read:
+    def _earlier_equivalent(self, read: Read) -> Read:
         """Return the earlier attempt's read that differs from `read` only by the elapsed time, or else
         `read`.
         """
@@ -139,23 +139,23 @@ class Reads:
     def _fetch(self, read: Read) -> None:
         """Fetch a read together with those that are likely to follow it."""
         statement = self._database.prepared[read.name]
-        if self._keeps and read.name not in _LASTING:
-            while likely := self._ahead.likely_after(read, statement.params, self._answers):
+        if self._keeps and read.name not in _IMMUTABLE:
+            while likely := self._ahead.likely_after(read, statement.params, self._results):
                 try:
-                    return self._ask([read, *likely])
-                except Refused:
+                    return self._request([read, *likely])
+                except Rejected:
                     self._ahead.reduce(read.name)
         following = self._database.hints.followed_by.get(read.name, ())
         try:
-            self._ask([read, *(Read(name, read.values) for name in following)])
+            self._request([read, *(Read(name, read.values) for name in following)])
         except TooLarge:
             if not self.may_page:
                 raise
-            self._ask_in_pages(statement, read)
+            self._fetch_pages(statement, read)
 
-    def _ask(self, reads: Sequence[Read]) -> None:
+    def _request(self, reads: Sequence[Read]) -> None:
         """Fetch reads in one round trip. Raises `TooLarge` if their rows do not fit in one result."""
-        wanted = [read for read in reads if read not in self._answers]
+        wanted = [read for read in reads if read not in self._results]
         prepared = self._database.prepared
         checked = [read for read in wanted if prepared[read.name].may_be_large]
         if len(checked) <= _UNCHECKED_READS_MAX:
@@ -163,40 +163,40 @@ class Reads:
         checks = guards.small([spelled(prepared[read.name].size(), self._values(read)) for read in checked])
         batch = [spelled(prepared[read.name].text, self._values(read)) for read in wanted]
         try:
-            answers = self._round_trip(
-                [*checks, *batch], lasting=all(read.name in _LASTING for read in wanted)
+            results = self._round_trip(
+                [*checks, *batch], immutable=all(read.name in _IMMUTABLE for read in wanted)
             )
-        except Refused as error:
+        except Rejected as error:
             if guards.is_too_large(error):
                 raise TooLarge("the rows do not fit in one result") from error
             raise
         found = {
-            read: prepared[read.name].made(answer)
-            for read, answer in zip(wanted, answers[len(checks) :], strict=True)
+            read: prepared[read.name].decode(result)
+            for read, result in zip(wanted, results[len(checks) :], strict=True)
         }
         for read, rows in found.items():
             if (known := self._known(read, found)) is not None:
                 self._keep(prepared[read.name], known, rows)
 
-    def _ask_in_pages(self, statement: Prepared, read: Read) -> None:
+    def _fetch_pages(self, statement: Prepared, read: Read) -> None:
         """Fetch the rows of one read in as many round trips as their size requires."""
         rows: list[Any] = []
         while True:
             rest = f"select * from ({statement.text}) limit -1 offset {len(rows)}"
             [[left]], page = self._round_trip(first_page(rest, read.values, statement.row_size))
-            rows += statement.made(page)
+            rows += statement.decode(page)
             if len(page) >= left:
                 break
         self.paged.add(read)
         self._keep(statement, read, rows)
 
-    def _round_trip(self, batch: list[Asked], *, lasting: bool = False) -> list[list[list[Any]]]:
+    def _round_trip(self, batch: list[Asked], *, immutable: bool = False) -> list[list[list[Any]]]:
         """Run statements, and record the clock and commit counter that they saw."""
-        first, *answers = self._send(
+        first, *results = self._send(
             [spelled(self._opening.text, (self._database.clock.scripted(),)), *batch]
         )
-        self._open(self._opening.made(first)[0], lasting=lasting)
-        return answers
+        self._open(self._opening.decode(first)[0], immutable=immutable)
+        return results
 
     def _send(self, batch: list[Asked]) -> list[list[list[Any]]]:
         self.raise_failure()
@@ -206,20 +206,20 @@ class Reads:
             self._failure = error
             raise
 
-    def _open(self, opening: Opening, *, lasting: bool = False) -> None:
+    def _open(self, opening: Opening, *, immutable: bool = False) -> None:
         instant = self._database.clock.instant(opening.now, opening.last)
         self._now = self._now or instant
-        if not lasting or not self.commits:
+        if not immutable or not self.commits:
             self.commits.add(opening.commits)
 
     def _keep(self, statement: Prepared, read: Read, rows: list[Any]) -> None:
-        self._answers.setdefault(read, rows)  # keep the rows that an operation may have used already
+        self._results.setdefault(read, rows)  # keep the rows that an operation may have used already
         self._database.remember(statement, read.values, rows)
         if self._keeps:
             self._ahead.note_rows(read.name, rows)
         if rows and (implied := self._database.hints.implied_reads.get(type(rows[0]))) is not None:
             for other, other_rows in implied(rows):
-                self._answers.setdefault(other, other_rows)
+                self._results.setdefault(other, other_rows)
 
     def _values(self, read: Read) -> list[object]:
         return [self._part(value) if isinstance(value, ColumnOf) else value for value in read.values]
@@ -236,7 +236,7 @@ class Reads:
             if not isinstance(value, ColumnOf):
                 values.append(value)
                 continue
-            rows = found.get(value.read) or self._answers.get(value.read)
+            rows = found.get(value.read) or self._results.get(value.read)
             if not rows:
                 return None
             column = getattr(rows[0], value.column)

@@ -20,9 +20,9 @@ from tessera.core.rows import OptionalText, Row, Text
 from tessera.storage import catalogue, hints
 from tessera.storage.catalogue import Statement
 
-WHOLE_NUMBERS_MAX: Final = 2**53 - 1  # the largest integer that is safe in a double
+SAFE_INTEGER_MAX: Final = 2**53 - 1  # the largest integer that is safe in a double
 _BYTES = (bytes, bytearray, memoryview)
-_BYTES_AT_ONCE: Final = 900_000  # hex doubles the size, and a D1 value is limited to 2 MB
+_BYTES_PER_PARAMETER: Final = 900_000  # hex doubles the size, and a D1 value is limited to 2 MB
 _SURE = re.compile(r"insert into \w+ \([^)]*\) values ")
 _PLACE = re.compile(r"\?(\d+)")
 _AS_BLOB = re.compile(r"cast\(([\w.]+) as blob\) as ")  # fetch as text, and encode to bytes locally
@@ -57,7 +57,7 @@ class Asked(NamedTuple):
     values: Sequence[object] = ()
 
     @property
-    def is_sure(self) -> bool:
+    def always_changes(self) -> bool:
         """True if the statement always changes a row when it succeeds."""
         return bool(_SURE.match(self.text)) and " on conflict " not in self.text
 
@@ -73,29 +73,29 @@ class Part(NamedTuple):
     values: Sequence[object]
 
 
-def spelled(text: str, given: Sequence[object]) -> Asked:
+def spelled(text: str, args: Sequence[object]) -> Asked:
     """Bind values to a statement's numbered placeholders, encoding them for D1."""
-    places: list[str] = []
+    placeholders: list[str] = []
     values: list[object] = []
-    for value in given:
+    for value in args:
         if isinstance(value, Part):
             part = spelled(*value)
-            places.append(part.moved(len(values)))
+            placeholders.append(part.moved(len(values)))
             values += part.values
             continue
         if isinstance(value, _BYTES):
             halves = [
-                value[first : first + _BYTES_AT_ONCE].hex()
-                for first in range(0, len(value) or 1, _BYTES_AT_ONCE)
+                value[first : first + _BYTES_PER_PARAMETER].hex()
+                for first in range(0, len(value) or 1, _BYTES_PER_PARAMETER)
             ]
-            hexes = " || ".join(f"unhex(?{place})" for place, _ in enumerate(halves, len(values) + 1))
-            places.append(f"cast({hexes} as blob)")
+            hexes = " || ".join(f"unhex(?{position})" for position, _ in enumerate(halves, len(values) + 1))
+            placeholders.append(f"cast({hexes} as blob)")
             values += halves
             continue
         values.append(str(int(value)) if isinstance(value, int) else value)
-        place = f"?{len(values)}"
-        places.append(f"cast({place} as integer)" if isinstance(value, int) else place)
-    return Asked(_PLACE.sub(lambda found: places[int(found[1]) - 1], text), values)
+        position = f"?{len(values)}"
+        placeholders.append(f"cast({position} as integer)" if isinstance(value, int) else position)
+    return Asked(_PLACE.sub(lambda found: placeholders[int(found[1]) - 1], text), values)
 
 
 def is_wide(column: str) -> bool:
@@ -103,13 +103,13 @@ def is_wide(column: str) -> bool:
     return column.endswith("_ns")
 
 
-def shown(column: str) -> str:
+def select_expression(column: str) -> str:
     """Return the select expression for a column, casting wide integers to text."""
     return f"cast({column} as text) as {column}" if is_wide(column) else column
 
 
-def taken(columns: Sequence[str], row: Sequence[Any]) -> tuple[Any, ...]:
-    """Decode a table row whose columns were selected with `shown`."""
+def decode_row(columns: Sequence[str], row: Sequence[Any]) -> tuple[Any, ...]:
+    """Decode a table row whose columns were selected with `select_expression`."""
     return tuple(
         b64decode(value["base64"])
         if isinstance(value, dict)
@@ -125,7 +125,7 @@ class Prepared:
     unchanged.
     """
 
-    __slots__ = ("_compared_as", "_fields", "_row", "as_rows", "bind", "is_steady", "may_be_large",
+    __slots__ = ("_compared_as", "_fields", "_row", "as_rows", "bind", "is_cacheable", "may_be_large",
                  "may_change", "name", "params", "row", "row_size", "telling", "text")  # fmt: skip
 
     def __init__(self, statement: Statement) -> None:
@@ -134,12 +134,12 @@ class Prepared:
         self.bind = statement.bind
         self.row = statement.row
         self.as_rows = statement.as_rows
-        self.is_steady = bool(statement.remembered_until)
+        self.is_cacheable = bool(statement.remembered_until)
         self.may_change = statement.name in hints.load("D1").may_change
         self.text = _AS_BLOB.sub(r"\1 as ", statement.text)
         if self.as_rows:
-            given = _PLACE.sub(lambda found: f"(j.value ->> {int(found[1]) - 1})", self.text)
-            self.text = given.replace("json_each(?)", "json_each(?1)")
+            args = _PLACE.sub(lambda found: f"(j.value ->> {int(found[1]) - 1})", self.text)
+            self.text = args.replace("json_each(?)", "json_each(?1)")
         self._row: Callable[..., Any] = tuple
         self._fields: list[tuple[int, Callable[[Any], Any]]] = []  # columns that need decoding
         self.telling: tuple[str, ...] = ()
@@ -151,34 +151,40 @@ class Prepared:
             fields = statement.row.__struct_fields__
             kinds = _kinds(statement.row)
             self._fields = [
-                (place, made) for place, field in enumerate(fields) if (made := _made(kinds[field]))
+                (position, decoder)
+                for position, field in enumerate(fields)
+                if (decoder := _decoder(kinds[field]))
             ]
             if any(map(is_wide, fields)):
-                self.text = f"select {', '.join(map(shown, fields))} from ({self.text})"
+                self.text = f"select {', '.join(map(select_expression, fields))} from ({self.text})"
             versions = hints.load("D1").version_columns
-            told = next((told for row, told in versions.items() if issubclass(statement.row, row)), None)
+            version = next(
+                (version for row, version in versions.items() if issubclass(statement.row, row)), None
+            )
             if not self.text.startswith(("select", "with")):
                 return  # only queries are checked for changes
-            self.telling = told or tuple(field for field in fields if kinds[field] in (int, str))
-            self._compared_as = {one: _compared_as(statement.row, one, kinds[one]) for one in self.telling}
+            self.telling = version or tuple(field for field in fields if kinds[field] in (int, str))
+            self._compared_as = {
+                entry: _compared_as(statement.row, entry, kinds[entry]) for entry in self.telling
+            }
             texts = [field for field in fields if kinds[field] in (str, bytes)]
             self.row_size = row_size(texts, len(fields))
             self.may_be_large = statement.row not in (Text, OptionalText) and not all(
                 map(_SHORT_TEXT.fullmatch, texts)
             )
 
-    def made(self, answer: Sequence[Sequence[Any]]) -> list[Any]:
+    def decode(self, result: Sequence[Sequence[Any]]) -> list[Any]:
         """Convert a raw result to row objects."""
         row = self._row
         if not self._fields:
-            return [row(*columns) for columns in answer]
+            return [row(*columns) for columns in result]
         found = []
-        for columns in answer:
-            given = list(columns)
-            for place, made in self._fields:
-                if given[place] is not None:
-                    given[place] = made(given[place])
-            found.append(row(*given))
+        for columns in result:
+            args = list(columns)
+            for position, decoder in self._fields:
+                if args[position] is not None:
+                    args[position] = decoder(args[position])
+            found.append(row(*args))
         return found
 
     def size(self) -> str:
@@ -233,7 +239,7 @@ def _fingerprint(value: int | str | None, how: str) -> str:
 def row_size(columns: Sequence[str], column_count: int) -> str:
     """Return an expression that estimates a row's bytes in a result, given its variable-length columns."""
     # D1 passes each byte of a stored file to the Worker as a number.
-    lengths = (f"ifnull(octet_length({one}), 0){' * 3' if one == 'bytes' else ''}" for one in columns)
+    lengths = (f"ifnull(octet_length({entry}), 0){' * 3' if entry == 'bytes' else ''}" for entry in columns)
     return " + ".join([str(_COLUMN_BYTES * column_count), *lengths])
 
 
@@ -265,16 +271,16 @@ def _kinds(row: type[Row]) -> dict[str, type]:
     return {field: named[words[field].partition(" ")[0]] for field in row.__struct_fields__}
 
 
-def _made(kind: type) -> Callable[[Any], Any] | None:
+def _decoder(kind: type) -> Callable[[Any], Any] | None:
     """Return the decoder for a field type, or None if values need no decoding."""
-    makers: dict[type, Callable[[Any], Any]] = {int: _whole, float: float, bytes: _bytes}
+    makers: dict[type, Callable[[Any], Any]] = {int: _integer, float: float, bytes: _bytes}
     return makers.get(kind)
 
 
-def _whole(value: int | float | str) -> int:
+def _integer(value: int | float | str) -> int:
     """Decode an integer. Raises `ValueError` if it may have lost precision as a double."""
     number = int(value)
-    if abs(number) > WHOLE_NUMBERS_MAX and not isinstance(value, str):
+    if abs(number) > SAFE_INTEGER_MAX and not isinstance(value, str):
         raise ValueError("a number from D1 is too large to be exact: the statement must cast it to text")
     return number
 
@@ -283,9 +289,9 @@ def _bytes(value: str | dict[str, str]) -> bytes:
     return value.encode() if isinstance(value, str) else b64decode(value["base64"])
 
 
-def as_rows(given: Sequence[Sequence[object]]) -> str:
+def as_rows(args: Sequence[Sequence[object]]) -> str:
     """Encode rows for a multi-row statement, as a JSON array of arrays."""
-    return json_text([[int(one) if isinstance(one, bool) else one for one in row] for row in given])
+    return json_text([[int(entry) if isinstance(entry, bool) else entry for entry in row] for row in args])
 
 
 def pieces(rows_given: Sequence[tuple[object, ...]]) -> Iterator[list[tuple[object, ...]]]:
@@ -296,7 +302,7 @@ def pieces(rows_given: Sequence[tuple[object, ...]]) -> Iterator[list[tuple[obje
 
 
 def _json_bytes(row: tuple[object, ...]) -> int:
-    if any(isinstance(one, _BYTES) for one in row):
+    if any(isinstance(entry, _BYTES) for entry in row):
         return D1_JSON_BYTES_MAX + 1
     return len(msgspec.json.encode(row)) + 1
 
@@ -341,14 +347,14 @@ def prepared() -> Mapping[str, Prepared]:
 @cache
 def _for_one_row() -> Mapping[str, Prepared]:
     """Return the single-row SQLite versions of D1's multi-row statements."""
-    return {name: Prepared(catalogue.stores()[name]) for name, one in prepared().items() if one.as_rows}
+    return {name: Prepared(catalogue.stores()[name]) for name, entry in prepared().items() if entry.as_rows}
 
 
 def for_one_row(name: str, values: Sequence[object]) -> Asked:
     """Return a single-row write. `values` are in the parameter order of the D1 statement."""
     statement = prepared()[name]
     if statement.as_rows:
-        given = dict(zip(statement.params, values, strict=True))
+        args = dict(zip(statement.params, values, strict=True))
         statement = _for_one_row()[name]
-        values = statement.bind(given)
+        values = statement.bind(args)
     return spelled(statement.text, values)

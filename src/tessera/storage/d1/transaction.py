@@ -24,15 +24,15 @@ class Write(NamedTuple):
 
     name: str
     rows: list[tuple[object, ...]]
-    may_be_idle: bool = False  # a row is allowed to change nothing
+    may_be_noop: bool = False  # a row is allowed to change nothing
 
     @property
     def changes_all(self) -> bool:
         """True if the statement must change as many rows as it is given."""
-        return self.name not in _DEPENDENCIES and not self.may_be_idle
+        return self.name not in _DEPENDENCIES and not self.may_be_noop
 
 
-class Decided:
+class OperationLog:
     """The reads and buffered writes of one operation."""
 
     def __init__(self) -> None:
@@ -47,7 +47,7 @@ class Decided:
         `serials` are the tasks that it saves. They limit merging, because a statement can update a row only
         once.
         """
-        group = next((one for one in _MERGED if name in one), frozenset())
+        group = next((names for names in _MERGED if name in names), frozenset())
         if not (self._merging.keys() <= group and self._saved.isdisjoint(serials)):
             self._merging, self._saved = {}, set()
         self._saved.update(serials)
@@ -61,7 +61,7 @@ class Decided:
     def write_any(self, name: str, rows: list[tuple[object, ...]]) -> None:
         """Buffer a write whose rows are allowed to change nothing."""
         self._merging, self._saved = {}, set()
-        self.writes.append(Write(name, rows, may_be_idle=True))
+        self.writes.append(Write(name, rows, may_be_noop=True))
 
 
 class D1Transaction(PendingTransaction):
@@ -69,11 +69,11 @@ class D1Transaction(PendingTransaction):
 
     __slots__ = ("_overdue_max", "_reads", "decided")
 
-    def __init__(self, reads: Reads, gathered: Pending, settled: int, overdue_max: int | None) -> None:
-        super().__init__(gathered)
+    def __init__(self, reads: Reads, pending: Pending, settled: int, overdue_max: int | None) -> None:
+        super().__init__(pending)
         self._overdue_max = overdue_max
         self._reads = reads
-        self.decided = Decided()
+        self.decided = OperationLog()
         self.settled = settled
         self.wrote = False
 

@@ -18,24 +18,24 @@ from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.holding import held
 from tessera.storage.d1.migrate import MOVE_ON, PART, migrate
-from tessera.storage.d1.readers import look_long
+from tessera.storage.d1.readers import run_large_query
 from tessera.storage.d1.statements import (
     Asked,
     as_rows,
     chunks,
+    decode_row,
     first_page,
     for_one_row,
     pieces,
     row_size,
-    shown,
+    select_expression,
     spelled,
-    taken,
 )
 from tessera.storage.d1.worker import REQUEST_BYTES_MAX
 from tessera.storage.port import Verb
 from tessera.storage.transfer_tables import DERIVED, MARK, WHOLE, Row, Table, after, tables
 
-_ROWS_AT_ONCE: Final = 5_000
+_ROWS_PER_PAGE: Final = 5_000
 _BUT_MARK: Final = f"where name <> '{MARK}'"
 
 
@@ -43,23 +43,23 @@ def pages(
     database: Database, table: Table, start: Row | None = None, among: str | None = None
 ) -> Iterator[list[Row]]:
     """Yield pages of a table's rows after key `start`, in key order. The query `among` restricts the rows."""
-    columns = ", ".join(map(shown, table.columns))
-    size, most = row_size(table.columns, len(table.columns)), _ROWS_AT_ONCE
+    columns = ", ".join(map(select_expression, table.columns))
+    size, most = row_size(table.columns, len(table.columns)), _ROWS_PER_PAGE
     while True:
         query = (
             f"select {columns} from {f'({among})' if among else table.name} "
             f"{after(table, start, lambda n: f'?{n}')} limit {most}"
         )
         [[found]], rows = database.ask(first_page(query, start or (), size)).rows
-        page = [taken(table.columns, row) for row in rows]
+        page = [decode_row(table.columns, row) for row in rows]
         yield page
         if len(page) == found < most:
             return
         start = table.key_of(page[-1])
-        most = min(_ROWS_AT_ONCE, 4 * len(page))  # do not measure thousands of large rows to return a few
+        most = min(_ROWS_PER_PAGE, 4 * len(page))  # do not measure thousands of large rows to return a few
 
 
-class _End:
+class _Endpoint:
     """A D1 database that is locked against other writers."""
 
     def __init__(self, url: str, runtime: Runtime) -> None:
@@ -86,24 +86,24 @@ class _End:
         """Return a string that identifies the store and its current state."""
         return json_text(
             [
-                self._one("select value from meta where name = 'store_id'"),
-                self._one("select max(seq) as seq from events"),
-                self._one("select value from meta where name = 'last_instant'"),
+                self._scalar("select value from meta where name = 'store_id'"),
+                self._scalar("select max(seq) as seq from events"),
+                self._scalar("select value from meta where name = 'last_instant'"),
             ]
         )
 
-    def _one(self, question: str, *given: object) -> Any:
-        rows = self._database.ask([spelled(question, given)]).rows[0]
+    def _scalar(self, sql: str, *args: object) -> Any:
+        rows = self._database.ask([spelled(sql, args)]).rows[0]
         return rows[0][0] if rows else None
 
 
-class D1Source(_End):
+class D1Source(_Endpoint):
     """The database that a store is moved from."""
 
     def __init__(self, url: str, runtime: Runtime) -> None:
         super().__init__(url, runtime)
         try:
-            if self._one("select value from meta where name = ?1", MARK) is not None:
+            if self._scalar("select value from meta where name = ?1", MARK) is not None:
                 raise Unavailable(f"{PART}: {MOVE_ON}", definite=True)
             self.identity = self._identity()
         except BaseException:
@@ -111,30 +111,32 @@ class D1Source(_End):
             raise
 
     def count(self, table: Table) -> int:
-        found: int = self._one(f"select count(*) as rows from {table.name}")
+        found: int = self._scalar(f"select count(*) as rows from {table.name}")
         return found
 
 
-class D1Target(_End):
+class D1Target(_Endpoint):
     """The database that a store is moved to."""
 
     def begin(self, identity: str) -> bool:
-        found = self._one("select value from meta where name = ?1", MARK)
+        found = self._scalar("select value from meta where name = ?1", MARK)
         if found is None:
-            self._refuse_filled(identity)
+            self._require_empty(identity)
         if found != identity:
             mark = spelled("insert or replace into meta (name, value) values (?1, ?2)", (MARK, identity))
-            self._write([mark, *self._emptying()])
+            self._write([mark, *self._delete_statements()])
         return bool(found == identity)
 
     def clear(self) -> None:
-        self._write(self._emptying())
+        self._write(self._delete_statements())
 
     def last(self, table: Table) -> Row | None:
         down = ", ".join(f"{column} desc" for column in table.key)
-        asked = f"select {', '.join(map(shown, table.key))} from {table.name} order by {down} limit 1"
-        rows = self._database.ask([Asked(asked)]).rows[0]
-        return taken(table.key, rows[0]) if rows else None
+        sql = (
+            f"select {', '.join(map(select_expression, table.key))} from {table.name} order by {down} limit 1"
+        )
+        rows = self._database.ask([Asked(sql)]).rows[0]
+        return decode_row(table.key, rows[0]) if rows else None
 
     def put(self, table: Table, rows: Iterable[Row]) -> None:
         """Insert rows, ignoring duplicates, because a batch is resent if its response is lost."""
@@ -142,13 +144,15 @@ class D1Target(_End):
         if table.name in WHOLE:
             batch.append(Asked(f"delete from {table.name} {_BUT_MARK if table.name == 'meta' else ''}"))
         columns = ", ".join(table.columns)
-        places = range(len(table.columns))
-        values = ", ".join(f"j.value ->> {one}" for one in places)
+        positions = range(len(table.columns))
+        values = ", ".join(f"j.value ->> {item}" for item in positions)
         many = (
             f"insert or ignore into {table.name} ({columns}) "
             f"select {values} from json_each(?1) j order by j.key"
         )
-        alone = f"insert or ignore into {table.name} values ({', '.join(f'?{one + 1}' for one in places)})"
+        alone = (
+            f"insert or ignore into {table.name} values ({', '.join(f'?{item + 1}' for item in positions)})"
+        )
         for piece in pieces(list(rows)):
             if len(piece) == 1:  # the row may contain bytes or be too large for JSON
                 batch.append(spelled(alone, piece[0]))
@@ -160,24 +164,24 @@ class D1Target(_End):
         """Return the row unchanged, since D1 stores all text as given."""
         return row
 
-    def write(self, statement: str, given: Iterable[dict[str, object]]) -> None:
+    def write(self, statement: str, param_sets: Iterable[dict[str, object]]) -> None:
         bind = self._database.prepared[statement].bind
-        self._write([for_one_row(statement, bind(one)) for one in given])
+        self._write([for_one_row(statement, bind(item)) for item in param_sets])
 
-    def look(self, look: Verb, *args: Any) -> Any:
-        return look_long(self._database, look, *args)
+    def look(self, query: Verb, *args: Any) -> Any:
+        return run_large_query(self._database, query, *args)
 
     def finish(self) -> None:
         self._write([spelled("delete from meta where name = ?1", (MARK,))])
 
-    def _refuse_filled(self, identity: str) -> None:
+    def _require_empty(self, identity: str) -> None:
         """Raise `InvalidRequest` if the target has data. A store that was only initialized counts as
         empty.
         """
         for table in tables():
             if table.name not in WHOLE:
                 new = " where created_at is not null" if table.name == "buckets" else ""
-                if self._one(f"select 1 as one from {table.name}{new} limit 1"):
+                if self._scalar(f"select 1 as one from {table.name}{new} limit 1"):
                     is_same = identity == self._identity()
                     raise InvalidRequest(
                         "the database already contains a store: "
@@ -188,12 +192,12 @@ class D1Target(_End):
                         )
                     )
 
-    def _emptying(self) -> list[Asked]:
+    def _delete_statements(self) -> list[Asked]:
         """Return statements that delete the copied data but keep the marker, in reverse foreign key order."""
         named = [*DERIVED, *(table.name for table in reversed(tables()) if table.name not in WHOLE)]
         return [Asked("pragma defer_foreign_keys = on"), *(Asked(f"delete from {name}") for name in named)]
 
     def _write(self, batch: Sequence[Asked]) -> None:
         """Run statements in order, in several transactions if they are large: a move can resume anywhere."""
-        for part in chunks(batch, lambda one: len(msgspec.json.encode(one)), REQUEST_BYTES_MAX // 2):
+        for part in chunks(batch, lambda item: len(msgspec.json.encode(item)), REQUEST_BYTES_MAX // 2):
             self._database.ask(part)

@@ -34,19 +34,19 @@ _OVER_SIZE: Final = re.compile(r"RPC arguments or return values are limited|SQLI
 _NO_SECRET: Final = "the Worker has no secret"  # noqa: S105 - an error message
 
 
-class Refused(Exception):
+class Rejected(Exception):
     """The database rejected a statement, and its whole batch was rolled back."""
 
 
-class TooLarge(Refused):
+class TooLarge(Rejected):
     """A batch or its result exceeds a size limit. Nothing was changed."""
 
 
-class NoAnswer(Exception):
+class NoResponse(Exception):
     """No usable response arrived, so the batch may or may not have run."""
 
 
-class Away(Unavailable):
+class Unreachable(Unavailable):
     """The Worker is unreachable or rate-limited. The batch did not run and is safe to retry."""
 
 
@@ -70,7 +70,7 @@ class Address(NamedTuple):
         try:
             parts = httpx.URL(url)
         except httpx.InvalidURL as error:
-            raise _no_store(url) from error
+            raise _invalid_url(url) from error
         binding = parts.path.strip("/") or "DB"
         if (
             not parts.host
@@ -78,7 +78,7 @@ class Address(NamedTuple):
             or parts.query
             or not (binding.isidentifier() and binding.isascii())
         ):
-            raise _no_store(url)
+            raise _invalid_url(url)
         scheme = "http" if is_loopback(parts.host) else "https"
         host = parts.netloc.decode()
         return cls(f"d1://{host}/{binding}", f"{scheme}://{host}/{binding}/batch")
@@ -108,8 +108,8 @@ class Worker:
     def run(self, batch: Sequence[Asked]) -> Answer:
         """Run statements as one transaction.
 
-        Raises `Refused` if the database rejected the batch, `Unavailable` if it definitely did not run, and
-        `NoAnswer` if the outcome is unknown.
+        Raises `Rejected` if the database rejected the batch, `Unavailable` if it definitely did not run, and
+        `NoResponse` if the outcome is unknown.
         """
         body = msgspec.json.encode({"statements": batch})
         if len(body) > REQUEST_BYTES_MAX:
@@ -122,53 +122,59 @@ class Worker:
                 content=body,
                 extensions={"timeout": _TIMEOUT.as_dict()},
             )
-            got = self._http.handle_request(request)
-            got.read()
+            response = self._http.handle_request(request)
+            response.read()
         except _BEFORE_SENDING as error:
-            raise self._gone(f"could not connect to its Worker ({type(error).__name__})", Away) from error
+            raise self._unavailable(
+                f"could not connect to its Worker ({type(error).__name__})", Unreachable
+            ) from error
         except httpx.HTTPError as error:
-            raise NoAnswer(type(error).__name__) from error
-        if got.status_code == httpx.codes.OK:
+            raise NoResponse(type(error).__name__) from error
+        if response.status_code == httpx.codes.OK:
             try:
-                return msgspec.json.decode(got.content, type=Answer)
+                return msgspec.json.decode(response.content, type=Answer)
             except msgspec.MsgspecError as error:
-                raise self._gone("the response is not from a Tessera database Worker") from error
-        raise self._failure(got.status_code, _said(got))
+                raise self._unavailable("the response is not from a Tessera database Worker") from error
+        raise self._failure(response.status_code, _reason_of(response))
 
     def _failure(self, status: int, reason: str) -> Exception:
         """Classify an error response. `reason` is empty unless the Worker itself sent it."""
         if _OVER_QUOTA.search(reason):
-            return self._gone(f"a Cloudflare quota is used up ({reason}); check the limits of your plan")
+            return self._unavailable(
+                f"a Cloudflare quota is used up ({reason}); check the limits of your plan"
+            )
         if _OVER_SIZE.search(reason) or status == httpx.codes.REQUEST_ENTITY_TOO_LARGE:
             return TooLarge(reason or f"status {status}")
         if status == httpx.codes.TOO_MANY_REQUESTS:
-            return self._gone("Cloudflare returned 429; check rate limits and the daily request quota", Away)
+            return self._unavailable(
+                "Cloudflare returned 429; check rate limits and the daily request quota", Unreachable
+            )
         if status == httpx.codes.CONFLICT:
-            return Refused(reason)
+            return Rejected(reason)
         if status == httpx.codes.UNAUTHORIZED:
-            return self._gone(f"its Worker rejected the secret: check {SECRET}")
+            return self._unavailable(f"its Worker rejected the secret: check {SECRET}")
         if status < httpx.codes.INTERNAL_SERVER_ERROR or reason.startswith(_NO_SECRET):
-            return self._gone(f"its Worker rejected the request ({status} {reason})")
-        return NoAnswer(f"{status} {reason}".strip())
+            return self._unavailable(f"its Worker rejected the request ({status} {reason})")
+        return NoResponse(f"{status} {reason}".strip())
 
     def close(self) -> None:
         """Close the connections."""
         self._http.close()
 
-    def _gone(self, why: str, kind: type[Unavailable] = Unavailable) -> Unavailable:
-        says = f"the store's D1 database cannot be used: {why}"
-        return kind(says, definite=True, inside=self._address.shown)
+    def _unavailable(self, reason: str, kind: type[Unavailable] = Unavailable) -> Unavailable:
+        detail = f"the store's D1 database cannot be used: {reason}"
+        return kind(detail, definite=True, inside=self._address.shown)
 
 
-def _said(got: httpx.Response) -> str:
+def _reason_of(response: httpx.Response) -> str:
     """Return the Worker's reason for an error response, or an empty string if another server sent it."""
     try:
-        return msgspec.json.decode(got.content, type=dict[str, str]).get("refused", "")
+        return msgspec.json.decode(response.content, type=dict[str, str]).get("refused", "")
     except msgspec.MsgspecError:
         return ""
 
 
-def _no_store(url: str) -> InvalidRequest:
+def _invalid_url(url: str) -> InvalidRequest:
     return InvalidRequest(
         f"{'this URL' if '@' in url else url} is not a valid D1 URL: use d1://HOST/BINDING, and put the "
         f"secret in {SECRET}"

@@ -22,8 +22,8 @@ from tessera.storage.d1.conflicts import Conflicts
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.reads import Reads
 from tessera.storage.d1.statements import Asked, Part, as_rows, for_one_row, pieces, spelled
-from tessera.storage.d1.transaction import D1Transaction, Decided, Write
-from tessera.storage.d1.worker import Away, NoAnswer, Refused, TooLarge
+from tessera.storage.d1.transaction import D1Transaction, OperationLog, Write
+from tessera.storage.d1.worker import NoResponse, Rejected, TooLarge, Unreachable
 from tessera.storage.hints import Read
 from tessera.storage.pending import Pending
 from tessera.storage.port import LostRace, Overdue
@@ -42,8 +42,8 @@ class Writer:
         self._runtime = database.runtime
         self._name = f"{database.node}.{name}"  # identifies this writer in commit markers
         self._number = 0  # the number of the last batch
-        self._gathered = Pending()
-        self._decided: list[Decided] = []
+        self._pending = Pending()
+        self._decided: list[OperationLog] = []
         self._settled = False  # this batch processes overdue work
         self._reads = Reads(database)
         self._overdue_max: int | None = None  # set while a full page of overdue tasks is too large to write
@@ -52,9 +52,9 @@ class Writer:
         """Run jobs and set their outcomes, which are durable on return."""
         if len(jobs) > 1 and self._try(jobs):
             return
-        for _, alike in grouped(jobs):
-            if len(alike) == 1 or not self._try(alike):
-                for job in alike:
+        for _, similar in grouped(jobs):
+            if len(similar) == 1 or not self._try(similar):
+                for job in similar:
                     self._run_alone(job)
 
     def _try(self, jobs: list[Job]) -> bool:
@@ -69,13 +69,13 @@ class Writer:
                     self._attempt(left, again)
                     left = [job for job in left if job.outcome is AGAIN]
                     again = []
-            except (LostRace, NoAnswer) as race:
+            except (LostRace, NoResponse) as race:
                 log.debug("operations lost a race: %s", race)
-                again = self._reads.asked
+                again = self._reads.used_reads
                 backoff.wait(CONFLICT_PAUSE_SECONDS_MAX)
-            except TesseraError as refusal:  # a database error whose retries are used up
+            except TesseraError as rejection:  # a database error whose retries are used up
                 for job in left:
-                    job.outcome = refusal
+                    job.outcome = rejection
                 return True
             except Exception:
                 log.debug("a shared batch failed", exc_info=True)
@@ -91,8 +91,8 @@ class Writer:
             job.outcome = AGAIN
             while job.outcome is AGAIN:
                 self._commit_next(job)
-        except TesseraError as refusal:
-            job.outcome = refusal
+        except TesseraError as rejection:
+            job.outcome = rejection
         except Exception as error:
             log.exception("operation %s failed", name_of(job.verb))
             job.outcome = TesseraError(f"the operation failed: {type(error).__name__}")
@@ -108,9 +108,9 @@ class Writer:
             except TooLarge as error:
                 self._shrink(job, error)
                 again = []
-            except (Away, NoAnswer) as error:
+            except (Unreachable, NoResponse) as error:
                 self._database.wait_or_raise(backoff, error)
-                again = self._reads.asked
+                again = self._reads.used_reads
             except LostRace as race:
                 log.debug("an operation lost a race: %s", race)
                 conflicts.add(str(race), self._reads)
@@ -118,7 +118,7 @@ class Writer:
                     CONFLICT_PAUSE_SECONDS_MAX, retries_min=LOST_RACES_MAX
                 ):
                     raise conflicts.error() from race
-                again = self._reads.asked
+                again = self._reads.used_reads
 
     def _shrink(self, job: Job, error: TooLarge) -> None:
         """Halve the work of the next attempt. Raises `InvalidRequest` if it cannot be divided."""
@@ -132,7 +132,7 @@ class Writer:
     def _attempt(self, jobs: list[Job], again: Sequence[Read]) -> None:
         """Run jobs once and commit their writes. `again` lists extra reads to prefetch."""
         self._decided, self._settled = [], False
-        self._gathered.clear()
+        self._pending.clear()
         self._reads = Reads(self._database, [job.args for job in jobs])
         self._reads.may_page = not any(map(self._smaller_request, jobs))
         settled = [job.settled for job in jobs]
@@ -145,9 +145,9 @@ class Writer:
                 job.settled, job.backlog = before, None
             raise
         finally:
-            self._gathered.clear()
+            self._pending.clear()
         self._database.meter.batches.add(len(jobs))
-        for call in self._gathered.to_call():
+        for call in self._pending.take_callbacks():
             try:
                 call()
             except Exception:  # already committed, so this must not cause a retry
@@ -156,16 +156,16 @@ class Writer:
     def _decide(self, jobs: list[Job]) -> None:
         """Run jobs and buffer their writes."""
         try:
-            run_grouped(jobs, self._settling)
-        except (Refused, TesseraError):
+            run_grouped(jobs, self._run_operation)
+        except (Rejected, TesseraError):
             raise
         except Exception as error:  # inconsistent rows can break an operation's assumptions
-            if not self._reads.are_current(self._reads.asked):
+            if not self._reads.are_current(self._reads.used_reads):
                 raise LostRace("reads") from error
             raise
         self._reads.raise_failure()
 
-    def _settling(self, job: Job, verb: Callable[..., Any], args: tuple[Any, ...]) -> Any:
+    def _run_operation(self, job: Job, verb: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         """Run an operation. If it reports overdue work, process that in this batch and retry in the next."""
         backlog, job.backlog = job.backlog, None
         passed_over = set() if backlog is None else backlog.passed_over
@@ -177,11 +177,11 @@ class Writer:
                 except Overdue as overdue:
                     assert not tx.wrote, "an operation must not raise Overdue after its first write"
                     backlog = Backlog(overdue)
-                except TesseraError as refusal:
+                except TesseraError as rejection:
                     self._reads.raise_failure()
                     assert not tx.wrote, "an operation must not raise an error after its first write"
                     self._decided.append(tx.decided)
-                    return refusal
+                    return rejection
                 else:
                     self._decided.append(tx.decided)
                     return outcome
@@ -198,66 +198,66 @@ class Writer:
         return AGAIN
 
     def _transaction(self, job: Job, passed_over: set[int]) -> D1Transaction:
-        tx = D1Transaction(self._reads, self._gathered, job.settled, self._overdue_max)
+        tx = D1Transaction(self._reads, self._pending, job.settled, self._overdue_max)
         tx.passed_over = passed_over
         return tx
 
     def _commit(self) -> None:
-        wrote = self._gathered.events or any(one.writes for one in self._decided)
+        wrote = self._pending.events or any(entry.writes for entry in self._decided)
         self._runtime.reach("commit.before")
         if wrote:
             self._store()
-            self._tell()
+            self._notify()
         elif not self._reads.are_current(self._decisive(self._decided)):
             raise LostRace("reads")
-        self._gathered.committed()
+        self._pending.committed()
         self._runtime.reach("commit.written")
 
-    def _tell(self) -> None:
+    def _notify(self) -> None:
         if (watch := self._database.watch) is not None:
-            news = self._gathered.news(self._database.name_of)
+            news = self._pending.news(self._database.name_of)
             if news.ready or news.events:
-                self._gathered.after.append(lambda: watch(news))
+                self._pending.after.append(lambda: watch(news))
 
     def _store(self) -> None:
-        """Send the batch and return once it is committed. `NoAnswer` here means that it can never commit."""
+        """Send the batch and return once it is committed. After `NoResponse`, it can never commit."""
         self._number += 1
         batch = list(self._batch())
         try:
             self._database.run(batch)
-        except Refused as refused:
-            if conflict := guards.conflict_in(refused):
-                raise LostRace(conflict) from refused
+        except Rejected as rejected:
+            if conflict := guards.conflict_in(rejected):
+                raise LostRace(conflict) from rejected
             raise
-        except NoAnswer as lost:
+        except NoResponse as lost:
             log.info("the response to a batch was lost: %s", lost)
             if not self._was_committed():
                 raise
 
     def _batch(self) -> Iterator[Asked]:
         """Yield the commit marker, each operation's guards and writes, and then the counts and events."""
-        yield self._ask("leave_mark", writer=self._name, number=self._number)
+        yield self._bind("leave_mark", writer=self._name, number=self._number)
         yield guards.require(Part("changes() = 1", ()), guards.MARK)
         for decided in self._decided:
-            if decided.writes or not self._reads.is_one_state:
+            if decided.writes or not self._reads.is_consistent:
                 yield from self._reads.comparisons(self._decisive([decided]))
             for write in decided.writes:
                 yield from self._written(write)
-        for queue, changes in sorted(self._gathered.counts.items()):
+        for queue, changes in sorted(self._pending.counts.items()):
             if any(changes):
-                yield self._ask("change_counts", queue=queue, **dict(zip(STATES, changes, strict=True)))
-        if events := self._gathered.events:
+                yield self._bind("change_counts", queue=queue, **dict(zip(STATES, changes, strict=True)))
+        if events := self._pending.events:
             yield from self._many(Write("append_event", events))
         else:  # events already record the timestamp
-            yield self._ask("set_meta", name="last_instant", value=self._reads.now)
+            yield self._bind("set_meta", name="last_instant", value=self._reads.now)
         if self._number == 1:  # clean up the markers of short-lived processes
-            yield self._ask("add_old_marks")
-            yield self._ask("sweep_marks")
+            yield self._bind("add_old_marks")
+            yield self._bind("sweep_marks")
 
-    def _decisive(self, decided: Iterable[Decided]) -> Iterator[Read]:
+    def _decisive(self, decided: Iterable[OperationLog]) -> Iterator[Read]:
         """Yield the reads that must still return the same rows at commit."""
-        for one in decided:
-            for read in one.reads:
+        for entry in decided:
+            for read in entry.reads:
                 if not self._database.prepared[read.name].may_change or read in self._reads.paged:
                     yield read
 
@@ -267,9 +267,9 @@ class Writer:
             yield from self._many(write)
             return
         for row in write.rows:
-            asked = for_one_row(write.name, row)
-            yield asked
-            if not asked.is_sure and not write.may_be_idle:
+            single = for_one_row(write.name, row)
+            yield single
+            if not single.always_changes and not write.may_be_noop:
                 yield guards.require(Part("changes() > 0", ()), write.name)
 
     def _many(self, write: Write) -> Iterator[Asked]:
@@ -280,12 +280,12 @@ class Writer:
                 yield from self._written(write._replace(rows=rows))
                 continue
             yield Asked(statement.text, (as_rows(rows),))
-            if write.may_be_idle:
+            if write.may_be_noop:
                 continue
             least = len(rows) if write.changes_all else 1
             yield guards.require(Part(f"changes() >= {least}", ()), write.name)
 
-    def _ask(self, name: str, /, **params: object) -> Asked:
+    def _bind(self, name: str, /, **params: object) -> Asked:
         statement = self._database.prepared[name]
         return spelled(statement.text, statement.bind(params))
 
@@ -296,11 +296,11 @@ class Writer:
         """
         mark = dict(writer=self._name, number=self._number)
         try:
-            answer = self._database.ask([self._ask("give_up", **mark), self._ask("was_given_up", **mark)])
-        except Unavailable as gone:
-            says = f"could not confirm whether this write was committed: {gone.detail}"
-            raise Unavailable(says, definite=False, inside=gone.inside) from gone
-        return answer.rows[1] == [[0]]
+            result = self._database.ask([self._bind("give_up", **mark), self._bind("was_given_up", **mark)])
+        except Unavailable as error:
+            detail = f"could not confirm whether this write was committed: {error.detail}"
+            raise Unavailable(detail, definite=False, inside=error.inside) from error
+        return result.rows[1] == [[0]]
 
     def _smaller_request(self, job: Job) -> Any:
         """Return a version of the job's request that asks for less data, or None if there is none."""

@@ -15,7 +15,7 @@ from tessera.storage.postgres.array_parameters import arrays_of
 from tessera.storage.postgres.connection import Prepared
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.missing_locks import LockKey, MissingLocks
-from tessera.storage.postgres.statements import Asked, Link
+from tessera.storage.postgres.statements import PendingResult, Pipeline
 
 
 class Batching:
@@ -23,17 +23,17 @@ class Batching:
 
     def __init__(self, database: Database) -> None:
         self.database = database
-        self.link: Link | None = None
+        self.pipeline: Pipeline | None = None
         self.now = 0
         self.wrote = False
-        self.memory_is_void = False  # the commit must invalidate every node's cache
+        self.invalidates_caches = False  # the commit must invalidate every node's cache
         self.passed_over = False  # a claim found only tasks that others have locked
-        self.writes: list[Asked] = []  # their row counts are checked before the commit
+        self.writes: list[PendingResult] = []  # their row counts are checked before the commit
         self.locked: set[int] = set()  # serials of the locked tasks
         self.locks: set[LockKey] = set()  # other locks, by statement and parameters
         self.missing = MissingLocks(stop_early=True)  # for the current run
         self.seen: dict[Read, list[Any]] = {}  # reads since the last write
-        self.memory: dict[str, dict[tuple[object, ...], Any]] = {}
+        self.cache: dict[str, dict[tuple[object, ...], Any]] = {}
 
     def prepared(self, name: str) -> Prepared:
         """Return a prepared statement by name."""
@@ -55,39 +55,39 @@ class Batching:
         """Queue a write. The commit checks that it changed a row."""
         statement = self.database.prepared[name]
         if statement.as_rows:
-            self._write_rows(statement, [tuple(params[one] for one in statement.params)])
+            self._write_rows(statement, [tuple(params[param] for param in statement.params)])
             return
-        self.writes.append(self.ask(statement, statement.bind(params)))
+        self.writes.append(self.enqueue(statement, statement.bind(params)))
         self._forget(name)
 
-    def save_all(self, name: str, rows: Sequence[Any], *, looks: bool = True) -> None:
-        """Queue a write for each of `rows`. If `looks` is False, a write may change nothing."""
+    def save_all(self, name: str, rows: Sequence[Any], *, must_change: bool = True) -> None:
+        """Queue a write for each of `rows`. If `must_change` is False, a write may change nothing."""
         statement = self.database.prepared[name]
         values = attrgetter(*statement.params)
         if statement.as_rows:
             self._write_rows(statement, [values(row) for row in rows])
             return
         for row in rows:
-            asked = self.ask(statement, values(row))
-            if looks:
-                self.writes.append(asked)
+            queued = self.enqueue(statement, values(row))
+            if must_change:
+                self.writes.append(queued)
         self._forget(name)
 
-    def ask(self, statement: Prepared, params: tuple[object, ...] = ()) -> Asked:
+    def enqueue(self, statement: Prepared, params: tuple[object, ...] = ()) -> PendingResult:
         """Queue a statement for the next round trip."""
-        assert self.link is not None
-        return self.link.ask(statement, params)
+        assert self.pipeline is not None
+        return self.pipeline.enqueue(statement, params)
 
     def flush(self) -> None:
         """Send the queued statements and wait for their results."""
-        assert self.link is not None
-        self.link.flush()
+        assert self.pipeline is not None
+        self.pipeline.flush()
 
     def _write_rows(self, statement: Prepared, rows: list[tuple[object, ...]]) -> None:
-        assert self.link is not None
-        self.ask(statement, arrays_of(rows))  # the statement fails unless it changes every row
+        assert self.pipeline is not None
+        self.enqueue(statement, arrays_of(rows))  # the statement fails unless it changes every row
         if len(rows) >= ROWS_SENT_AHEAD:
-            self.link.send()
+            self.pipeline.send()
         self._forget(statement.name)
 
     def _rows(self, statement: Prepared, params: dict[str, object]) -> list[Any]:
@@ -97,29 +97,29 @@ class Batching:
         rows = self.seen.get(key)
         if rows is None:
             self._require_lock(statement, params)
-            asked = self.ask(statement, key.values)
+            queued = self.enqueue(statement, key.values)
             self.flush()
-            rows = asked.rows
-            self.see(key, rows)
+            rows = queued.rows
+            self.cache_read(key, rows)
             self.passed_over = self.passed_over or (statement.name in hints.skip_checks and rows[0].value > 0)
         if rows and isinstance(rows[0], hints.locked_rows):
             self._check(statement.name, rows)
         return rows
 
-    def see(self, read: Read, rows: list[Any]) -> None:
+    def cache_read(self, read: Read, rows: list[Any]) -> None:
         """Cache the rows of a read, and of the reads that they imply, until the next write or lock."""
         self.seen[read] = rows
         if rows and (implied := self.database.hints.implied_reads.get(type(rows[0]))) is not None:
             self.seen.update(implied(rows))
 
     def _remembered(self, statement: Prepared, params: dict[str, object]) -> Any:
-        rows = self.memory.setdefault(statement.name, {})
+        rows = self.cache.setdefault(statement.name, {})
         key = statement.bind(params)
         found = rows.get(key)
         if found is None:
-            asked = self.ask(statement, key)
+            queued = self.enqueue(statement, key)
             self.flush()
-            found = asked.rows[0] if asked.rows else None
+            found = queued.rows[0] if queued.rows else None
             if len(rows) >= REMEMBERED_ROWS_MAX:
                 rows.clear()
             if found is not None:
@@ -130,8 +130,8 @@ class Batching:
         self.wrote = True
         self.seen.clear()
         for forgotten in self.database.forgets.get(name, ()):
-            self.memory.pop(forgotten, None)
-            self.memory_is_void = True  # the commit invalidates other connections' caches too
+            self.cache.pop(forgotten, None)
+            self.invalidates_caches = True  # the commit invalidates other connections' caches too
 
     def _require_lock(self, statement: Prepared, params: dict[str, object]) -> None:
         if statement.lock is None:
@@ -157,4 +157,4 @@ class Batching:
 
     def recall(self, name: str, /, **params: object) -> Any:
         """Return the cached row of a statement, or None."""
-        return self.memory.get(name, {}).get(self.prepared(name).bind(params))
+        return self.cache.get(name, {}).get(self.prepared(name).bind(params))

@@ -37,8 +37,8 @@ def committed(database: Database, writer: str, number: int) -> bool:
         except (TesseraError, psycopg.Error) as error:
             log.info("could not check the outcome of a commit yet: %s", type(error).__name__)
         if database.closing.is_set() or database.runtime.elapsed_us() > until:
-            says = (
+            detail = (
                 "lost the database connection during a commit, so its outcome is unknown: retry the request"
             )
-            raise UnknownOutcome(says, definite=False)
+            raise UnknownOutcome(detail, definite=False)
         database.closing.wait(_PAUSE_SECONDS)

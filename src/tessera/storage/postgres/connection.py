@@ -39,8 +39,8 @@ VERSION_LEAST: Final = 150_000
 ENCODING: Final = "UTF8"  # other database encodings cannot store every character
 ENGINE: Final = catalogue.load(("storage/postgres",), catalogue.POSTGRES)
 
-_ASKED_AGAIN: Final = 5  # extra queries to detect a transaction-mode pooler
-_LOOK_SECONDS: Final = 0.1  # how often a waiting thread checks for a timeout
+_POOLER_PROBES: Final = 5  # extra queries to detect a transaction-mode pooler
+_POLL_SECONDS: Final = 0.1  # how often a waiting thread checks for a timeout
 _ALWAYS: Final = {
     "lock_timeout": f"{LOCK_SECONDS_MAX * 1_000}",
     "default_transaction_isolation": "read committed",
@@ -55,7 +55,7 @@ SESSION: Final = {
     "idle_in_transaction_session_timeout": f"{IDLE_VERB_SECONDS_MAX * 1_000}",
 }
 # Settings for read connections, whose queries may be long and scan whole tables.
-LOOKING: Final = {
+READ_SESSION: Final = {
     **_ALWAYS,
     "statement_timeout": f"{LOOK_STATEMENT_SECONDS_MAX * 1_000}",
     "idle_in_transaction_session_timeout": f"{IDLE_LOOK_SECONDS_MAX * 1_000}",
@@ -65,27 +65,27 @@ LOOKING: Final = {
 class Connection(psycopg.Connection[tuple[Any, ...]]):
     """A connection that collects server warnings and detects an unresponsive server."""
 
-    def __init__(self, *given: Any, **settings: Any) -> None:
-        super().__init__(*given, **settings)
+    def __init__(self, *args: Any, **settings: Any) -> None:
+        super().__init__(*args, **settings)
         self.warnings: list[str] = []
         # Called repeatedly while the server is silent, with the seconds elapsed. Raises an error to give up.
-        self.when_silent: Callable[[float], None] = _refuse_silence
+        self.on_silence: Callable[[float], None] = _check_connect_timeout
         self.process = 0  # the server's backend process id
-        self._took_writes = False
-        self._place = ""
+        self._was_writable = False
+        self._conninfo = ""
         self.add_notice_handler(self._note)
 
-    def wait(self, gen: PQGen[RV], interval: float = _LOOK_SECONDS, timeout: float | None = None) -> RV:
+    def wait(self, gen: PQGen[RV], interval: float = _POLL_SECONDS, timeout: float | None = None) -> RV:
         return super().wait(_watched(gen, interval, self), interval, timeout)
 
-    def is_set_up(self, dsn: Dsn, process: int) -> None:
+    def finish_setup(self, dsn: Dsn, process: int) -> None:
         """Finish setup: allow slow queries while the server is alive, and record whether it accepts
         writes.
         """
         self.process = process
-        self.when_silent = self.refuse_dead
-        self._took_writes = not self._refuses_writes()
-        self._place = make_conninfo(
+        self.on_silence = self.check_alive
+        self._was_writable = not self._is_read_only()
+        self._conninfo = make_conninfo(
             dsn.conninfo,
             host=self.info.host,
             hostaddr=self.info.hostaddr,
@@ -93,31 +93,31 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
             target_session_attrs="any",
         )
 
-    def refuse_dead(self, seconds: float) -> None:
+    def check_alive(self, seconds: float) -> None:
         """Every ten seconds, raise an error if the server does not respond to a new connection either.
 
         A server that is merely slow still responds. One that does not is frozen or unreachable.
         """
-        if round(seconds / _LOOK_SECONDS) % round(PATIENCE_SECONDS_MAX / _LOOK_SECONDS):
+        if round(seconds / _POLL_SECONDS) % round(PATIENCE_SECONDS_MAX / _POLL_SECONDS):
             return
         try:
-            psycopg.connect(self._place).close()
+            psycopg.connect(self._conninfo).close()
         except errors.ConnectionTimeout:
             raise psycopg.OperationalError(f"the server has not responded for {seconds:.0f} s") from None
         except psycopg.OperationalError:
             return  # a rejection shows that the server is alive
 
     @property
-    def has_turned(self) -> bool:
+    def became_read_only(self) -> bool:
         """True if the server has become read-only since the connection was opened, as after a failover.
 
         The server reports this with its next response.
         """
-        return self._took_writes and self._refuses_writes()
+        return self._was_writable and self._is_read_only()
 
-    def _refuses_writes(self) -> bool:
-        told = self.pgconn.parameter_status
-        return told(b"in_hot_standby") == b"on" or told(b"default_transaction_read_only") == b"on"
+    def _is_read_only(self) -> bool:
+        status = self.pgconn.parameter_status
+        return status(b"in_hot_standby") == b"on" or status(b"default_transaction_read_only") == b"on"
 
     def _note(self, notice: errors.Diagnostic) -> None:
         if notice.severity_nonlocalized == "WARNING":
@@ -125,7 +125,7 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
 
 
 def _watched(gen: PQGen[RV], interval: float, connection: Connection) -> PQGen[RV]:
-    """Wrap a psycopg wait generator so that it calls `when_silent` while the server sends nothing."""
+    """Wrap a psycopg wait generator so that it calls `on_silence` while the server sends nothing."""
     silent, ready = 0.0, None
     while True:
         try:
@@ -137,10 +137,10 @@ def _watched(gen: PQGen[RV], interval: float, connection: Connection) -> PQGen[R
             silent = 0.0
         else:
             silent += interval
-            connection.when_silent(silent)
+            connection.on_silence(silent)
 
 
-def _refuse_silence(seconds: float) -> None:
+def _check_connect_timeout(seconds: float) -> None:
     """Time out a new connection. An exhausted pooler accepts clients but makes their queries wait."""
     if seconds > CONNECT_SECONDS_MAX:
         raise psycopg.OperationalError(
@@ -173,12 +173,12 @@ class Dsn:
 
     def __init__(self, url: str) -> None:
         try:
-            given = conninfo_to_dict(url)
+            args = conninfo_to_dict(url)
         except psycopg.Error:
-            given = None
-        if given is None:  # libpq's error message may contain part of the password
+            args = None
+        if args is None:  # libpq's error message may contain part of the password
             raise InvalidRequest("invalid PostgreSQL URL: expected postgresql://user@host:port/database")
-        self._secrets = [str(given[name]) for name in ("password", "sslpassword") if given.get(name)]
+        self._secrets = [str(args[name]) for name in ("password", "sslpassword") if args.get(name)]
         self.shown = shown(url)
         settings: dict[str, Any] = (
             {
@@ -190,7 +190,7 @@ class Dsn:
                 "tcp_user_timeout": 20_000,
                 "target_session_attrs": "read-write",  # with several hosts, choose the primary
             }
-            | given
+            | args
             | {"client_encoding": "utf8"}
         )
         self.conninfo = make_conninfo("", **settings)
@@ -217,23 +217,23 @@ def connect(dsn: Dsn, settings: Mapping[str, str] = SESSION) -> tuple[Connection
         connection.prepared_max = None
         connection.adapters.register_dumper(int, Int8Dumper)  # one type, and so one plan, for all integers
         connection.adapters.register_dumper(bool, FlagDumper)
-        who = _session_of(connection)
-        if who.version < VERSION_LEAST:
+        session = _session_of(connection)
+        if session.version < VERSION_LEAST:
             raise Unavailable(
-                f"PostgreSQL 15 or newer is required, but the server is version {who.version // 10_000}",
+                f"PostgreSQL 15 or newer is required, but the server is version {session.version // 10_000}",
                 definite=True,
             )
-        if who.encoding != ENCODING:
+        if session.encoding != ENCODING:
             raise Unavailable(
-                f"the database's encoding is {who.encoding}, but a store needs {ENCODING}: create a database "
-                "with createdb -E UTF8 -T template0",
+                f"the database's encoding is {session.encoding}, but a store needs {ENCODING}: "
+                "create a database with createdb -E UTF8 -T template0",
                 definite=True,
             )
-        if who.commits == "off":  # results would not survive a power cut
+        if session.commits == "off":  # results would not survive a power cut
             settings = {"synchronous_commit": "on", **settings}
         connection.execute(ENGINE["configure"].text, [msgspec.json.encode(settings).decode()], prepare=False)
         connection.execute(ENGINE["attend"].text, prepare=False)
-        connection.is_set_up(dsn, who.process)
+        connection.finish_setup(dsn, session.process)
     except psycopg.Error as error:
         connection.close()
         if error.sqlstate is None:
@@ -242,7 +242,7 @@ def connect(dsn: Dsn, settings: Mapping[str, str] = SESSION) -> tuple[Connection
     except TesseraError:
         connection.close()
         raise
-    return connection, who
+    return connection, session
 
 
 def _session_of(connection: Connection) -> Session:
@@ -252,23 +252,23 @@ def _session_of(connection: Connection) -> Session:
     process id that differs from the server's, and in transaction mode repeated queries reach different
     sessions. `Database` handles a pool with only one server connection.
     """
-    asked = ENGINE["session"].text
-    rows = [connection.execute(asked, prepare=False).fetchone()]
-    who = Session(*(rows[0] or ()))
-    if connection.info.backend_pid != who.process:
-        rows += [connection.execute(asked, prepare=False).fetchone() for _ in range(_ASKED_AGAIN)]
+    sql = ENGINE["session"].text
+    rows = [connection.execute(sql, prepare=False).fetchone()]
+    session = Session(*(rows[0] or ()))
+    if connection.info.backend_pid != session.process:
+        rows += [connection.execute(sql, prepare=False).fetchone() for _ in range(_POOLER_PROBES)]
         if len(set(rows)) > 1:
             raise Unavailable(LENT, definite=True)
-    return who
+    return session
 
 
 def _unreachable(dsn: Dsn, error: psycopg.Error) -> Unreachable:
     """Build an `Unreachable` error. The host and cause go in `inside`, which only the operator sees."""
-    says = " ".join(dsn.cleaned(str(error)).split())
-    return Unreachable("the database cannot be reached; try again", definite=True, inside=says)
+    detail = " ".join(dsn.cleaned(str(error)).split())
+    return Unreachable("the database cannot be reached; try again", definite=True, inside=detail)
 
 
-def may_come(dsn: Dsn) -> bool:
+def may_be_starting(dsn: Dsn) -> bool:
     """Return True if an unreachable database may be available soon.
 
     That is the case if it does not respond, is starting, or does not accept writes yet. A rejected user or an
@@ -299,7 +299,7 @@ LENT: Final = (
     "a connection pooler in transaction mode is not supported: set pool_mode = session, or connect to the "
     "database directly"
 )
-_SAID_OF: dict[type[Exception], str] = {
+_MESSAGES: dict[type[Exception], str] = {
     errors.DuplicatePreparedStatement: LENT,
     errors.InvalidSqlStatementName: LENT,
     errors.LockNotAvailable: f"timed out on a row lock after {LOCK_SECONDS_MAX} seconds; try again",
@@ -323,7 +323,7 @@ def refusal_of(error: Exception) -> TesseraError:
         return InvalidRequest("a string contains U+0000, which PostgreSQL cannot store: remove it")
     if isinstance(error, errors.UntranslatableCharacter | errors.CharacterNotInRepertoire):
         return InvalidRequest("a string contains a character that the database cannot store: remove it")
-    for kind, detail in _SAID_OF.items():
+    for kind, detail in _MESSAGES.items():
         if isinstance(error, kind):
             return Unavailable(detail, definite=True)
     if isinstance(error, psycopg.OperationalError | psycopg.InterfaceError | Lost):

@@ -27,7 +27,7 @@ def _statements() -> Mapping[str, Statement]:
     return catalogue.load(dialect=catalogue.POSTGRES)
 
 
-class Counted:
+class SharedMetrics:
     """A thread-safe wrapper for `EngineMetrics`."""
 
     def __init__(self, meter: EngineMetrics) -> None:
@@ -54,7 +54,7 @@ class Database:
         self.clock = Clock(runtime)
         self.hints = hints.load("POSTGRES")
         statements = _statements()
-        self.prepared = {name: Prepared(one) for name, one in {**statements, **ENGINE}.items()}
+        self.prepared = {name: Prepared(parsed) for name, parsed in {**statements, **ENGINE}.items()}
         self.forgets: dict[str, list[str]] = {}  # statement -> the cached statements that it invalidates
         for name, statement in statements.items():
             for writer in statement.remembered_until:
@@ -62,13 +62,13 @@ class Database:
         self.closing = threading.Event()
         self.disk = Disk(dsn, self.closing)
         self.meter = EngineMetrics()
-        self.counted = Counted(self.meter)
+        self.counted = SharedMetrics(self.meter)
         self.watch: Callable[[News], None] | None = None
         self._spare: list[tuple[Connection, Session]] = [connect(dsn)]
         self.node = self._spare[0][1].name  # identifies this process's own notifications
-        self._refuse_lent()
+        self._check_pooler()
 
-    def _refuse_lent(self) -> None:
+    def _check_pooler(self) -> None:
         """Reject a transaction-mode pooler that has only one server connection.
 
         Its clients would share settings, prepared statements and subscriptions. Behind such a pooler, a

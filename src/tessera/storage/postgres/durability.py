@@ -24,7 +24,7 @@ from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import CLOSING_DISK_SECONDS_MAX, CONNECT_SECONDS_MAX, PATIENCE_SECONDS_MAX
 from tessera.storage.postgres.connection import ENGINE, Connection, Dsn, Prepared, UnknownOutcome, connect
 from tessera.storage.postgres.rows import Opening, Reached
-from tessera.storage.postgres.statements import Asked, Link
+from tessera.storage.postgres.statements import PendingResult, Pipeline
 
 log = logging.getLogger("tessera.storage")
 
@@ -45,43 +45,45 @@ class Disk:
         self.is_waiting = False  # a synchronous standby failed to confirm the last commit
         self._confirms_unseen = False  # commits are confirmed although no standby is visible
 
-    def look(self, link: Link) -> Asked:
+    def query_position(self, pipeline: Pipeline) -> PendingResult:
         """Queue a query for the current WAL position. Pass its result to `is_safe`."""
-        return link.ask(self._reached)
+        return pipeline.enqueue(self._reached)
 
-    def is_safe(self, looked: Asked) -> bool:
+    def is_safe(self, wal_position: PendingResult) -> bool:
         """Return True if everything that was visible at the queried WAL position is durable."""
-        reached = looked.only()
+        reached = wal_position.only()
         if reached.flushed >= reached.written:
             self._is_safe_to(reached)
         return bool(reached.written <= self._safe)
 
-    def await_seen(self, link: Link, looked: Asked, opening: Opening, seconds: float | None = None) -> None:
+    def await_durable(
+        self, pipeline: Pipeline, wal_position: PendingResult, opening: Opening, seconds: float | None = None
+    ) -> None:
         """Wait until the data that a transaction read is durable, after `is_safe` returned False.
 
         Without a confirming standby, the data still counts as durable if the store has not changed since the
         last confirmed commit.
         """
-        marks = looked.only().marks
+        marks = wal_position.only().marks
         is_known = marks is not None and marks == self._safe_marks
         if is_known and (opening.unseen or self.is_waiting):
             return
         try:
-            self.secure(link, seconds)
+            self.make_durable(pipeline, seconds)
         except UnknownOutcome:
             if not is_known:
                 raise
 
-    def secure(self, link: Link, seconds: float | None = None) -> None:
+    def make_durable(self, pipeline: Pipeline, seconds: float | None = None) -> None:
         """Make all earlier commits durable, in the same round trip as any queued statements.
 
         Raises `UnknownOutcome` if no standby confirms within `seconds` (default: 10), or if the database
         stops waiting for one. The commits are then on one disk only.
         """
-        link.connection.warnings.clear()
-        with self.bounded(link.connection, seconds):
-            reached = link.run(self._reach).only()
-        if link.connection.warnings:
+        pipeline.connection.warnings.clear()
+        with self.bounded(pipeline.connection, seconds):
+            reached = pipeline.run(self._reach).only()
+        if pipeline.connection.warnings:
             if not self.is_waiting:
                 self.is_waiting = True
                 log.warning("no synchronous standby is confirming commits; writes are suspended")
@@ -97,17 +99,17 @@ class Disk:
             if reached.marks is not None:
                 self._safe_marks = reached.marks
 
-    def expects(self, opening: Opening) -> bool:
+    def expects_confirmation(self, opening: Opening) -> bool:
         """Return True if a transaction's writes are likely to be confirmed. If not, call `confirm`."""
         self._confirms_unseen = self._confirms_unseen and bool(opening.unseen)
         return not (self.is_waiting or (opening.unseen and not self._confirms_unseen))
 
-    def confirm(self, link: Link, seconds: float) -> None:
+    def confirm(self, pipeline: Pipeline, seconds: float) -> None:
         """Test that an empty commit is confirmed within `seconds`, or raise `Unavailable` to prevent
         writes.
         """
         try:
-            self.secure(link, seconds)
+            self.make_durable(pipeline, seconds)
         except UnknownOutcome:
             raise Unavailable(NO_STANDBY, definite=True) from None
         self._confirms_unseen = True
@@ -119,10 +121,10 @@ class Disk:
         The limit is `seconds`, or less while the store is closing. The wait is then cancelled, and the
         database warns that the commit is on one disk only.
         """
-        usual, ended_at = connection.when_silent, 0.0
+        usual, ended_at = connection.on_silence, 0.0
         patience = PATIENCE_SECONDS_MAX if seconds is None else seconds
 
-        def when_silent(silent: float) -> None:
+        def on_silence(silent: float) -> None:
             nonlocal ended_at
             if ended_at:
                 if silent > ended_at + CONNECT_SECONDS_MAX:
@@ -131,11 +133,11 @@ class Disk:
                 ended_at = silent
                 self._end_wait(connection)
 
-        connection.when_silent = when_silent
+        connection.on_silence = on_silence
         try:
             yield
         finally:
-            connection.when_silent = usual
+            connection.on_silence = usual
 
     def _end_wait(self, waiting: Connection) -> None:
         """Cancel a connection's wait from a second connection, because libpq's own cancel has no timeout."""

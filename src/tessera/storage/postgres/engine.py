@@ -11,7 +11,7 @@ import psycopg
 
 from tessera.core.clock_and_chance import Runtime
 from tessera.storage.port import News, NotThereYet, Verb
-from tessera.storage.postgres.connection import Dsn, Unreachable, may_come, refusal_of
+from tessera.storage.postgres.connection import Dsn, Unreachable, may_be_starting, refusal_of
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.listener import Listener
 from tessera.storage.postgres.migrate import migrate
@@ -80,7 +80,7 @@ class PostgresLoopEngine(RemoteLoopEngine):
         try:
             self._database = _opened(url, runtime)
         except Unreachable as error:
-            if may_come(Dsn(url)):
+            if may_be_starting(Dsn(url)):
                 raise NotThereYet(error.detail, definite=True, inside=error.inside) from error
             raise
         super().__init__(partial(_Backend, self._database), self._database.meter, loop)

@@ -30,10 +30,10 @@ class Listener:
     seconds. A transaction-mode pooler delivers no notifications, so behind one only that timer would remain.
     """
 
-    def __init__(self, database: Database, tell: Callable[[News], None]) -> None:
+    def __init__(self, database: Database, callback: Callable[[News], None]) -> None:
         self._database = database
-        self._tell = tell
-        self._looks_next = 0
+        self._callback = callback
+        self._next_check = 0
         self._ends, self._end = os.pipe()
         self._thread = threading.Thread(target=self._listen_forever, name="tessera-listen", daemon=True)
         self._thread.start()
@@ -46,27 +46,29 @@ class Listener:
         os.close(self._ends)
 
     def _listen_forever(self) -> None:
-        said = False  # log each outage only once
+        outage_logged = False  # log each outage only once
         while not self._ended(0):
             try:
                 connection, _ = connect(self._database.dsn)
                 with connection:
                     connection.execute("listen tessera")
                     self._database.prepared["sweep_marks"].run(connection.execute, {})
-                    log.info("listening again" if said else "listening")
-                    said = False
-                    self._tell(EVERYTHING)
+                    log.info("listening again" if outage_logged else "listening")
+                    outage_logged = False
+                    self._callback(EVERYTHING)
                     while self._wait(connection):
-                        self._look_round(connection)
-                        if connection.has_turned:
+                        self._check_stalled(connection)
+                        if connection.became_read_only:
                             raise psycopg.OperationalError("the server no longer accepts writes")
             except Exception as error:
-                if not said:
-                    said = True
-                    told = " ".join(str(error).split()) or type(error).__name__
+                if not outage_logged:
+                    outage_logged = True
+                    reason = " ".join(str(error).split()) or type(error).__name__
                     expected = isinstance(error, psycopg.Error | TesseraError)
-                    log.warning("not listening: %s", self._database.dsn.cleaned(told), exc_info=not expected)
-                self._tell(EVERYTHING)
+                    log.warning(
+                        "not listening: %s", self._database.dsn.cleaned(reason), exc_info=not expected
+                    )
+                self._callback(EVERYTHING)
                 if self._ended(1):
                     return
 
@@ -76,19 +78,19 @@ class Listener:
         if self._ends in ready:
             return False
         if not ready:
-            self._tell(EVERYTHING)
+            self._callback(EVERYTHING)
             return True
         for notice in connection.notifies(timeout=0):
             if (news := decoded(notice.payload, self._database.node)) is not None:
-                self._tell(news)
+                self._callback(news)
         return True
 
-    def _look_round(self, connection: Connection) -> None:
+    def _check_stalled(self, connection: Connection) -> None:
         """Every few seconds, terminate other nodes' stalled transactions. This also tests the connection."""
         now = self._database.runtime.elapsed_us()
-        if now < self._looks_next:
+        if now < self._next_check:
             return
-        self._looks_next = now + LISTEN_SECONDS * SECOND_US
+        self._next_check = now + LISTEN_SECONDS * SECOND_US
         silent: dict[str, object] = {"seconds": IDLE_VERB_SECONDS_MAX}
         ended = self._database.prepared["end_silent"].one(connection.execute, silent).value
         if ended:

@@ -44,14 +44,14 @@ _EARLIER = ("queue", "blobs", "feeds", "parks")  # the SQLite migrations that it
 
 
 def migrate(
-    connection: psycopg.Connection[Any], runtime: Runtime, folder: Path = MIGRATIONS, *, whole: bool = True
+    connection: psycopg.Connection[Any], runtime: Runtime, directory: Path = MIGRATIONS, *, whole: bool = True
 ) -> None:
     """Create or upgrade the schema, or raise `Unavailable` if the database is not a compatible store.
 
     The connection must not be in a transaction. Unless `whole` is False, an incomplete copy from a store move
     is rejected too.
     """
-    known = migrations(folder)
+    known = migrations(directory)
     with connection.transaction():
         if version_of(connection) == known[-1][0]:
             if whole and is_part(connection):
@@ -62,16 +62,18 @@ def migrate(
         connection.execute("set local synchronous_commit = local")
         version = version_of(connection)  # another node may have migrated while we waited
         if version is None:
-            _refuse_anothers(connection)
-        _bring_up(connection, runtime, known, version)
+            _require_empty(connection)
+        _upgrade(connection, runtime, known, version)
 
 
-def migrations(folder: Path = MIGRATIONS) -> list[Migration]:
+def migrations(directory: Path = MIGRATIONS) -> list[Migration]:
     """Return all migrations in version order. Those without a PostgreSQL version come from SQLite's."""
-    own = migrate_files.files_in(folder)
+    own = migrate_files.files_in(directory)
     apart = {version for version, *_ in own}
     common = [
-        one for one in migrate_files.files_in(folder.parent) if one[0] >= _BEGUN_WITH and one[0] not in apart
+        migration
+        for migration in migrate_files.files_in(directory.parent)
+        if migration[0] >= _BEGUN_WITH and migration[0] not in apart
     ]
     return migrate_files.in_order(own + common, _BEGUN_WITH)
 
@@ -80,18 +82,18 @@ def version_of(connection: psycopg.Connection[Any]) -> int | None:
     """Return the schema version, or None if the database contains no store."""
     if not {"meta", "count_slots", "migrations"} <= _tables(connection):
         return None
-    version: int = _ask(connection, "select max(version) from migrations")
+    version: int = _scalar(connection, "select max(version) from migrations")
     return version
 
 
 def is_part(connection: psycopg.Connection[Any]) -> bool:
     """Return True if the store is an incomplete copy from a store move."""
-    return bool(_ask(connection, "select count(*) from meta where name = 'moving'"))
+    return bool(_scalar(connection, "select count(*) from meta where name = 'moving'"))
 
 
-def _refuse_anothers(connection: psycopg.Connection[Any]) -> None:
+def _require_empty(connection: psycopg.Connection[Any]) -> None:
     """Raise `Unavailable` if the current schema is missing or contains another program's tables."""
-    if _ask(connection, "select current_schema()") is None:
+    if _scalar(connection, "select current_schema()") is None:
         raise Unavailable("no schema in the database role's search_path exists", definite=True)
     if _tables(connection):
         raise Unavailable(
@@ -112,7 +114,7 @@ def _tables(connection: psycopg.Connection[Any]) -> set[str]:
     return {name for (name,) in rows}
 
 
-def _bring_up(
+def _upgrade(
     connection: psycopg.Connection[Any], runtime: Runtime, known: list[Migration], version: int | None
 ) -> None:
     newest = known[-1][0]
@@ -128,7 +130,7 @@ def _bring_up(
             "upgrade this node, or restore an older backup",
             definite=True,
         )
-    missing = [one for one in known if one[0] > version]
+    missing = [migration for migration in known if migration[0] > version]
     for _, _, text in missing:
         connection.execute(text.encode())
     _record(connection, runtime, missing)
@@ -140,7 +142,7 @@ def _record(connection: psycopg.Connection[Any], runtime: Runtime, applied: list
     runtime.reach("migrate.written")
 
 
-def _ask(connection: psycopg.Connection[Any], question: str) -> Any:
-    row = connection.execute(question.encode()).fetchone()
+def _scalar(connection: psycopg.Connection[Any], sql: str) -> Any:
+    row = connection.execute(sql.encode()).fetchone()
     assert row is not None
     return row[0]

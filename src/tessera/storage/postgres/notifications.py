@@ -28,8 +28,8 @@ def encoded(news: News, node: str) -> str | None:
     """Return a payload within PostgreSQL's size limit, or None if there is nothing to report."""
     if not (news.ready or news.events):
         return None
-    told = {(type_, task_id if type_ in ENDING_EVENTS else None) for type_, task_id in news.events}
-    notice = Notice(node, sorted(news.ready), sorted(told, key=str))
+    events = {(type_, task_id if type_ in ENDING_EVENTS else None) for type_, task_id in news.events}
+    notice = Notice(node, sorted(news.ready), sorted(events, key=str))
     text = msgspec.json.encode(notice)
     if len(text) > NEWS_BYTES_MAX:
         text = msgspec.json.encode(Notice(node, everything=True))

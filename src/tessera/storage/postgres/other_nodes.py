@@ -8,18 +8,18 @@ from tessera.core.limits import SECOND_US
 from tessera.storage.postgres.connection import ENGINE, Dsn, Prepared, connect
 
 _GONE_SECONDS = 2  # time allowed for the server to close an exited process's connections
-_LOOK_SECONDS = 0.05
+_POLL_SECONDS = 0.05
 
 
 def alone(url: str, runtime: Runtime) -> None:
     """Raise `Unavailable` if another process is using the store."""
-    asked = Prepared(ENGINE["others_here"])
+    statement = Prepared(ENGINE["others_here"])
     until = runtime.elapsed_us() + _GONE_SECONDS * SECOND_US
     connection, _ = connect(Dsn(url))
     with connection:
-        while asked.one(connection.execute, {"but": ""}).value:
+        while statement.one(connection.execute, {"but": ""}).value:
             if runtime.elapsed_us() > until:
                 raise Unavailable(
                     "the database is in use: stop every node that serves it first", definite=True
                 )
-            runtime.sleep(_LOOK_SECONDS)
+            runtime.sleep(_POLL_SECONDS)

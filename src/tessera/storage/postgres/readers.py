@@ -17,10 +17,10 @@ from tessera.core.limits import (
     WAITING_LOOK_SECONDS_MAX,
 )
 from tessera.storage.port import Verb
-from tessera.storage.postgres.connection import LOOKING, UnknownOutcome, connect, is_lost, refusal_of
+from tessera.storage.postgres.connection import READ_SESSION, UnknownOutcome, connect, is_lost, refusal_of
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.durability import NOT_SEEN
-from tessera.storage.postgres.statements import Link
+from tessera.storage.postgres.statements import Pipeline
 from tessera.storage.read_only import ReadOnly
 
 log = logging.getLogger("tessera.storage")
@@ -30,16 +30,16 @@ _PAUSE_SECONDS = 0.1
 class PostgresSnapshot(ReadOnly):
     """A read-only view of the store: one snapshot and one timestamp."""
 
-    __slots__ = ("_link", "_prepared", "looked", "now", "opening", "settled", "writable")
+    __slots__ = ("_pipeline", "_prepared", "now", "opening", "settled", "wal_position", "writable")
 
-    def __init__(self, database: Database, link: Link) -> None:
+    def __init__(self, database: Database, pipeline: Pipeline) -> None:
         self._prepared = database.prepared
-        self._link = link
-        link.ask(self._prepared["begin_snapshot"])
-        asked = link.ask(self._prepared["opening"], (database.clock.scripted(),))
-        self.looked = database.disk.look(link)
-        link.flush()
-        self.opening = opening = asked.only()
+        self._pipeline = pipeline
+        pipeline.enqueue(self._prepared["begin_snapshot"])
+        queued = pipeline.enqueue(self._prepared["opening"], (database.clock.scripted(),))
+        self.wal_position = database.disk.query_position(pipeline)
+        pipeline.flush()
+        self.opening = opening = queued.only()
         self.writable = not (database.disk.is_waiting or opening.unseen)
         self.now = database.clock.instant(opening.now, opening.last)
         self.settled = 0
@@ -50,7 +50,7 @@ class PostgresSnapshot(ReadOnly):
 
     def all(self, name: str, /, **params: object) -> list[Any]:
         statement = self._prepared[name]
-        return self._link.run(statement, statement.bind(params)).rows
+        return self._pipeline.run(statement, statement.bind(params)).rows
 
 
 class Readers:
@@ -60,42 +60,46 @@ class Readers:
         """Create the pool. With `provisional`, queries may return data that is not on disk yet."""
         self._database = database
         self._provisional = provisional
-        self._open: list[Link] = []  # idle connections
-        self._places = READERS_MAX  # how many more may be opened
+        self._open: list[Pipeline] = []  # idle connections
+        self._slots = READERS_MAX  # how many more may be opened
         self._changed = threading.Condition()
-        self._gone: Unavailable | None = None  # the error from the last connection attempt
+        self._connect_error: Unavailable | None = None  # the error from the last connection attempt
         self._closed = False
 
     def until(self) -> int:
         """Return the deadline for a query that starts now, if the database is unreachable."""
         return self._database.runtime.elapsed_us() + PATIENCE_SECONDS_MAX * SECOND_US
 
-    def read(self, look: Verb, *args: Any) -> Any:
+    def read(self, query: Verb, *args: Any) -> Any:
         """Run a query, retrying after a lost connection. Raises `Unavailable` at the deadline."""
-        return self.read_until(self.until(), look, *args)
+        return self.read_until(self.until(), query, *args)
 
-    def read_until(self, until: int, look: Verb, *args: Any) -> Any:
+    def read_until(self, until: int, query: Verb, *args: Any) -> Any:
         """Run a query like `read`, with a deadline obtained earlier from `until`."""
-        if (gone := self._gone) and not self._open and self._database.runtime.elapsed_us() >= until:
-            raise Unavailable(gone.detail, definite=True, inside=gone.inside)
+        if (
+            (failure := self._connect_error)
+            and not self._open
+            and self._database.runtime.elapsed_us() >= until
+        ):
+            raise Unavailable(failure.detail, definite=True, inside=failure.inside)
         losses = 0
         while True:
-            link = self._take()
+            pipeline = self._take()
             try:
-                link = link or self._connected()
-                return self._look(link, look, args)
+                pipeline = pipeline or self._connected()
+                return self._run_query(pipeline, query, args)
             except psycopg.Error as error:
-                lost = link is not None and is_lost(link.connection, error)
+                lost = pipeline is not None and is_lost(pipeline.connection, error)
                 losses += lost  # always retry the first loss, even after the deadline
-                if not lost or not self._patient(until, losses == 1):
+                if not lost or not self._pause_for_retry(until, losses == 1):
                     log.log(logging.WARNING, "query failed: %s", type(error).__name__)
                     raise refusal_of(error) from error
-            except Unavailable as refusal:
-                if link is not None or not self._patient(until):
-                    log.log(logging.WARNING, "query failed: %s", refusal)
+            except Unavailable as rejection:
+                if pipeline is not None or not self._pause_for_retry(until):
+                    log.log(logging.WARNING, "query failed: %s", rejection)
                     raise
             finally:
-                self._give_back(link)
+                self._give_back(pipeline)
 
     def close(self) -> None:
         """Wait for running queries, then close all connections."""
@@ -103,20 +107,20 @@ class Readers:
             self._closed = True
             self._changed.notify_all()  # wake threads that are waiting for a connection
             self._changed.wait_for(
-                lambda: self._places + len(self._open) == READERS_MAX, timeout=LOOK_SECONDS_MAX
+                lambda: self._slots + len(self._open) == READERS_MAX, timeout=LOOK_SECONDS_MAX
             )
             while self._open:
                 self._open.pop().connection.close()
-                self._places += 1
+                self._slots += 1
 
-    def _take(self) -> Link | None:
+    def _take(self) -> Pipeline | None:
         """Return an idle connection, or None after reserving a slot for a new one.
 
         Idle connections come first, so that queries still run when the server accepts no more connections.
         """
         with self._changed:
             free = self._changed.wait_for(
-                lambda: self._open or self._places or self._closed, timeout=PATIENCE_SECONDS_MAX
+                lambda: self._open or self._slots or self._closed, timeout=PATIENCE_SECONDS_MAX
             )
             if self._closed:
                 raise Unavailable("the store is closed", definite=True)
@@ -124,68 +128,68 @@ class Readers:
                 raise Unavailable("all read connections are busy with long queries; try again", definite=True)
             if self._open:
                 return self._open.pop()
-            self._places -= 1
+            self._slots -= 1
             return None
 
-    def _give_back(self, link: Link | None) -> None:
+    def _give_back(self, pipeline: Pipeline | None) -> None:
         with self._changed:
-            if link is None or link.connection.closed:
-                self._places += 1
+            if pipeline is None or pipeline.connection.closed:
+                self._slots += 1
             else:
-                self._open.append(link)
+                self._open.append(pipeline)
             self._changed.notify_all()
 
-    def _connected(self) -> Link:
+    def _connected(self) -> Pipeline:
         try:
-            link = Link(connect(self._database.dsn, LOOKING)[0])
-        except Unavailable as gone:
-            self._gone = gone
+            pipeline = Pipeline(connect(self._database.dsn, READ_SESSION)[0])
+        except Unavailable as failure:
+            self._connect_error = failure
             raise
-        self._gone = None
-        return link
+        self._connect_error = None
+        return pipeline
 
-    def _look(self, link: Link, look: Verb, args: tuple[Any, ...]) -> Any:
+    def _run_query(self, pipeline: Pipeline, query: Verb, args: tuple[Any, ...]) -> Any:
         """Run a query, and return once everything it may have seen is durable."""
-        database, refusal = self._database, None
+        database, rejection = self._database, None
         try:
-            tx = PostgresSnapshot(database, link)
+            tx = PostgresSnapshot(database, pipeline)
             try:
-                answer = look(tx, database.runtime, *args)
+                result = query(tx, database.runtime, *args)
             except TesseraError as error:
-                refusal = error
-            link.run(database.prepared["commit"])
-            provisional = self._provisional or getattr(look, "provisional", False)
-            if not (database.disk.is_safe(tx.looked) or provisional):
-                self._await(tx, link)
+                rejection = error
+            pipeline.run(database.prepared["commit"])
+            provisional = self._provisional or getattr(query, "provisional", False)
+            if not (database.disk.is_safe(tx.wal_position) or provisional):
+                self._await(tx, pipeline)
         except BaseException:
-            self._undo(link)
+            self._rollback(pipeline)
             raise
-        if refusal is not None:
-            raise refusal
-        return answer
+        if rejection is not None:
+            raise rejection
+        return result
 
-    def _await(self, tx: PostgresSnapshot, link: Link) -> None:
+    def _await(self, tx: PostgresSnapshot, pipeline: Pipeline) -> None:
         """Wait until the data that a query saw is durable.
 
         The timeout is shorter while no standby is confirming commits, since a query is safe to retry.
         """
         disk = self._database.disk
         try:
-            disk.await_seen(
-                link, tx.looked, tx.opening, WAITING_LOOK_SECONDS_MAX if disk.is_waiting else None
+            disk.await_durable(
+                pipeline, tx.wal_position, tx.opening, WAITING_LOOK_SECONDS_MAX if disk.is_waiting else None
             )
         except UnknownOutcome:
             raise Unavailable(NOT_SEEN, definite=True) from None
 
-    def _undo(self, link: Link) -> None:
+    def _rollback(self, pipeline: Pipeline) -> None:
         try:
-            link.forget()
-            if not link.connection.closed:
-                link.run(self._database.prepared["rollback"])
+            pipeline.forget()
+            if not pipeline.connection.closed:
+                pipeline.run(self._database.prepared["rollback"])
         except psycopg.Error:
-            link.connection.close()
+            pipeline.connection.close()
 
-    def _patient(self, until: int, in_any_case: bool = False) -> bool:
+    def _pause_for_retry(self, until: int, ignore_deadline: bool = False) -> bool:
         """Pause before a retry. Return False if the deadline has passed or the store is closing."""
         closing = self._database.closing.wait(_PAUSE_SECONDS)
-        return not closing and (in_any_case or self._database.runtime.elapsed_us() < until)
+        return not closing and (ignore_deadline or self._database.runtime.elapsed_us() < until)

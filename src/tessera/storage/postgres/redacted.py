@@ -11,7 +11,7 @@ def shown(url: str) -> str:
     user, _, hosts = parts.netloc.rpartition("@")
     user = user.partition(":")[0]
     named = [
-        one for one in parts.query.split("&") if one and "password" not in unquote(one.partition("=")[0])
+        pair for pair in parts.query.split("&") if pair and "password" not in unquote(pair.partition("=")[0])
     ]
     query = "?" * bool(named) + "&".join(named)
     return f"{parts.scheme}://{user}{'@' * bool(user)}{hosts}{parts.path}{query}"

@@ -28,7 +28,7 @@ from tessera.storage.sqlite.migrate import UPGRADED
 _GOOD = (ExecStatus.TUPLES_OK, ExecStatus.COMMAND_OK)
 
 
-class Asked:
+class PendingResult:
     """A queued statement. Its result is available after the next `flush`."""
 
     __slots__ = ("changed", "rows", "statement")
@@ -44,7 +44,7 @@ class Asked:
         return row
 
 
-class Link:
+class Pipeline:
     """A connection in pipeline mode. Not thread-safe."""
 
     def __init__(self, connection: Connection) -> None:
@@ -54,10 +54,12 @@ class Link:
         self._transformer = Transformer.from_context(connection)
         self._prepared: set[str] = set()
         self._commands: deque[Callable[[], None]] = deque()
-        self._expected: list[Asked | str] = []  # pending results, and names of statements being prepared
+        self._expected: list[
+            PendingResult | str
+        ] = []  # pending results, and names of statements being prepared
         self._sent = 0  # how many of these have been sent
 
-    def ask(self, statement: Prepared, params: tuple[object, ...] = ()) -> Asked:
+    def enqueue(self, statement: Prepared, params: tuple[object, ...] = ()) -> PendingResult:
         """Queue a statement for the next round trip."""
         name = statement.name.encode()
         if statement.name not in self._prepared:
@@ -66,9 +68,9 @@ class Link:
             self._expected.append(statement.name)
         values, formats = _encoded(params)
         self._commands.append(partial(self._pg.send_query_prepared, name, values, formats))
-        asked = Asked(statement)
-        self._expected.append(asked)
-        return asked
+        queued = PendingResult(statement)
+        self._expected.append(queued)
+        return queued
 
     def send(self) -> None:
         """Send the queued statements without waiting. Their results arrive with the next `flush`."""
@@ -95,9 +97,9 @@ class Link:
         finally:
             self._commands.clear()
         error: Exception | None = None
-        for one, results in zip(expected, found, strict=False):
-            error = self._take(one, results[-1], error)
-        if self.connection.has_turned or isinstance(error, psycopg.errors.ReadOnlySqlTransaction):
+        for entry, results in zip(expected, found, strict=False):
+            error = self._take(entry, results[-1], error)
+        if self.connection.became_read_only or isinstance(error, psycopg.errors.ReadOnlySqlTransaction):
             self.connection.close()  # a new connection finds the primary
             error = error or psycopg.OperationalError("the server no longer accepts writes")
         if error is not None:
@@ -105,18 +107,18 @@ class Link:
 
     def forget(self) -> None:
         """Drop the unsent statements, and discard the results of those already sent."""
-        self._prepared -= {one for one in self._expected[self._sent :] if isinstance(one, str)}
+        self._prepared -= {entry for entry in self._expected[self._sent :] if isinstance(entry, str)}
         del self._expected[self._sent :]
         self._commands.clear()
         if not self.connection.closed:
             with suppress(psycopg.Error):
                 self.flush()
 
-    def run(self, statement: Prepared, params: tuple[object, ...] = ()) -> Asked:
+    def run(self, statement: Prepared, params: tuple[object, ...] = ()) -> PendingResult:
         """Run a statement, after any queued ones, and return its result."""
-        asked = self.ask(statement, params)
+        queued = self.enqueue(statement, params)
         self.flush()
-        return asked
+        return queued
 
     def _results(self, expected: int) -> PQGen[list[list[PGresult]]]:
         """Send the commands, and return their results followed by that of the sync point."""
@@ -126,18 +128,20 @@ class Link:
             found.append((yield from generators.fetch_many(self._pg)))
         return found
 
-    def _take(self, one: Asked | str, result: PGresult, error: Exception | None) -> Exception | None:
+    def _take(
+        self, entry: PendingResult | str, result: PGresult, error: Exception | None
+    ) -> Exception | None:
         if result.status not in _GOOD:
-            self._prepared.discard(one if isinstance(one, str) else "")
+            self._prepared.discard(entry if isinstance(entry, str) else "")
             if error is None and result.status == ExecStatus.FATAL_ERROR:
                 error = error_from_result(result, encoding="utf-8")
-        elif isinstance(one, Asked):
-            one.changed = result.command_tuples or 0
-            if result.ntuples and result.nfields != (one.statement.columns or result.nfields):
+        elif isinstance(entry, PendingResult):
+            entry.changed = result.command_tuples or 0
+            if result.ntuples and result.nfields != (entry.statement.columns or result.nfields):
                 error = error or Unavailable(UPGRADED, definite=True)
             elif result.ntuples:
                 self._transformer.set_pgresult(result)
-                one.rows = self._transformer.load_rows(0, result.ntuples, one.statement.make)
+                entry.rows = self._transformer.load_rows(0, result.ntuples, entry.statement.make)
         return error
 
 
@@ -145,13 +149,13 @@ def _encoded(params: tuple[object, ...]) -> tuple[list[bytes | None], list[int] 
     """Encode parameters for libpq: bytes in binary, and other values as text with inferred types."""
     values: list[bytes | None] = []
     formats: list[int] | None = None
-    for place, param in enumerate(params):
+    for index, param in enumerate(params):
         if param is None:
             values.append(None)
         elif isinstance(param, bytes | bytearray | memoryview):
             values.append(bytes(param))
             formats = formats or [0] * len(params)
-            formats[place] = 1
+            formats[index] = 1
         elif isinstance(param, str):
             text = param.encode()
             if b"\0" in text:

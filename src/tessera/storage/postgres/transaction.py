@@ -20,8 +20,8 @@ class PostgresTransaction(PendingTransaction):
 
     now: int
 
-    def __init__(self, writer: Batching, gathered: Pending) -> None:
-        super().__init__(gathered)
+    def __init__(self, writer: Batching, pending: Pending) -> None:
+        super().__init__(pending)
         self._writer = writer
         self.renew(0)
 
@@ -55,7 +55,7 @@ class PostgresTransaction(PendingTransaction):
     def save_any(self, name: str, rows: Sequence[Any]) -> None:
         self._writer.missing.abort_if_any()
         self.wrote = True
-        self._writer.save_all(name, rows, looks=False)
+        self._writer.save_all(name, rows, must_change=False)
 
     def count(self, queue: int, came_from: int | None, goes_to: int | None, tasks: int = 1) -> None:
         self._writer.missing.abort_if_any()
@@ -78,9 +78,9 @@ class PostgresTransaction(PendingTransaction):
         self._writer.missing.abort_if_any()
         super().pass_over(queue)
 
-    def after_commit(self, tell: Callable[[], None]) -> None:
+    def after_commit(self, callback: Callable[[], None]) -> None:
         self._writer.missing.abort_if_any()
-        super().after_commit(tell)
+        super().after_commit(callback)
 
     def alarm(self, queue: int, at: int) -> None:
         """Do nothing. Due times are not cached, because other nodes can change them."""

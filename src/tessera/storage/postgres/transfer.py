@@ -22,35 +22,35 @@ from tessera.storage.postgres.migrate import ADVISORY_CLASS, MOVING, migrate
 from tessera.storage.postgres.readers import Readers
 from tessera.storage.transfer_tables import DERIVED, MARK, WHOLE, Row, Table, after, tables
 
-_WHO: Final = "tessera migrate-store"
+_APPLICATION_NAME: Final = "tessera migrate-store"
 _SESSION: Final = {
-    "application_name": _WHO,
+    "application_name": _APPLICATION_NAME,
     "statement_timeout": "0",
     "idle_in_transaction_session_timeout": "0",
     "lock_timeout": "5s",
 }
-_ROWS_AT_ONCE, _HEAVY_AT_ONCE = 2_000, 16  # rows per fetch; a document can be up to 1 MiB
+_ROWS_PER_FETCH, _HEAVY_ROWS_PER_FETCH = 2_000, 16  # rows per fetch; a document can be up to 1 MiB
 _NUMBERED: Final = (
     "select table_name, column_name from information_schema.columns "
     "where table_schema = current_schema() and is_identity = 'YES' order by 1"
 )
 
 
-_DIGITS: Final = "\ufdd0\\x"  # prefix of hex-encoded text; see `results_of`
+_HEX_PREFIX: Final = "\ufdd0\\x"  # prefix of hex-encoded text; see `results_of`
 
 
 def _without_nul(text: str, *, in_full: bool) -> str:
-    return _DIGITS + text.encode().hex() if in_full else text.replace("\0", "") or "?"
+    return _HEX_PREFIX + text.encode().hex() if in_full else text.replace("\0", "") or "?"
 
 
-def _as_it_was(value: Any) -> Any:
-    if isinstance(value, str) and value.startswith(_DIGITS):
-        return bytes.fromhex(value.removeprefix(_DIGITS)).decode()
+def _decoded(value: Any) -> Any:
+    if isinstance(value, str) and value.startswith(_HEX_PREFIX):
+        return bytes.fromhex(value.removeprefix(_HEX_PREFIX)).decode()
     return value
 
 
 @contextmanager
-def told() -> Iterator[None]:
+def translate_errors() -> Iterator[None]:
     """Convert database errors to Tessera errors."""
     try:
         yield
@@ -64,7 +64,7 @@ def _in_use() -> Unavailable:
     return Unavailable("the database is in use: stop every node that serves it first", definite=True)
 
 
-class _End:
+class _Endpoint:
     """A connection to a database that no node is using."""
 
     def __init__(self, url: str, runtime: Runtime) -> None:
@@ -74,11 +74,13 @@ class _End:
         self.connection, _ = connect(self._dsn, _SESSION)
         self.connection.cursor_factory, self.connection.prepare_threshold = psycopg.Cursor, None
         try:
-            with told():
-                if not self._ask("select pg_try_advisory_lock(%s::int4, %s::int4)", ADVISORY_CLASS, MOVING):
+            with translate_errors():
+                if not self._scalar(
+                    "select pg_try_advisory_lock(%s::int4, %s::int4)", ADVISORY_CLASS, MOVING
+                ):
                     raise Unavailable("another process is moving this store: wait for it", definite=True)
                 others = Prepared(ENGINE["others_here"])
-                if others.one(psycopg.RawCursor(self.connection).execute, {"but": _WHO}).value:
+                if others.one(psycopg.RawCursor(self.connection).execute, {"but": _APPLICATION_NAME}).value:
                     raise _in_use()
                 migrate(self.connection, runtime, whole=False)
         except BaseException:
@@ -87,10 +89,10 @@ class _End:
 
     def rows(self, table: Table, start: Row | None = None) -> Iterator[Row]:
         columns = ", ".join([table.columns[0], "value", "words"] if table.name == "meta" else table.columns)
-        asked = f"select {columns} from {table.name} {after(table, start, lambda _: '%s')}"
-        with told(), self.connection.transaction(), self.connection.cursor("moving") as cursor:
-            cursor.itersize = _HEAVY_AT_ONCE if table.is_heavy else _ROWS_AT_ONCE
-            for row in cursor.execute(asked.encode(), start or ()):
+        sql = f"select {columns} from {table.name} {after(table, start, lambda _: '%s')}"
+        with translate_errors(), self.connection.transaction(), self.connection.cursor("moving") as cursor:
+            cursor.itersize = _HEAVY_ROWS_PER_FETCH if table.is_heavy else _ROWS_PER_FETCH
+            for row in cursor.execute(sql.encode(), start or ()):
                 if table.name != "meta":
                     yield row
                 elif row[0] != MARK:
@@ -104,31 +106,31 @@ class _End:
         """Return a string that identifies the store and its current state."""
         return json_text(
             [
-                self._ask("select words from meta where name = 'store_id'"),
-                self._ask("select max(seq) from events"),
-                self._ask("select value from meta where name = 'last_instant'"),
+                self._scalar("select words from meta where name = 'store_id'"),
+                self._scalar("select max(seq) from events"),
+                self._scalar("select value from meta where name = 'last_instant'"),
             ]
         )
 
-    def _ask(self, question: str, *given: object) -> Any:
-        row = self.connection.execute(question.encode(), given).fetchone()
+    def _scalar(self, sql: str, *args: object) -> Any:
+        row = self.connection.execute(sql.encode(), args).fetchone()
         return None if row is None else row[0]
 
 
-class PostgresSource(_End):
+class PostgresSource(_Endpoint):
     """The database that a store is moved from. Its tables are locked against writes until `close`."""
 
     def __init__(self, url: str, runtime: Runtime) -> None:
         super().__init__(url, runtime)
         try:
-            with told():
-                if self._ask("select words from meta where name = %s", MARK) is not None:
+            with translate_errors():
+                if self._scalar("select words from meta where name = %s", MARK) is not None:
                     raise Unavailable(
                         "the store is incomplete: a move to this database was interrupted", definite=True
                     )
                 self.connection.execute("begin isolation level repeatable read")
                 for table in tables():
-                    name = _kept_in(table)
+                    name = _storage_table(table)
                     self.connection.execute(f"lock table {name} in share mode".encode())
                 self.identity = self._identity()
         except BaseException:
@@ -138,22 +140,22 @@ class PostgresSource(_End):
     def rows(self, table: Table, start: Row | None = None) -> Iterator[Row]:
         """Yield a table's rows after key `start`, decoding any hex-encoded text."""
         for row in super().rows(table, start):
-            yield tuple(map(_as_it_was, row)) if table.name == "results" else row
+            yield tuple(map(_decoded, row)) if table.name == "results" else row
 
     def count(self, table: Table) -> int:
-        with told():
-            found: int = self._ask(f"select count(*) from {table.name}")
+        with translate_errors():
+            found: int = self._scalar(f"select count(*) from {table.name}")
         return found
 
 
-class PostgresTarget(_End):
+class PostgresTarget(_Endpoint):
     """The database that a store is moved to."""
 
     def begin(self, identity: str) -> bool:
-        with told():
-            found = self._ask("select words from meta where name = %s", MARK)
+        with translate_errors():
+            found = self._scalar("select words from meta where name = %s", MARK)
             if found is None:
-                self._refuse_filled(identity)
+                self._require_empty(identity)
             if found != identity:
                 with self.connection.transaction():
                     self.clear()
@@ -164,14 +166,14 @@ class PostgresTarget(_End):
                     )
         return bool(found == identity)
 
-    def _refuse_filled(self, identity: str) -> None:
+    def _require_empty(self, identity: str) -> None:
         """Raise `InvalidRequest` if the target has data. A store that was only initialized counts as
         empty.
         """
         for table in tables():
             if table.name not in WHOLE:
                 new = " where created_at is not null" if table.name == "buckets" else ""
-                if self._ask(f"select exists (select from {table.name}{new})"):
+                if self._scalar(f"select exists (select from {table.name}{new})"):
                     raise InvalidRequest(
                         "the database already contains a store: "
                         + (
@@ -182,15 +184,17 @@ class PostgresTarget(_End):
                     )
 
     def clear(self) -> None:
-        names = ", ".join([*(_kept_in(table) for table in tables() if table.name not in WHOLE), *DERIVED])
-        with told():
+        names = ", ".join(
+            [*(_storage_table(table) for table in tables() if table.name not in WHOLE), *DERIVED]
+        )
+        with translate_errors():
             self.connection.execute(f"truncate {names}".encode())
 
     def last(self, table: Table) -> Row | None:
         down = ", ".join(f"{column} desc" for column in table.key)
-        asked = f"select {', '.join(table.key)} from {table.name} order by {down} limit 1"
-        with told():
-            return self.connection.execute(asked.encode()).fetchone()
+        sql = f"select {', '.join(table.key)} from {table.name} order by {down} limit 1"
+        with translate_errors():
+            return self.connection.execute(sql.encode()).fetchone()
 
     def put(self, table: Table, rows: Iterable[Row]) -> None:
         columns = list(table.columns)
@@ -202,8 +206,8 @@ class PostgresTarget(_End):
         elif table.name == "counts":
             columns.append("slot")
             rows = [(*row, 0) for row in rows]
-        where = f"{_kept_in(table)} ({', '.join(columns)})"
-        with told(), self.connection.transaction(), self.connection.cursor() as cursor:
+        where = f"{_storage_table(table)} ({', '.join(columns)})"
+        with translate_errors(), self.connection.transaction(), self.connection.cursor() as cursor:
             if table.name in WHOLE:
                 kept = b" where name <> 'moving'" if table.name == "meta" else b""
                 cursor.execute(f"delete from {table.name}".encode() + kept)
@@ -220,20 +224,22 @@ class PostgresTarget(_End):
             return row
         error = table.columns.index("error") if table.name == "results" else None
         return tuple(
-            _without_nul(value, in_full=place == error) if isinstance(value, str) and "\0" in value else value
-            for place, value in enumerate(row)
+            _without_nul(value, in_full=index == error) if isinstance(value, str) and "\0" in value else value
+            for index, value in enumerate(row)
         )
 
-    def write(self, statement: str, given: Iterable[dict[str, object]]) -> None:
-        made = catalogue.load(dialect=catalogue.POSTGRES)[statement]
-        with told(), self.connection.transaction():
-            psycopg.RawCursor(self.connection).executemany(made.text, [made.bind(one) for one in given])
+    def write(self, statement: str, param_sets: Iterable[dict[str, object]]) -> None:
+        parsed = catalogue.load(dialect=catalogue.POSTGRES)[statement]
+        with translate_errors(), self.connection.transaction():
+            psycopg.RawCursor(self.connection).executemany(
+                parsed.text, [parsed.bind(params) for params in param_sets]
+            )
 
-    def look(self, look: Verb, *args: Any) -> Any:
+    def look(self, query: Verb, *args: Any) -> Any:
         database = Database(self._dsn, self._runtime)
         readers = Readers(database)
         try:
-            return readers.read(look, *args)
+            return readers.read(query, *args)
         finally:
             readers.close()
             database.close()
@@ -242,24 +248,24 @@ class PostgresTarget(_End):
         """Advance the sequences past the copied rows and the epoch, and mark the copy complete, in one
         commit.
         """
-        with told():
+        with translate_errors():
             with self.connection.transaction():
                 for table, column in self.connection.execute(_NUMBERED.encode()).fetchall():
-                    self._go_on(table, column)
+                    self._advance_sequence(table, column)
                 self.connection.execute("update generation set generation = generation + 1")
                 self.connection.execute("delete from meta where name = %s", (MARK,))
             self._runtime.reach("move.placing")
             self.connection.execute("analyze")  # otherwise there are no statistics for up to a minute
 
-    def _go_on(self, table: str, column: str) -> None:
+    def _advance_sequence(self, table: str, column: str) -> None:
         epoch = "(select value from meta where name = 'epoch')" if table == "results" else "null"
-        self._ask(
+        self._scalar(
             f"select setval(pg_get_serial_sequence('{table}', '{column}'), "
             f"coalesce(greatest(max({column}), {epoch}), 1), greatest(max({column}), {epoch}) is not null) "
             f"from {table}"
         )
 
 
-def _kept_in(table: Table) -> str:
+def _storage_table(table: Table) -> str:
     """Return the name of the table that stores the rows, which differs for a view."""
     return "count_slots" if table.name == "counts" else table.name

@@ -63,16 +63,16 @@ class WorkerPool:
         self._database = database
         self._name = name
         self._deliver = deliver
-        self._line: deque[Job] = deque()
+        self._queue: deque[Job] = deque()
         lock = threading.Lock()
         self._changed = threading.Condition(lock)  # wakes idle threads
         self._many = threading.Condition(lock)  # wakes the standby thread
         self._threads: list[threading.Thread] = []
         self._runners: list[Runner] = []  # one per thread
         self._full_until = 0  # start no additional thread before this time
-        self._looks_again = threading.Lock()  # held by the thread that is retrying empty claims
+        self._retry_lock = threading.Lock()  # held by the thread that is retrying empty claims
         self._working = self._idle = 0
-        self._stands_by = False
+        self._has_standby = False
         self._turn = 0  # the number of batches taken so far
         self._closed = False
 
@@ -83,9 +83,9 @@ class WorkerPool:
                 raise Unavailable("the store is closed", definite=True)
             now = self._database.runtime.elapsed_us()
             job.until = now + PATIENCE_SECONDS_MAX * SECOND_US
-            self._line.append(job)
-            if self._stands_by:
-                if len(self._line) == CREW_VERBS_MANY:
+            self._queue.append(job)
+            if self._has_standby:
+                if len(self._queue) == CREW_VERBS_MANY:
                     self._many.notify()
             elif self._idle:
                 self._changed.notify()
@@ -112,7 +112,7 @@ class WorkerPool:
             while (jobs := self._next(runner)) is not None:
                 if jobs:
                     self._run(runner, jobs)
-                elif not runner.connects():
+                elif not runner.try_connect():
                     return
         finally:
             with self._changed:
@@ -134,33 +134,33 @@ class WorkerPool:
         and often leave the task ready. Only one thread per pool retries at a time, so the others keep serving
         the queue.
         """
-        self._carry_out(runner, jobs)
-        held_up = runner.held_up(jobs)
-        if not held_up or not self._looks_again.acquire(blocking=False):
+        self._execute(runner, jobs)
+        blocked_claims = runner.blocked_claims(jobs)
+        if not blocked_claims or not self._retry_lock.acquire(blocking=False):
             self._deliver(jobs)
             return
         try:
-            self._answer_but(held_up, jobs)
+            self._deliver_except(blocked_claims, jobs)
             for seconds in LOOKS_AGAIN_SECONDS:
-                if not held_up or self._database.closing.wait(seconds):
+                if not blocked_claims or self._database.closing.wait(seconds):
                     break
                 with self._changed:
                     self._working += 1
-                self._carry_out(runner, held_up)
-                jobs, held_up = held_up, runner.held_up(held_up)
-                self._answer_but(held_up, jobs)
-            self._answer_but([], held_up)
+                self._execute(runner, blocked_claims)
+                jobs, blocked_claims = blocked_claims, runner.blocked_claims(blocked_claims)
+                self._deliver_except(blocked_claims, jobs)
+            self._deliver_except([], blocked_claims)
         finally:
-            self._looks_again.release()
+            self._retry_lock.release()
 
-    def _carry_out(self, runner: Runner, jobs: list[Job]) -> None:
+    def _execute(self, runner: Runner, jobs: list[Job]) -> None:
         try:
             runner.run(jobs)
         finally:
             with self._changed:
                 self._working -= 1
 
-    def _answer_but(self, later: list[Job], jobs: list[Job]) -> None:
+    def _deliver_except(self, later: list[Job], jobs: list[Job]) -> None:
         if now := [job for job in jobs if job not in later]:
             self._deliver(now)
 
@@ -171,9 +171,9 @@ class WorkerPool:
         connections.
         """
         with self._changed:
-            while not (self._line and (self._working == 0 or self._is_late())):
-                if not self._line or self._stands_by:
-                    if self._closed and not self._line:
+            while not (self._queue and (self._working == 0 or self._is_late())):
+                if not self._queue or self._has_standby:
+                    if self._closed and not self._queue:
                         return None
                     self._idle += 1
                     self._changed.wait()
@@ -183,20 +183,20 @@ class WorkerPool:
                 return []
             self._working += 1
             self._turn += 1
-            return [self._line.popleft() for _ in range(min(len(self._line), CREW_VERBS_MAX))]
+            return [self._queue.popleft() for _ in range(min(len(self._queue), CREW_VERBS_MAX))]
 
     def _is_late(self) -> bool:
         """Wait briefly as the standby thread. Return True if the queue is stalled or long enough to need
         it.
         """
-        if self._stands_by:
+        if self._has_standby:
             return False
         turn = self._turn
-        self._stands_by = True
+        self._has_standby = True
         in_time = self._many.wait(LATE_SECONDS)
-        self._stands_by = False
+        self._has_standby = False
         late = not in_time and turn == self._turn
-        return bool(self._line) and (late or len(self._line) >= CREW_VERBS_MANY or self._working == 0)
+        return bool(self._queue) and (late or len(self._queue) >= CREW_VERBS_MANY or self._working == 0)
 
 
 def _cause_of(loss: Exception) -> Exception:
@@ -210,24 +210,24 @@ class Runner:
     def __init__(self, database: Database) -> None:
         self._database = database
         self._writer = Writer(database)
-        self._gone: Unavailable | None = None  # the error from the last connection attempt
+        self._connect_error: Unavailable | None = None  # the error from the last connection attempt
         self.close = self._writer.close
 
     @property
     def is_connected(self) -> bool:
         """True if there is a connection that is not known to be closed."""
-        link = self._writer.link
-        return link is not None and not link.connection.closed
+        pipeline = self._writer.pipeline
+        return pipeline is not None and not pipeline.connection.closed
 
-    def connects(self) -> bool:
+    def try_connect(self) -> bool:
         """Connect if necessary. Return True on success."""
         try:
             self._writer.connect()
-        except TesseraError as gone:
-            log.warning("could not open another connection: %s", gone)
+        except TesseraError as failure:
+            log.warning("could not open another connection: %s", failure)
         return self.is_connected
 
-    def held_up(self, jobs: list[Job]) -> list[Job]:
+    def blocked_claims(self, jobs: list[Job]) -> list[Job]:
         """Return the claims in the last batch that found nothing, if that batch skipped locked tasks."""
         empty = self._database.hints.empty_results
         return [job for job in jobs if isinstance(job.outcome, empty)] if self._writer.passed_over else []
@@ -239,7 +239,7 @@ class Runner:
         if len(jobs) > 1:
             try:
                 self._writer.run(jobs)
-                self._gone = None
+                self._connect_error = None
                 left = [job for job in jobs if job.outcome is AGAIN]
             except UnknownOutcome as unknown:
                 left = []
@@ -258,8 +258,8 @@ class Runner:
         runtime = self._database.runtime
         if job.until is None:
             job.until = runtime.elapsed_us() + PATIENCE_SECONDS_MAX * SECOND_US
-        if self._gone is not None and runtime.elapsed_us() >= job.until:
-            job.outcome = self._gone
+        if self._connect_error is not None and runtime.elapsed_us() >= job.until:
+            job.outcome = self._connect_error
             return
         races = losses = 0
         while True:
@@ -271,7 +271,7 @@ class Runner:
                     # Only consecutive failures count, however many transactions the operation needs.
                     settled, races, losses = job.settled, 0, 0
                     job.until = runtime.elapsed_us() + PATIENCE_SECONDS_MAX * SECOND_US
-                self._gone = None
+                self._connect_error = None
                 return
             except LostRace as race:
                 races += 1
@@ -284,17 +284,19 @@ class Runner:
             except UnknownOutcome as unknown:
                 job.outcome = unknown
                 return
-            except (Lost, Unavailable) as gone:
-                self._gone = gone if isinstance(gone, Unavailable) else None
-                job.outcome = self._gone or refusal_of(_cause_of(gone))
-                losses += isinstance(gone, Lost)
-                first_loss = isinstance(gone, Lost) and losses == 1  # always retried, even after the deadline
+            except (Lost, Unavailable) as failure:
+                self._connect_error = failure if isinstance(failure, Unavailable) else None
+                job.outcome = self._connect_error or refusal_of(_cause_of(failure))
+                losses += isinstance(failure, Lost)
+                first_loss = (
+                    isinstance(failure, Lost) and losses == 1
+                )  # always retried, even after the deadline
                 late = runtime.elapsed_us() >= job.until and not first_loss
                 if late or self._database.closing.wait(_PAUSE_SECONDS):
                     log.warning("operation %s failed: %s", name_of(job.verb), job.outcome)
                     return
-            except TesseraError as refusal:
-                job.outcome = refusal
+            except TesseraError as rejection:
+                job.outcome = rejection
                 return
             except Exception as error:
                 job.outcome = refusal_of(error)

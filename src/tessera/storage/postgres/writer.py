@@ -35,7 +35,7 @@ from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.missing_locks import MissingLocks
 from tessera.storage.postgres.notifications import encoded
 from tessera.storage.postgres.rows import Opening
-from tessera.storage.postgres.statements import Asked, Link
+from tessera.storage.postgres.statements import PendingResult, Pipeline
 from tessera.storage.postgres.transaction import PostgresTransaction
 from tessera.storage.verb_jobs import AGAIN, Backlog, Job, name_of, run_grouped
 
@@ -48,12 +48,12 @@ class Writer(Batching):
     def __init__(self, database: Database) -> None:
         super().__init__(database)
         self.runtime = database.runtime
-        self.gathered = Pending()
+        self.pending = Pending()
         self._name = ""  # identifies this connection in commit markers
         self._number = 0  # the number of the last commit marker
         self._generation = -1
         self._opening = Opening(0, 0, 0, 0)  # read at the start of the open transaction
-        self._transaction = PostgresTransaction(self, self.gathered)
+        self._transaction = PostgresTransaction(self, self.pending)
 
     def run(self, jobs: list[Job]) -> None:
         """Run jobs in one transaction and set their outcomes, which are durable on return.
@@ -62,24 +62,24 @@ class Writer(Batching):
         if the commit may have succeeded.
         """
         try:
-            self._carry_out(jobs)
-            if self._has_written() and not self.database.disk.expects(self._opening):
-                if self._undo():
+            self._execute(jobs)
+            if self._has_written() and not self.database.disk.expects_confirmation(self._opening):
+                if self._rollback():
                     raise Lost
-                self.database.disk.confirm(self._linked(), self._patience(jobs))
-                self._carry_out(jobs)
+                self.database.disk.confirm(self._require_pipeline(), self._seconds_left(jobs))
+                self._execute(jobs)
             self._commit()
         except BaseException as error:
-            lost = self._undo()
+            lost = self._rollback()
             if lost:
                 raise Lost from error
-            if isinstance(error, psycopg.errors.LockNotAvailable) and self._end_silent():
+            if isinstance(error, psycopg.errors.LockNotAvailable) and self._terminate_stalled():
                 raise LostRace("silence") from error
             if isinstance(error, psycopg.Error):
                 raise conflict_of(error) from error
             raise
         self.database.counted.committed(len(jobs))
-        for call in self.gathered.to_call():
+        for call in self.pending.take_callbacks():
             try:
                 call()
             except Exception:  # already committed, so this must not cause a retry
@@ -87,56 +87,56 @@ class Writer(Batching):
 
     def connect(self) -> None:
         """Connect if necessary. Raises `Unavailable` on failure."""
-        if self.link is None:
+        if self.pipeline is None:
             connection, session = self.database.connect()
-            self.link = Link(connection)
+            self.pipeline = Pipeline(connection)
             self._name, self._number, self._generation = session.name, 0, -1
 
     def close(self) -> None:
         """Remove this connection's commit markers and close it."""
-        link, self.link = self.link, None
-        if link is not None:
+        pipeline, self.pipeline = self.pipeline, None
+        if pipeline is not None:
             try:
-                if self._number and not link.connection.closed and not self.database.disk.is_waiting:
-                    link.run(self.prepared("remove_marks"), (self._name,))
+                if self._number and not pipeline.connection.closed and not self.database.disk.is_waiting:
+                    pipeline.run(self.prepared("remove_marks"), (self._name,))
             except psycopg.Error:
                 log.debug("could not remove a commit marker", exc_info=True)
-            link.connection.close()
+            pipeline.connection.close()
 
-    def _carry_out(self, jobs: list[Job]) -> None:
+    def _execute(self, jobs: list[Job]) -> None:
         """Begin a transaction and run the jobs in it, without committing."""
         self._begin(jobs)
-        run_grouped(jobs, self._settling)
+        run_grouped(jobs, self._run_operation)
 
     def _has_written(self) -> bool:
-        return self.wrote or bool(self.gathered.events)
+        return self.wrote or bool(self.pending.events)
 
-    def _linked(self) -> Link:
+    def _require_pipeline(self) -> Pipeline:
         """Return the connection, or raise `OperationalError` if it was lost."""
-        if self.link is None:
+        if self.pipeline is None:
             raise psycopg.OperationalError("the connection was lost")
-        return self.link
+        return self.pipeline
 
     def _begin(self, jobs: list[Job]) -> None:
         """Begin a transaction, take the declared locks, read the clock and prefetch, in one round trip."""
         self.connect()
-        self.ask(self.prepared("begin"))
+        self.enqueue(self.prepared("begin"))
         hints, locks = self.database.hints, Locks()
         for job in jobs:
             for add_locks in hints.locks if job.args else ():
                 add_locks(locks, name_of(job.verb), job.args[-1])
         locking = []
         if locks.requeues:
-            self._ask("lock_requeues")
+            self._enqueue_named("lock_requeues")
         if locks.claim_keys:
-            self._ask("lock_claim_keys", keys=json_text(sorted(locks.claim_keys)))
+            self._enqueue_named("lock_claim_keys", keys=json_text(sorted(locks.claim_keys)))
         if locks.families:
-            locking.append(self._ask("lock_families", task_ids=json_text(sorted(locks.families))))
+            locking.append(self._enqueue_named("lock_families", task_ids=json_text(sorted(locks.families))))
         if locks.tasks:
             locking.append(self._lock_tasks(sorted(locks.tasks), locks.ending, []))
         self._read_clock(locking, reads=list(hints.reads_of_jobs(self, jobs)))
 
-    def _patience(self, jobs: list[Job]) -> float:
+    def _seconds_left(self, jobs: list[Job]) -> float:
         """Return the seconds until the earliest of the jobs' deadlines."""
         now = self.runtime.elapsed_us()
         until = min((job.until for job in jobs if job.until is not None), default=now)
@@ -149,34 +149,38 @@ class Writer(Batching):
         if missing.serials:
             locking.append(self._lock_tasks([], set(), sorted(missing.serials)))
         for key in sorted(missing.statements, key=str):
-            self.ask(missing.statements[key], key[1])
+            self.enqueue(missing.statements[key], key[1])
         self.locks.update(missing.statements)
         self._read_clock(locking, missing.not_before)
 
-    def _lock_tasks(self, task_ids: list[str], ending: set[str], serials: list[int]) -> Asked:
+    def _lock_tasks(self, task_ids: list[str], ending: set[str], serials: list[int]) -> PendingResult:
         named = arrays_of([(task_id, task_id in ending) for task_id in task_ids] or [(None, None)])
-        return self._ask("lock_tasks", task_ids=named[0], ending=named[1], serials=json_text(serials))
+        return self._enqueue_named(
+            "lock_tasks", task_ids=named[0], ending=named[1], serials=json_text(serials)
+        )
 
-    def _ask(self, name: str, **params: object) -> Asked:
+    def _enqueue_named(self, name: str, **params: object) -> PendingResult:
         statement = self.prepared(name)
-        return self.ask(statement, statement.bind(params))
+        return self.enqueue(statement, statement.bind(params))
 
-    def _read_clock(self, locking: Sequence[Asked], not_before: int = 0, reads: Sequence[Read] = ()) -> None:
+    def _read_clock(
+        self, locking: Sequence[PendingResult], not_before: int = 0, reads: Sequence[Read] = ()
+    ) -> None:
         """Read the clock after the queued locks are taken, and prefetch `reads` in the same round trip."""
-        asked = self._ask("opening", scripted=self.database.clock.scripted())
-        prefetched = [(read, self.ask(self.prepared(read.name), read.values)) for read in reads]
+        queued = self._enqueue_named("opening", scripted=self.database.clock.scripted())
+        prefetched = [(read, self.enqueue(self.prepared(read.name), read.values)) for read in reads]
         self.flush()
         for read, result in prefetched:
-            self.see(read, result.rows)
-        for one in locking:
-            self.locked.update(row.value for row in one.rows)
-        self._opening = opening = asked.only()
+            self.cache_read(read, result.rows)
+        for lock in locking:
+            self.locked.update(row.value for row in lock.rows)
+        self._opening = opening = queued.only()
         self.now = self.database.clock.instant(opening.now, max(opening.last, not_before))
         if opening.generation != self._generation:
             self._generation = opening.generation
-            self.memory.clear()
+            self.cache.clear()
 
-    def _settling(self, job: Job, verb: Callable[..., Any], args: tuple[Any, ...]) -> Any:
+    def _run_operation(self, job: Job, verb: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         """Run an operation, first processing any overdue work that it reports."""
         tx = self._transaction
         backlog, job.backlog = job.backlog, None
@@ -188,9 +192,9 @@ class Writer(Batching):
                 except Overdue as overdue:
                     assert not tx.wrote, "an operation must not raise Overdue after its first write"
                     backlog = Backlog(overdue)
-                except TesseraError as refusal:
+                except TesseraError as rejection:
                     assert not tx.wrote, "an operation must not raise an error after its first write"
-                    return refusal
+                    return rejection
             job.settled += self._locking(job, partial(backlog.steps.popleft(), tx, self.runtime))
         assert backlog is not None
         job.backlog, backlog.passed_over = backlog, tx.passed_over
@@ -222,22 +226,22 @@ class Writer(Batching):
 
     def _commit(self) -> None:
         """Write the counts and commit marker, check all writes, append the events and commit."""
-        events = self.gathered.events
+        events = self.pending.events
         wrote = self._has_written()
         if wrote:
-            news = self.gathered.news(self._queue_name)
+            news = self.pending.news(self._queue_name)
             self._finish_writes()
         self.runtime.reach("commit.before")
         if wrote:
             if events:
-                self.ask(self.prepared("lock_log"))
-                self.ask(self.prepared("append_event"), arrays_of(events))
+                self.enqueue(self.prepared("lock_log"))
+                self.enqueue(self.prepared("append_event"), arrays_of(events))
             if (text := encoded(news, self.database.node)) is not None:
-                self.ask(self.prepared("tell"), (text,))
+                self.enqueue(self.prepared("tell"), (text,))
             if self.database.watch is not None:
-                self.gathered.after.append(partial(self.database.watch, news))
+                self.pending.after.append(partial(self.database.watch, news))
         self._end(wrote)
-        self.gathered.committed()
+        self.pending.committed()
         self.runtime.reach("commit.written")
         self._clear()
 
@@ -246,15 +250,15 @@ class Writer(Batching):
         return name
 
     def _finish_writes(self) -> None:
-        for queue, changes in sorted(self.gathered.counts.items()):
+        for queue, changes in sorted(self.pending.counts.items()):
             if any(changes):
-                self._ask("change_counts", queue=queue, **dict(zip(STATES, changes, strict=True)))
-        if self.memory_is_void:
-            self.ask(self.prepared("bump_generation"))
-        if not self.gathered.events:
-            self._ask("keep_instant", at=self.now)
+                self._enqueue_named("change_counts", queue=queue, **dict(zip(STATES, changes, strict=True)))
+        if self.invalidates_caches:
+            self.enqueue(self.prepared("bump_generation"))
+        if not self.pending.events:
+            self._enqueue_named("keep_instant", at=self.now)
         self._number += 1
-        self._ask("leave_mark", writer=self._name, number=self._number, at=self.now)
+        self._enqueue_named("leave_mark", writer=self._name, number=self._number, at=self.now)
         if self.writes:
             self.flush()
         for write in self.writes:
@@ -263,59 +267,59 @@ class Writer(Batching):
 
     def _end(self, wrote: bool) -> None:
         """Commit, and wait until everything that the transaction read or wrote is durable."""
-        assert self.link is not None
+        assert self.pipeline is not None
         disk = self.database.disk
-        looked = None if wrote else disk.look(self.link)
-        self.ask(self.prepared("commit"))
+        wal_position = None if wrote else disk.query_position(self.pipeline)
+        self.enqueue(self.prepared("commit"))
         try:
-            if looked is not None:
+            if wal_position is not None:
                 self.flush()
-            if looked is None or not disk.is_safe(looked):
+            if wal_position is None or not disk.is_safe(wal_position):
                 since = self.runtime.elapsed_us()
-                if looked is None:
-                    disk.secure(self.link)
+                if wal_position is None:
+                    disk.make_durable(self.pipeline)
                 else:
-                    disk.await_seen(self.link, looked, self._opening)
+                    disk.await_durable(self.pipeline, wal_position, self._opening)
                 self.database.counted.synced(self.runtime.elapsed_us() - since)
         except psycopg.Error as error:
-            if not (wrote and is_lost(self.link.connection, error)):
+            if not (wrote and is_lost(self.pipeline.connection, error)):
                 raise
             self._drop()
             if not committed(self.database, self._name, self._number):
                 raise LostRace("commit") from error
 
-    def _undo(self) -> bool:
+    def _rollback(self) -> bool:
         """Roll back the open transaction and clear the caches. Return True if the connection was lost."""
         self._clear()
-        self.memory.clear()
-        link = self.link
-        if link is None:
+        self.cache.clear()
+        pipeline = self.pipeline
+        if pipeline is None:
             return False
         try:
-            link.forget()
-            if link.connection.info.transaction_status not in (
+            pipeline.forget()
+            if pipeline.connection.info.transaction_status not in (
                 TransactionStatus.IDLE,
                 TransactionStatus.UNKNOWN,
             ):
-                link.run(self.prepared("rollback"))
+                pipeline.run(self.prepared("rollback"))
         except psycopg.Error as error:
-            if not is_lost(link.connection, error):
+            if not is_lost(pipeline.connection, error):
                 log.warning("could not roll back a transaction", exc_info=True)
             self._drop()
             return True
-        if link.connection.closed:
+        if pipeline.connection.closed:
             self._drop()
             return True
         return False
 
-    def _end_silent(self) -> bool:
+    def _terminate_stalled(self) -> bool:
         """Terminate the transactions of stalled processes. Return True if there were any.
 
         Service nodes do this periodically, but a store may be used only through the library.
         """
-        assert self.link is not None
+        assert self.pipeline is not None
         try:
-            ended = self.link.run(self.prepared("end_silent"), (IDLE_VERB_SECONDS_MAX,)).only().value
+            ended = self.pipeline.run(self.prepared("end_silent"), (IDLE_VERB_SECONDS_MAX,)).only().value
         except psycopg.Error:
             self._drop()
             return False
@@ -324,11 +328,11 @@ class Writer(Batching):
         return bool(ended)
 
     def _drop(self) -> None:
-        link, self.link = self.link, None
-        if link is not None:
-            link.connection.close()
+        pipeline, self.pipeline = self.pipeline, None
+        if pipeline is not None:
+            pipeline.connection.close()
 
     def _clear(self) -> None:
-        for learned in (self.gathered, self.locked, self.locks, self.seen, self.writes):
+        for learned in (self.pending, self.locked, self.locks, self.seen, self.writes):
             learned.clear()
-        self.memory_is_void = self.wrote = False
+        self.invalidates_caches = self.wrote = False

@@ -15,13 +15,13 @@ from tessera.core.limits import BACKUP_PAGES_PER_STEP
 from tessera.core.rows import Numbers
 from tessera.storage import catalogue, store_files
 from tessera.storage.sqlite import lock_holders
-from tessera.storage.sqlite.connection import connect_to_look, refusal_of
-from tessera.storage.sqlite.lasting_locks import held, nothing_moves
+from tessera.storage.sqlite.connection import connect_read_only, refusal_of
+from tessera.storage.sqlite.lasting_locks import block_checkpoints, held
 from tessera.storage.sqlite.migrate import APPLICATION_ID
 
-Tell = Callable[[str, int, int], None]
+Progress = Callable[[str, int, int], None]
 _FOREIGN = "this file is not a Tessera store: check the path"
-_USED = "the store is in use: stop every process that has it open, then restore{}"
+_IN_USE = "the store is in use: stop every process that has it open, then restore{}"
 
 
 @contextmanager
@@ -31,36 +31,36 @@ def refusals() -> Iterator[None]:
         with store_files.told():
             yield
     except apsw.Error as error:
-        refusal = refusal_of(error)
-        if not isinstance(refusal, Unavailable):
-            refusal = Unavailable(f"could not read or write the backup: {error}", definite=True)
-        raise refusal from error
+        mapped = refusal_of(error)
+        if not isinstance(mapped, Unavailable):
+            mapped = Unavailable(f"could not read or write the backup: {error}", definite=True)
+        raise mapped from error
 
 
-def copy(source: str, target: str, tell: Tell) -> None:
+def copy(source: str, target: str, on_progress: Progress) -> None:
     """Copy a consistent snapshot of a live store into an existing empty file.
 
     The result is a single file without sidecars. The caller must sync it.
     """
-    ours, copied = connect_to_look(source), apsw.Connection(target)
+    ours, copied = connect_read_only(source), apsw.Connection(target)
     try:
         copied.execute("pragma synchronous = off")
-        with nothing_moves(held(source)), ours:  # one read transaction for all steps
+        with block_checkpoints(held(source)), ours:  # one read transaction for all steps
             if not _is_store(ours):
                 raise Unavailable(_FOREIGN, definite=True)
             with copied.backup("main", ours, "main") as backup:
                 while not backup.done:
                     backup.step(BACKUP_PAGES_PER_STEP)
-                    tell("copy", backup.page_count - backup.remaining, backup.page_count)
+                    on_progress("copy", backup.page_count - backup.remaining, backup.page_count)
     finally:
         ours.close(True)
         copied.close(True)
-    settled = apsw.Connection(target)
+    finished = apsw.Connection(target)
     try:
-        settled.execute("pragma synchronous = off")  # the caller syncs the whole file before renaming it
-        settled.execute("pragma journal_mode = delete").fetchall()  # in WAL mode, even readers would write
+        finished.execute("pragma synchronous = off")  # the caller syncs the whole file before renaming it
+        finished.execute("pragma journal_mode = delete").fetchall()  # in WAL mode, even readers would write
     finally:
-        settled.close(True)
+        finished.close(True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,28 +80,28 @@ class Target:
         self.outlived = Outlived()
         self.moved_aside: str | None = None
 
-    def put(self, made: str, reach: Callable[[str], object]) -> None:
+    def put(self, new_file: str, reach: Callable[[str], object]) -> None:
         """Move the synced file to the store's path."""
         store_files.refuse_taken(self.path)
-        for end in store_files.SIDECARS:  # SQLite would apply leftover sidecars to the new store
+        for suffix in store_files.SIDECARS:  # SQLite would apply leftover sidecars to the new store
             with suppress(FileNotFoundError):
-                os.unlink(self.path + end)
+                os.unlink(self.path + suffix)
         reach("restore.placing")
-        store_files.put_in_place(made, self.path, replace=False)
+        store_files.put_in_place(new_file, self.path, replace=False)
 
 
-class Held(Target):
+class LockedTarget(Target):
     """A restore destination that is an existing store, under an exclusive lock."""
 
     def __init__(self, path: str, connection: apsw.Connection) -> None:
         super().__init__(path)
         self._connection = connection
         with suppress(apsw.SQLError, apsw.CorruptError):  # the store is from an older version, or damaged
-            self.outlived = _outlived(connection)
+            self.outlived = _previous_state(connection)
 
-    def put(self, made: str, reach: Callable[[str], object]) -> None:
+    def put(self, new_file: str, reach: Callable[[str], object]) -> None:
         """Replace the store's contents atomically, in one transaction."""
-        fresh = connect_to_look(made)
+        fresh = connect_read_only(new_file)
         try:
             self._connection.execute("pragma synchronous = full")
             with self._connection.backup("main", fresh, "main") as backup:
@@ -113,23 +113,23 @@ class Held(Target):
         self._connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 0)
 
 
-class Damaged(Target):
+class DamagedTarget(Target):
     """A restore destination that SQLite cannot read. The file and its sidecars are kept under another
     name.
     """
 
-    def put(self, made: str, reach: Callable[[str], object]) -> None:
+    def put(self, new_file: str, reach: Callable[[str], object]) -> None:
         """Move the damaged file aside, then move the new file into its place."""
         number = 1
         while os.path.lexists(aside := f"{self.path}.damaged-{number}"):
             number += 1
         os.link(self.path, aside)
-        for end in store_files.SIDECARS:
+        for suffix in store_files.SIDECARS:
             with suppress(FileNotFoundError):
-                os.rename(self.path + end, aside + end)
+                os.rename(self.path + suffix, aside + suffix)
         store_files.sync_folder_of(self.path)
         reach("restore.placing")
-        store_files.put_in_place(made, self.path, replace=True)
+        store_files.put_in_place(new_file, self.path, replace=True)
         self.moved_aside = aside
 
 
@@ -147,11 +147,11 @@ def target(path: str) -> Iterator[Target]:
     try:
         readable = _lock(connection, path)
         if readable:
-            yield Held(path, connection)
+            yield LockedTarget(path, connection)
     finally:
         connection.close(True)
     if not readable:
-        yield Damaged(path)
+        yield DamagedTarget(path)
 
 
 def _lock(connection: apsw.Connection, path: str) -> bool:
@@ -162,10 +162,10 @@ def _lock(connection: apsw.Connection, path: str) -> bool:
         ours = _is_store(connection) or not connection.execute("pragma schema_version").get
         connection.execute("commit")
     except apsw.BusyError as error:
-        raise Unavailable(_USED.format(lock_holders.told_of(path)), definite=True) from error
+        raise Unavailable(_IN_USE.format(lock_holders.told_of(path)), definite=True) from error
     except (apsw.NotADBError, apsw.CorruptError) as error:
         if lock_holders.held_by_others(path):
-            raise Unavailable(_USED.format(lock_holders.told_of(path)), definite=True) from error
+            raise Unavailable(_IN_USE.format(lock_holders.told_of(path)), definite=True) from error
         return False
     if not ours:
         raise Unavailable(_FOREIGN, definite=True)
@@ -178,7 +178,7 @@ def _is_store(connection: apsw.Connection) -> bool:
     return bool(connection.execute("pragma schema_version").get) and found == APPLICATION_ID
 
 
-def _outlived(connection: apsw.Connection) -> Outlived:
+def _previous_state(connection: apsw.Connection) -> Outlived:
     statements = catalogue.load()
     row: Any = connection.execute(statements["numbers"].text).fetchall()[0]
     numbers = Numbers(*row)

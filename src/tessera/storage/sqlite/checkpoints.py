@@ -31,8 +31,8 @@ from tessera.core.limits import (
 from tessera.core.loggers import logger
 from tessera.storage.disk_state import trouble
 from tessera.storage.sqlite.connection import connect
-from tessera.storage.sqlite.lasting_locks import Moving, hold, is_marked, let_go
-from tessera.storage.sqlite.wal import die
+from tessera.storage.sqlite.lasting_locks import CheckpointLock, has_read_mark, hold, release_locks
+from tessera.storage.sqlite.wal import exit_process
 from tessera.storage.store_files import StoreFiles
 
 log = logger("tessera.storage")
@@ -40,7 +40,7 @@ log = logger("tessera.storage")
 _RESTART_WAIT_MS = 10
 _TRUNCATE_WAIT_MS = 100
 _CATCH_UPS = 2
-_RESTS_MAX = 16  # the longest backoff, in rounds
+_BACKOFF_ROUNDS_MAX = 16  # the longest backoff, in rounds
 
 
 class AfterCommits:
@@ -49,12 +49,12 @@ class AfterCommits:
     A short WAL stays in the caches, and overwriting a file syncs faster than extending it.
     """
 
-    def __init__(self, connection: apsw.Connection, moving: Moving) -> None:
+    def __init__(self, connection: apsw.Connection, moving: CheckpointLock) -> None:
         self._commits = 0
         self._moving = moving
-        connection.set_wal_hook(self._logged)
+        connection.set_wal_hook(self._on_commit)
 
-    def _logged(self, connection: apsw.Connection, _database: str, pages: int) -> int:
+    def _on_commit(self, connection: apsw.Connection, _database: str, pages: int) -> int:
         self._commits += 1
         due = pages >= CHECKPOINT_PAGES or self._commits >= CHECKPOINT_COMMITS
         if due and self._moving.take():
@@ -80,8 +80,8 @@ class Checkpointer:
         self._connection = connect(path)
         self._locks.join()
         self._files = StoreFiles(path)
-        self._rests = 0  # rounds left to skip
-        self._vain = 0  # rounds skipped after the last failed restart
+        self._rounds_to_skip = 0  # rounds left to skip
+        self._backoff = 0  # rounds skipped after the last failed restart
         self._restarted = 0  # the WAL's length in pages at the last restart
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, name="tessera-checkpoint", daemon=True)
@@ -91,13 +91,15 @@ class Checkpointer:
         """Stop the thread after its current checkpoint."""
         self._stop.set()
         self._thread.join()
-        let_go(self._locks, self._connection)
+        release_locks(self._locks, self._connection)
 
     def _run(self) -> None:
         while not self._stop.wait(CHECKPOINT_SECONDS):
             try:
-                if self._files.are_lost():
-                    die("the store's database, -wal or -shm file was removed or replaced while in use")
+                if self._files.are_replaced():
+                    exit_process(
+                        "the store's database, -wal or -shm file was removed or replaced while in use"
+                    )
                 if self._is_read_only():
                     continue
                 if self._locks.moving.take():
@@ -121,7 +123,7 @@ class Checkpointer:
         assert self._locks.index is not None
         if trouble(self._path, self._locks.index) is not None:
             return True
-        if not is_marked(self._locks.header()):
+        if not has_read_mark(self._locks.header()):
             self._connection.execute("pragma schema_version").fetchall()
         return False
 
@@ -129,14 +131,14 @@ class Checkpointer:
         if size < CHECKPOINT_BYTES:
             return
         pages, copied = self._connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
-        if self._rests:
-            self._rests -= 1
+        if self._rounds_to_skip:
+            self._rounds_to_skip -= 1
         elif pages - copied > LAG_PAGES_MAX:
             return  # a reader holds an old snapshot, so a restart would block writers for nothing
         elif size >= WAL_BYTES_LARGE:
-            self._start_again(apsw.SQLITE_CHECKPOINT_TRUNCATE, _TRUNCATE_WAIT_MS)
+            self._restart_wal(apsw.SQLITE_CHECKPOINT_TRUNCATE, _TRUNCATE_WAIT_MS)
         elif pages >= RESTART_PAGES and pages != self._restarted:
-            self._start_again(apsw.SQLITE_CHECKPOINT_RESTART, _RESTART_WAIT_MS)
+            self._restart_wal(apsw.SQLITE_CHECKPOINT_RESTART, _RESTART_WAIT_MS)
 
     def _catch_up(self) -> None:
         """Sync and checkpoint in advance, to shorten the time for which a restart blocks writers.
@@ -160,9 +162,11 @@ class Checkpointer:
         """
         assert self._locks.index is not None
         if trouble(self._path, self._locks.index) is None:
-            die("could not sync the store's file; all acknowledged writes are in its write-ahead log")
+            exit_process(
+                "could not sync the store's file; all acknowledged writes are in its write-ahead log"
+            )
 
-    def _start_again(self, mode: int, wait_ms: int) -> None:
+    def _restart_wal(self, mode: int, wait_ms: int) -> None:
         """Restart the WAL. Back off exponentially if a reader prevents it, since each attempt blocks
         writers.
         """
@@ -173,8 +177,8 @@ class Checkpointer:
                 raise apsw.BusyError("another process is writing")
             self._restarted, _ = self._connection.wal_checkpoint(mode=mode)
         except apsw.BusyError:
-            self._rests = self._vain = min(2 * self._vain or 1, _RESTS_MAX)
+            self._rounds_to_skip = self._backoff = min(2 * self._backoff or 1, _BACKOFF_ROUNDS_MAX)
         else:
-            self._vain = 0
+            self._backoff = 0
         finally:
             self._locks.writing.leave(self)

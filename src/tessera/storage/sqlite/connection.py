@@ -15,10 +15,10 @@ from tessera.core.limits import (
     WRITER_CACHE_KIB,
 )
 from tessera.storage import disk_state, store_files
-from tessera.storage.forks import refuse_barred
+from tessera.storage.forks import check_not_forbidden
 
 HELD = f"another process has held the store's lock for {BUSY_SECONDS_MAX} seconds; try again"
-_SAID_OF: dict[type[Exception], str] = {
+_MESSAGES: dict[type[Exception], str] = {
     apsw.BusyError: HELD,
     apsw.CantOpenError: "cannot open or create the store's file: check its path and permissions",
     apsw.CorruptError: "the store's file is damaged: restore a backup",
@@ -35,12 +35,12 @@ class Busy(Unavailable):
 
 def connect(path: str, *, read_only: bool = False) -> apsw.Connection:
     """Open a connection in WAL mode, with explicit syncs and stable query plans (see docs/performance.md)."""
-    refuse_barred(path)
-    folder = os.path.dirname(path) or "."
-    if not os.path.isdir(folder):
-        raise Unavailable(f"the store's directory {folder} does not exist: create it first", definite=True)
+    check_not_forbidden(path)
+    directory = os.path.dirname(path) or "."
+    if not os.path.isdir(directory):
+        raise Unavailable(f"the store's directory {directory} does not exist: create it first", definite=True)
     if not read_only:
-        store_files.made_private(path)
+        store_files.create_private(path)
     flags = apsw.SQLITE_OPEN_READWRITE | (0 if read_only else apsw.SQLITE_OPEN_CREATE)
     connection = apsw.Connection(path, flags=flags, statementcachesize=512)
     connection.config(apsw.SQLITE_DBCONFIG_ENABLE_QPSG, 1)  # otherwise STAT4 re-prepares on every bind
@@ -61,7 +61,7 @@ def connect(path: str, *, read_only: bool = False) -> apsw.Connection:
     return connection
 
 
-def connect_to_look(path: str) -> apsw.Connection:
+def connect_read_only(path: str) -> apsw.Connection:
     """Open a connection that changes neither the file, its journal mode nor existing sidecar files."""
     logged = os.path.exists(f"{path}-wal")
     # read-only could not remove sidecars
@@ -93,9 +93,9 @@ def _use_wal(connection: apsw.Connection) -> None:
 def refusal_of(error: Exception) -> TesseraError:
     """Convert an unexpected exception to the error that the caller sees."""
     if isinstance(error, apsw.IOError):
-        says, definite = disk_state.told_of(error)
-        return Unavailable(says, definite=definite)
-    for kind, detail in _SAID_OF.items():
+        detail, definite = disk_state.describe_io_error(error)
+        return Unavailable(detail, definite=definite)
+    for kind, detail in _MESSAGES.items():
         if isinstance(error, kind):
             return Unavailable(detail, definite=True)
     return TesseraError()

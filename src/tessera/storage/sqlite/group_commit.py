@@ -16,7 +16,7 @@ from collections import deque
 from tessera.storage.verb_jobs import Job
 
 
-class Place:
+class Waiter:
     """A thread's entry in the group commit queue. An entry without a job requests exclusive access."""
 
     __slots__ = ("asleep", "job", "others")
@@ -24,7 +24,7 @@ class Place:
     def __init__(self, job: Job | None) -> None:
         self.job = job
         self.asleep: threading.Lock | None = None  # held until the thread is woken
-        self.others: list[Place] = []  # the entries whose jobs this leader runs
+        self.others: list[Waiter] = []  # the entries whose jobs this leader runs
 
     def wake(self) -> None:
         """Wake the thread if it is sleeping."""
@@ -37,65 +37,65 @@ class GroupCommit:
     """The thread-safe group commit queue of one engine."""
 
     def __init__(self) -> None:
-        self._gate = threading.Lock()  # held only briefly
-        self._leader: Place | None = None
-        self._waiting: deque[Place] = deque()
-        self._met = 0  # the number of followers in the last batch
+        self._mutex = threading.Lock()  # held only briefly
+        self._leader: Waiter | None = None
+        self._waiting: deque[Waiter] = deque()
+        self._last_followers = 0  # the number of followers in the last batch
         self._complete: threading.Lock | None = None  # held until that many threads are waiting
 
     def __len__(self) -> int:
         """Return the number of threads waiting for the leader."""
         return len(self._waiting)
 
-    def join(self, place: Place, seconds: float = -1) -> bool:
+    def join(self, waiter: Waiter, seconds: float = -1) -> bool:
         """Wait in the queue. Return True if the thread is now the leader, which may `take` and must `leave`.
 
         Returns False if another thread ran the job, or if an entry without a job timed out after `seconds`
         (-1 for no limit).
         """
-        with self._gate:
+        with self._mutex:
             if self._leader is None:
-                self._leader = place
+                self._leader = waiter
                 return True
-            place.asleep = asleep = _held()
-            self._waiting.append(place)
-            if self._complete is not None and len(self._waiting) >= self._met:
+            waiter.asleep = asleep = _held()
+            self._waiting.append(waiter)
+            if self._complete is not None and len(self._waiting) >= self._last_followers:
                 self._complete.release()
                 self._complete = None
         if not asleep.acquire(timeout=seconds):
-            with self._gate:
-                if place in self._waiting:
-                    self._waiting.remove(place)
-        return self._leader is place
+            with self._mutex:
+                if waiter in self._waiting:
+                    self._waiting.remove(waiter)
+        return self._leader is waiter
 
-    def take(self, leader: Place, seconds: float) -> list[Place]:
+    def take(self, leader: Waiter, seconds: float) -> list[Waiter]:
         """Assign the waiting entries, up to the first exclusive one, to the leader, which must wake them
         later.
 
         First waits for as many threads as the last batch had, until `seconds` pass without a new arrival.
         """
-        if len(self._waiting) < self._met:
+        if len(self._waiting) < self._last_followers:
             self._wait(seconds)
         if self._waiting:
-            with self._gate:
+            with self._mutex:
                 while self._waiting and self._waiting[0].job is not None:
                     leader.others.append(self._waiting[0])  # add before removing; see `leave`
                     self._waiting.popleft()
-        self._met = len(leader.others)
+        self._last_followers = len(leader.others)
         return leader.others
 
-    def leave(self, place: Place) -> None:
+    def leave(self, waiter: Waiter) -> None:
         """Leave the queue. If the entry is the leader, promote the next waiting thread.
 
         Safe to call again after an interrupt, to finish what the first call left undone.
         """
-        with self._gate:
-            if self._leader is place:
-                if self._waiting and self._waiting[0] in place.others:
+        with self._mutex:
+            if self._leader is waiter:
+                if self._waiting and self._waiting[0] in waiter.others:
                     self._waiting.popleft()
                 self._leader = self._waiting[0] if self._waiting else None
-            elif place in self._waiting:
-                self._waiting.remove(place)
+            elif waiter in self._waiting:
+                self._waiting.remove(waiter)
             leader = self._leader
             if leader is not None and leader.asleep is not None:
                 if self._waiting and self._waiting[0] is leader:
@@ -103,8 +103,8 @@ class GroupCommit:
                 leader.wake()
 
     def _wait(self, seconds: float) -> None:
-        with self._gate:
-            if len(self._waiting) >= self._met:
+        with self._mutex:
+            if len(self._waiting) >= self._last_followers:
                 return
             self._complete = complete = _held()
         seen = -1
@@ -112,7 +112,7 @@ class GroupCommit:
             seen = len(self._waiting)
             if complete.acquire(timeout=seconds):
                 return
-        with self._gate:
+        with self._mutex:
             self._complete = None
 
 

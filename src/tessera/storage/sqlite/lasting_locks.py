@@ -11,7 +11,7 @@ So each process also holds open file description locks, which last until their o
   ignores;
 - a shared lock on a byte that identifies the `-shm` file, to detect a store opened under two names.
 
-A reader's mark in the WAL can be lost too. `LogPlace` lets a query detect whether that affected its result.
+A reader's mark in the WAL can be lost too. `WalPosition` lets a query detect whether that affected it.
 
 Why: docs/decisions/sqlite.md#locks-that-survive-a-closed-file
 """
@@ -40,107 +40,107 @@ OPEN_ELSEWHERE: Final = (
     "the store is open under another name: a hard link, its file mounted alone into a container, or its "
     "-shm file was replaced"
 )
-MOVES: Final = "another process is checkpointing the store; try again"
+CHECKPOINTING: Final = "another process is checkpointing the store; try again"
 _SET: Final[int | None] = getattr(fcntl, "F_OFD_SETLK", None)  # not available on macOS
 _GET: Final[int | None] = getattr(fcntl, "F_OFD_GETLK", None)
 # The (start, length) of SQLite's own locks, as defined by its file format.
 _OPEN: Final = (0x4000_0002, 510)  # in the database file: shared by every open connection
 _INDEX: Final = (128, 1)  # in the -shm file: shared by every open connection
 # Tessera's locks are on the database file, far beyond any byte that SQLite locks or writes.
-_WRITING: Final = (1 << 62, 1)
-_MOVING: Final = ((1 << 62) + 1, 1)
+_WRITE_BYTE: Final = (1 << 62, 1)
+_CHECKPOINT_BYTE: Final = ((1 << 62) + 1, 1)
 NAMES: Final = range(1 << 61, (1 << 61) + (1 << 32))  # one byte per possible -shm file
 _FLOCK: Final = struct.Struct("hhqqi0q")  # type, whence, start, length, pid
-_TAKE: Final = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, *_WRITING, 0)
-_LEAVE: Final = _FLOCK.pack(fcntl.F_UNLCK, os.SEEK_SET, *_WRITING, 0)
+_TAKE: Final = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, *_WRITE_BYTE, 0)
+_LEAVE: Final = _FLOCK.pack(fcntl.F_UNLCK, os.SEEK_SET, *_WRITE_BYTE, 0)
 _HEADER: Final = struct.Struct("16xI12x4s60xI28xI4x")  # the -shm file's header
 _MARKS: Final = struct.Struct("4I")  # the read marks in that header
 _IS_LOGGED: Final = b"\x02\x02"  # bytes 18 and 19 of a database in WAL mode
 
 
-class LogPlace(Struct, frozen=True):
+class WalPosition(Struct, frozen=True):
     """The position of the write-ahead log, read from the header of the -shm file."""
 
     frames: int  # committed frames
-    beginnings: int  # incremented each time the WAL restarts
+    restarts: int  # incremented each time the WAL restarts
     moved: int  # frames checkpointed into the database file
     moving: int  # frames that a checkpoint has copied or is copying
 
-    def holds(self, later: LogPlace) -> bool:
+    def holds(self, later: WalPosition) -> bool:
         """Return True if a query that started at this position and ended at `later` saw one snapshot.
 
         No frame committed after the start may have been checkpointed. The WAL may have restarted only if the
         query needed none of its frames.
         """
-        if later.beginnings == self.beginnings:
+        if later.restarts == self.restarts:
             return later.moving <= self.frames
-        started_again = (later.beginnings - self.beginnings) % (1 << 32) == 1
-        return started_again and self.moved == self.frames and later.moving == 0
+        restarted = (later.restarts - self.restarts) % (1 << 32) == 1
+        return restarted and self.moved == self.frames and later.moving == 0
 
 
-def is_marked(header: bytes) -> bool:
+def has_read_mark(header: bytes) -> bool:
     """Return True if the next reader can start without writing a read mark to the -shm file."""
     frames, _, moved, _ = _HEADER.unpack(header)
     return moved == frames or frames in _MARKS.unpack_from(header, 104)
 
 
-def place(header: bytes) -> LogPlace:
+def wal_position(header: bytes) -> WalPosition:
     """Parse the header of a -shm file."""
-    frames, beginnings, moved, moving = _HEADER.unpack(header)
-    return LogPlace(frames, int.from_bytes(beginnings, "big"), moved, moving)
+    frames, restarts, moved, moving = _HEADER.unpack(header)
+    return WalPosition(frames, int.from_bytes(restarts, "big"), moved, moving)
 
 
-class Writing:
+class WriteLock:
     """The cross-process write lock. Connections in one process share it, since SQLite serializes them."""
 
     def __init__(self, file: int) -> None:
         self._file = file
-        self._gate = threading.Lock()
+        self._mutex = threading.Lock()
         self._holders: set[object] = set()
 
-    def take(self, holder: object, patience_ms: int) -> bool:
+    def take(self, holder: object, timeout_ms: int) -> bool:
         """Acquire the lock for a connection. Return False if another process holds it until the timeout."""
         while True:
-            with self._gate:
-                if self._holders or _ask(_SET, self._file, _TAKE):
+            with self._mutex:
+                if self._holders or _fcntl(_SET, self._file, _TAKE):
                     self._holders.add(holder)
                     return True
-            if patience_ms <= 0:
+            if timeout_ms <= 0:
                 return False
             apsw.sleep(1)  # poll, like SQLite's busy handler
-            patience_ms -= 1
+            timeout_ms -= 1
 
     def leave(self, holder: object) -> None:
         """Release the lock. Safe to call again after an interrupt."""
-        with self._gate:
+        with self._mutex:
             self._holders.discard(holder)
             if not self._holders:
-                _ask(_SET, self._file, _LEAVE)
+                _fcntl(_SET, self._file, _LEAVE)
 
 
-class Moving:
+class CheckpointLock:
     """The checkpoint lock, held by one thread of one process at a time."""
 
     def __init__(self, file: int) -> None:
         self._file = file
-        self._gate = threading.Lock()
+        self._mutex = threading.Lock()
 
-    def take(self, patience_ms: int = 0) -> bool:
+    def take(self, timeout_ms: int = 0) -> bool:
         """Acquire the lock. Return False on timeout."""
         while True:
-            if self._gate.acquire(blocking=False):
-                if _lock(self._file, fcntl.F_WRLCK, _MOVING):
+            if self._mutex.acquire(blocking=False):
+                if _lock(self._file, fcntl.F_WRLCK, _CHECKPOINT_BYTE):
                     return True
-                self._gate.release()
-            if patience_ms <= 0:
+                self._mutex.release()
+            if timeout_ms <= 0:
                 return False
             apsw.sleep(1)
-            patience_ms -= 1
+            timeout_ms -= 1
 
     def leave(self) -> None:
         """Release the lock."""
-        _lock(self._file, fcntl.F_UNLCK, _MOVING)
-        self._gate.release()
+        _lock(self._file, fcntl.F_UNLCK, _CHECKPOINT_BYTE)
+        self._mutex.release()
 
 
 class LastingLocks:
@@ -154,31 +154,31 @@ class LastingLocks:
         self.writes_index = True  # False if the -shm file is read-only
         self._header: mmap.mmap | None = None
         self._store = opened(path)
-        self.writing, self.moving = Writing(self._store), Moving(self._store)
+        self.writing, self.moving = WriteLock(self._store), CheckpointLock(self._store)
         try:
             _lock(self._store, fcntl.F_RDLCK, _OPEN)
-            self._refuse_other_names()
+            self._check_single_name()
         except BaseException:
             os.close(self._store)
             raise
 
     def join(self) -> None:
         """Lock the -shm file. Call this after opening a connection, which creates that file."""
-        with _gate:
+        with _mutex:
             if self.index is None:
                 self.index = opened(f"{self.path}-shm")
                 self.writes_index = fcntl.fcntl(self.index, fcntl.F_GETFL) & os.O_ACCMODE == os.O_RDWR
                 self._header = mmap.mmap(self.index, _HEADER.size, access=mmap.ACCESS_READ)
                 _lock(self.index, fcntl.F_RDLCK, _INDEX)
-                _lock(self._store, fcntl.F_RDLCK, (name_byte(self.path), 1))
-            self._refuse_other_names()
+                _lock(self._store, fcntl.F_RDLCK, (name_lock_offset(self.path), 1))
+            self._check_single_name()
 
     def fileno(self) -> int:
         """Return a descriptor of the database file. Opening and closing another would drop SQLite's locks."""
         return self._store
 
     def header(self) -> bytes:
-        """Return the header of the -shm file, for `place` to parse."""
+        """Return the header of the -shm file, for `wal_position` to parse."""
         assert self._header is not None
         return self._header[:]
 
@@ -206,13 +206,13 @@ class LastingLocks:
             os.close(self.index)
         os.close(self._store)
 
-    def _refuse_other_names(self) -> None:
+    def _check_single_name(self) -> None:
         while True:
-            own = name_byte(self.path)
+            own = name_lock_offset(self.path)
             others = (NAMES.start, own - NAMES.start), (own + 1, NAMES.stop - own - 1)
             if all(not size or _is_free(self._store, (start, size)) for start, size in others):
                 return
-            if name_byte(self.path) == own:  # otherwise another process just created the -shm file
+            if name_lock_offset(self.path) == own:  # otherwise another process just created the -shm file
                 raise OpenElsewhere
 
 
@@ -224,36 +224,36 @@ class OpenElsewhere(Unavailable):
 
 
 _held: dict[tuple[int, int] | None, LastingLocks] = {}  # by (device, inode) of the database file
-_gate = threading.Lock()
+_mutex = threading.Lock()
 
 
 def hold(path: str, make: Callable[[], None]) -> LastingLocks:
-    """Return this process's locks on a store, and count one more user until `let_go`.
+    """Return this process's locks on a store, and count one more user until `release_locks`.
 
     If the file is not in WAL mode yet, `make` is called first, because SQLite could not switch modes under
     these locks.
     """
-    with _gate:
+    with _mutex:
         locks = held(path)
         if locks is None:
             if not _has_log(path):
                 make()
             locks = _held[identity(path)] = LastingLocks(path)
-        elif path != locks.path and name_byte(path) != name_byte(locks.path):
+        elif path != locks.path and name_lock_offset(path) != name_lock_offset(locks.path):
             raise OpenElsewhere
         locks.users += 1
         return locks
 
 
-def let_go(locks: LastingLocks, last: apsw.Connection | None) -> None:
+def release_locks(locks: LastingLocks, last: apsw.Connection | None) -> None:
     """Close an engine's last connection, and release the locks unless another engine uses them."""
-    with _gate:
+    with _mutex:
         locks.users -= 1
         if locks.users:
             if last is not None:
                 last.close()
             return
-        for store in [store for store, one in _held.items() if one is locks]:
+        for store in [store for store, other in _held.items() if other is locks]:
             del _held[store]
         locks.close(last)
 
@@ -274,7 +274,7 @@ def _has_log(path: str) -> bool:
 
 
 @contextmanager
-def nothing_moves(locks: LastingLocks | None) -> Iterator[None]:
+def block_checkpoints(locks: LastingLocks | None) -> Iterator[None]:
     """Block checkpoints, to protect a reader whose read mark may be lost.
 
     Does nothing if `locks` is None, since this process then has no other connection that could drop the mark.
@@ -283,14 +283,14 @@ def nothing_moves(locks: LastingLocks | None) -> Iterator[None]:
         yield
         return
     if not locks.moving.take(int(BUSY_SECONDS_MAX * 1_000)):
-        raise Unavailable(MOVES, definite=True)
+        raise Unavailable(CHECKPOINTING, definite=True)
     try:
         yield
     finally:
         locks.moving.leave()
 
 
-def name_byte(path: str) -> int:
+def name_lock_offset(path: str) -> int:
     """Return the offset of the lock byte that identifies the -shm file next to `path`."""
     index = identity(f"{path}-shm")
     return NAMES.start + (0 if index is None else zlib.crc32(str(index[1]).encode()))
@@ -311,19 +311,19 @@ def opened(path: str) -> int:
 
 def _lock(file: int, kind: int, span: tuple[int, int]) -> bool:
     """Set or release a lock. Return False if another process holds a conflicting one."""
-    return _ask(_SET, file, _FLOCK.pack(kind, os.SEEK_SET, *span, 0)) is not None
+    return _fcntl(_SET, file, _FLOCK.pack(kind, os.SEEK_SET, *span, 0)) is not None
 
 
 def _is_free(file: int, span: tuple[int, int]) -> bool:
     """Return True if no other process has a lock on these bytes."""
-    found = _ask(_GET, file, _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, *span, 0))
+    found = _fcntl(_GET, file, _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, *span, 0))
     return found is None or _FLOCK.unpack(found)[0] == fcntl.F_UNLCK
 
 
-def _ask(command: int | None, file: int, asked: bytes) -> bytes | None:
+def _fcntl(command: int | None, file: int, flock: bytes) -> bytes | None:
     """Run an `fcntl` lock command. Return None on conflict, and report success if locks are unsupported."""
     try:
-        return fcntl.fcntl(file, command, asked) if command else _LEAVE
+        return fcntl.fcntl(file, command, flock) if command else _LEAVE
     except OSError as error:
         if error.errno in (errno.EAGAIN, errno.EACCES):
             return None
@@ -334,8 +334,8 @@ def _ask(command: int | None, file: int, asked: bytes) -> bytes | None:
 
 def _forget() -> None:
     """Close the inherited descriptors in a forked child. The parent keeps its locks."""
-    global _gate
-    _gate = threading.Lock()
+    global _mutex
+    _mutex = threading.Lock()
     while _held:
         _held.popitem()[1].forget()
 

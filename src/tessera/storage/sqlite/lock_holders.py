@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from tessera.storage.sqlite.lasting_locks import NAMES, name_byte
+from tessera.storage.sqlite.lasting_locks import NAMES, name_lock_offset
 
 TABLE = Path("/proc/locks")
 _LINE = re.compile(
@@ -67,7 +67,7 @@ def holders(path: str) -> Holders:
         frozenset(reading),
         frozenset(writing),
         unnamed=bool(names) and not present,
-        other_name=bool(names - {name_byte(path)}),
+        other_name=bool(names - {name_lock_offset(path)}),
     )
 
 

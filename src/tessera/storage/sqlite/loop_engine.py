@@ -33,7 +33,7 @@ from typing import Any
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Unavailable
 from tessera.core.limits import BATCH_VERBS_MAX, BUSY_SECONDS_MAX, CLAIMS_PER_TURN_MAX, READERS_MAX, SECOND_US
-from tessera.storage.forks import USED_BY_PARENT, bar, watch
+from tessera.storage.forks import USED_BY_PARENT, forbid_reopen, register_fork_hooks
 from tessera.storage.port import News, Verb
 from tessera.storage.sqlite.checkpoints import Checkpointer
 from tessera.storage.sqlite.connection import Busy
@@ -62,22 +62,22 @@ class LoopEngine:
         self._pool = ThreadPoolExecutor(READERS_MAX, thread_name_prefix="tessera-read")
         self._checkpointer = Checkpointer(path)
         self._loop = loop
-        self._line: deque[Job] = deque()  # waiting to run
-        self._patient: deque[Job] = deque()  # low priority, run after the others
+        self._queue: deque[Job] = deque()  # waiting to run
+        self._low_priority: deque[Job] = deque()  # low priority, run after the others
         self._batch: list[Job] = []  # already run in the open transaction
         self._unsynced: list[Job] = []  # committed, waiting for the next sync
         self._syncing: list[Job] | None = None  # waiting for the sync in progress
         self._is_synced = False  # set by the sync thread when that sync has finished
         self._turn_planned = False
-        self._pressed = False  # a high-priority operation has run since the last turn
+        self._ran_urgent = False  # a high-priority operation has run since the last turn
         self._closed = False
-        self._refusal = "the store is closed"  # the error message once the engine is closed
+        self._closed_reason = "the store is closed"  # the error message once the engine is closed
         self._path = path
         sys.setswitchinterval(min(SWITCH_SECONDS, sys.getswitchinterval()))
         self._go: SimpleQueue[None] = SimpleQueue()
         self._syncer = threading.Thread(target=self._sync_forever, name="tessera-sync", daemon=True)
         self._syncer.start()
-        watch(self)
+        register_fork_hooks(self)
 
     def submit(self, verb: Verb, *args: Any) -> asyncio.Future[Any]:
         """Queue an operation and return a future that resolves once its outcome is on disk."""
@@ -88,30 +88,30 @@ class LoopEngine:
     def call(self, then: Callable[[Any], None], verb: Verb, *args: Any) -> None:
         """Queue an operation, and call `then` with its result or error once that is on disk."""
         if self._closed:
-            then(Unavailable(self._refusal, definite=True))
+            then(Unavailable(self._closed_reason, definite=True))
             return
         job = Job(verb, args, then)
-        if job.presses and not self._pressed and self._is_quick:
-            self._run_on_the_spot(job)
+        if job.presses and not self._ran_urgent and self._is_disk_fast:
+            self._run_immediately(job)
         else:
-            self._line_of(job).append(job)
+            self._queue_of(job).append(job)
         self._plan_turn()
 
-    def read(self, look: Verb, *args: Any) -> asyncio.Future[Any]:
+    def read(self, query: Verb, *args: Any) -> asyncio.Future[Any]:
         """Run a read-only operation in a worker thread."""
-        return self.compute(partial(self._readers.read, look, *args))
+        return self.compute(partial(self._readers.read, query, *args))
 
     def compute(self, work: Callable[[], Any]) -> asyncio.Future[Any]:
         """Run a function in a worker thread."""
         if self._closed:
             future: asyncio.Future[Any] = self._loop.create_future()
-            future.set_exception(Unavailable(self._refusal, definite=True))
+            future.set_exception(Unavailable(self._closed_reason, definite=True))
             return future
         return self._loop.run_in_executor(self._pool, work)
 
-    def watch(self, tell: Callable[[News], None]) -> None:
+    def watch(self, callback: Callable[[News], None]) -> None:
         """Register a callback to run on the loop after each commit that changed something."""
-        self._writer.watch = tell
+        self._writer.watch = callback
 
     def close(self) -> None:
         """Finish as many queued operations as fit in one transaction, reject the rest and close the store."""
@@ -121,13 +121,13 @@ class LoopEngine:
         self._go.put(None)
         self._syncer.join()
         answered, self._syncing = self._syncing or [], None
-        self._run_line(len(self._line) + len(self._patient))
+        self._run_queued(len(self._queue) + len(self._low_priority))
         self._commit()
         answered, self._unsynced = answered + self._unsynced, []
         self._writer.wal.cover(self._writer.wal.committed)
-        left = [*self._line, *self._patient]
-        self._line.clear()
-        self._patient.clear()
+        left = [*self._queue, *self._low_priority]
+        self._queue.clear()
+        self._low_priority.clear()
         for job in left:
             job.outcome = Unavailable("the store was closed before the operation ran", definite=True)
         self._pool.shutdown()
@@ -136,16 +136,16 @@ class LoopEngine:
         self._writer.close()
         answer(answered + left)
 
-    def stand_still(self) -> None:
+    def before_fork(self) -> None:
         """Do nothing: the loop and its threads cannot be paused for a fork."""
 
-    go_on = stand_still  # nothing to resume in the parent
+    after_fork_in_parent = before_fork  # nothing to resume in the parent
 
-    def forked(self) -> None:
+    def after_fork_in_child(self) -> None:
         """Disable the engine in the child, without using or closing the parent's connections."""
         if not self._closed:
-            self._closed, self._refusal = True, USED_BY_PARENT
-            bar(self._path, self._writer, self._readers, self._checkpointer)
+            self._closed, self._closed_reason = True, USED_BY_PARENT
+            forbid_reopen(self._path, self._writer, self._readers, self._checkpointer)
 
     def _plan_turn(self, delay: float = 0) -> None:
         if not self._turn_planned:
@@ -157,64 +157,64 @@ class LoopEngine:
 
     def _turn(self) -> None:
         """Run the queued operations. Commit unless more are likely to join or a sync is in progress."""
-        claims_max = CLAIMS_BESIDE_HEARTBEATS_MAX if self._pressed else CLAIMS_PER_TURN_MAX
-        self._turn_planned = self._pressed = False
+        claims_max = CLAIMS_BESIDE_HEARTBEATS_MAX if self._ran_urgent else CLAIMS_PER_TURN_MAX
+        self._turn_planned = self._ran_urgent = False
         if self._closed:
             return
-        self._answer_synced()
-        due = len(self._line) + min(len(self._patient), claims_max)
-        if self._syncing is None and due >= SPLIT_VERBS_MIN and not self._is_quick:
-            self._run_line(due // 2)
+        self._deliver_synced()
+        due = len(self._queue) + min(len(self._low_priority), claims_max)
+        if self._syncing is None and due >= SPLIT_VERBS_MIN and not self._is_disk_fast:
+            self._run_queued(due // 2)
             self._flush()
             self._plan_turn()  # run the other half after the loop has read new requests
             return
         before = len(self._batch)
-        self._run_line(due)
+        self._run_queued(due)
         if self._syncing is None:
-            if self._gathers(before):
+            if self._should_wait_for_more(before):
                 self._plan_turn()  # let the loop read new requests first
                 return
             self._flush()
         elif len(self._batch) >= BATCH_VERBS_MAX:  # bound the transaction's size
             self._commit()
-        self._answer_synced()
-        if left := self._line or self._patient:
+        self._deliver_synced()
+        if left := self._queue or self._low_priority:
             self._plan_turn(BUSY_RETRY_SECONDS if left[0].since is not None else 0)
 
     @property
-    def _is_quick(self) -> bool:
+    def _is_disk_fast(self) -> bool:
         return self.meter.sync_us <= SPOT_SYNC_US_MAX
 
-    def _gathers(self, before: int) -> bool:
+    def _should_wait_for_more(self, before: int) -> bool:
         """Return True if the transaction should wait another turn. `before` is its size before this turn."""
         return (
-            self._is_quick
+            self._is_disk_fast
             and before + 1 < len(self._batch) < GATHER_VERBS_MAX
             and not any(job.presses for job in self._batch[before:])
         )
 
-    def _run_on_the_spot(self, job: Job) -> None:
+    def _run_immediately(self, job: Job) -> None:
         """Run, commit and sync a high-priority operation immediately, along with earlier commits."""
-        self._pressed = True
-        self._line.appendleft(job)
-        self._run_line(1)
+        self._ran_urgent = True
+        self._queue.appendleft(job)
+        self._run_queued(1)
         self._commit()
         jobs, self._unsynced = self._unsynced, []
         self._writer.wal.cover(max((job.number for job in jobs), default=0))
         answer(jobs)
 
-    def _line_of(self, job: Job) -> deque[Job]:
-        return self._patient if job.patient else self._line
+    def _queue_of(self, job: Job) -> deque[Job]:
+        return self._low_priority if job.patient else self._queue
 
-    def _run_line(self, number: int) -> None:
+    def _run_queued(self, number: int) -> None:
         """Run up to `number` queued operations, at most one transaction's worth.
 
         A quarter of the slots is reserved for low-priority operations, so that they cannot starve.
         """
         number = min(number, BATCH_VERBS_MAX)
-        patient = min(len(self._patient), max(number - len(self._line), number // 4))
-        jobs = [self._line.popleft() for _ in range(min(number - patient, len(self._line)))]
-        jobs += [self._patient.popleft() for _ in range(patient)]
+        patient = min(len(self._low_priority), max(number - len(self._queue), number // 4))
+        jobs = [self._queue.popleft() for _ in range(min(number - patient, len(self._queue)))]
+        jobs += [self._low_priority.popleft() for _ in range(patient)]
         if not jobs:
             return
         try:
@@ -222,13 +222,13 @@ class LoopEngine:
                 self._writer.begin()
             self._writer.attempt(jobs)
         except Busy as busy:
-            self._stand_in_line(jobs, busy)
+            self._requeue(jobs, busy)
         except Exception:
             self._batch = self._run_each(self._batch + jobs)
         else:
             again = [job for job in jobs if job.outcome is AGAIN]
             for job in again:  # they found more overdue work than one turn may process
-                self._line_of(job).append(job)
+                self._queue_of(job).append(job)
             self._batch += [job for job in jobs if job.outcome is not AGAIN] if again else jobs
 
     def _commit(self) -> None:
@@ -256,7 +256,7 @@ class LoopEngine:
         for job in jobs:
             run_alone(self._writer, job)
             if isinstance(job.outcome, Busy):
-                self._stand_in_line([job], job.outcome)
+                self._requeue([job], job.outcome)
             else:
                 ran.append(job)
         return ran
@@ -266,7 +266,7 @@ class LoopEngine:
         self._commit()
         jobs, self._unsynced = self._unsynced, []
         synced = self._writer.wal.synced
-        if self._is_quick and not any(job.provisional for job in jobs):  # provisional writes may be large
+        if self._is_disk_fast and not any(job.provisional for job in jobs):  # provisional writes may be large
             self._writer.wal.cover(max((job.number for job in jobs), default=0))
             answer(jobs)
         elif any(job.number > synced for job in jobs):
@@ -282,9 +282,9 @@ class LoopEngine:
                 return
             self._writer.wal.cover(self._writer.wal.committed)
             self._is_synced = True
-            self._loop.call_soon_threadsafe(self._answer_synced)
+            self._loop.call_soon_threadsafe(self._deliver_synced)
 
-    def _answer_synced(self) -> None:
+    def _deliver_synced(self) -> None:
         """Deliver the outcomes whose sync has finished.
 
         Each turn also calls this before and after its operations, because the sync thread's callback may be
@@ -300,7 +300,7 @@ class LoopEngine:
         finally:
             answer(jobs or [])
 
-    def _stand_in_line(self, jobs: list[Job], busy: Busy) -> None:
+    def _requeue(self, jobs: list[Job], busy: Busy) -> None:
         """Requeue jobs while another process holds the write lock, and fail those that waited too long."""
         now = self._writer.runtime.elapsed_us()
         again = []
@@ -312,6 +312,6 @@ class LoopEngine:
                 job.outcome = busy
                 self._loop.call_soon(answer, [job])
         for job in reversed(again):
-            self._line_of(job).appendleft(job)
+            self._queue_of(job).appendleft(job)
         if again:
             self._plan_turn(BUSY_RETRY_SECONDS)

@@ -29,14 +29,14 @@ _VERSION = re.compile(r"-- Version (\d+) ")
 Migration = tuple[int, str, str]  # version, name, text
 
 
-def migrate(connection: apsw.Connection, runtime: Runtime, folder: Path = MIGRATIONS) -> None:
+def migrate(connection: apsw.Connection, runtime: Runtime, directory: Path = MIGRATIONS) -> None:
     """Create or upgrade the schema, or raise `Unavailable` if the file is not a compatible store.
 
     Safe to run from several processes concurrently: each step takes the write lock and rechecks the version.
     """
-    if _is_of_this_version(connection, sum(name.endswith(".sql") for name in os.listdir(folder))):
+    if _is_of_this_version(connection, sum(name.endswith(".sql") for name in os.listdir(directory))):
         return  # no lock was needed, so a read-only store opens too
-    known = migrations(folder)
+    known = migrations(directory)
     while True:
         connection.execute("begin immediate")
         try:
@@ -61,9 +61,9 @@ def upgraded(connection: apsw.Connection) -> Unavailable | None:
     return Unavailable(UPGRADED, definite=True) if version > len(migrations()) else None
 
 
-def migrations(folder: Path = MIGRATIONS) -> list[Migration]:
+def migrations(directory: Path = MIGRATIONS) -> list[Migration]:
     """Return a directory's migrations in version order, checking that there are no gaps."""
-    return in_order(files_in(folder))
+    return in_order(files_in(directory))
 
 
 def schema(known: list[Migration], file: Path = SCHEMA) -> str:
@@ -75,10 +75,10 @@ def schema(known: list[Migration], file: Path = SCHEMA) -> str:
     return "\n".join([text, *(later for version, _, later in known if version > int(named[1]))])
 
 
-def files_in(folder: Path) -> list[Migration]:
+def files_in(directory: Path) -> list[Migration]:
     """Read the migration files in a directory."""
     found = []
-    for path in sorted(folder.glob("*.sql")):
+    for path in sorted(directory.glob("*.sql")):
         named = _FILE.match(path.name)
         if named is None:
             raise ValueError(f"{path.name} is not a valid migration name, such as 0001_add_topics.sql")

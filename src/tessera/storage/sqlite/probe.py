@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from tessera.storage import catalogue, disk_state, store_files
 from tessera.storage.sqlite import lock_holders
-from tessera.storage.sqlite.connection import connect_to_look, refusal_of
+from tessera.storage.sqlite.connection import connect_read_only, refusal_of
 from tessera.storage.sqlite.lock_holders import Holders
 from tessera.storage.sqlite.migrate import APPLICATION_ID, migrations
 
@@ -60,36 +60,36 @@ class Facts(Struct, frozen=True):
     network: str | None = None  # the file system type, if it is a network file system
 
 
-def probe(path: str, patience_ms: int) -> Facts:
-    """Inspect the store at `path`, waiting up to `patience_ms` milliseconds for its write lock."""
-    folder = store_files.folder_of(path)
+def probe(path: str, timeout_ms: int) -> Facts:
+    """Inspect the store at `path`, waiting up to `timeout_ms` milliseconds for its write lock."""
+    directory = store_files.folder_of(path)
     facts: dict[str, Any] = {
         "exists": os.path.lexists(path),
         "is_file": os.path.isfile(path),
         "readable": os.access(path, os.R_OK),
         "writable": os.access(path, os.W_OK),
-        "folder_exists": folder.is_dir(),
-        "folder_writable": os.access(folder, os.W_OK),
+        "folder_exists": directory.is_dir(),
+        "folder_writable": os.access(directory, os.W_OK),
         "schema_known": len(migrations()),
         "holders": lock_holders.holders(path),
         "sqlite": apsw.sqlite_lib_version(),
-        "network": network_of(folder),
+        "network": network_of(directory),
     }
     with suppress(OSError):
         facts["left_behind"] = sorted(
-            str(one) for one in folder.glob("*.partial") if one.name.startswith(os.path.basename(path))
+            str(file) for file in directory.glob("*.partial") if file.name.startswith(os.path.basename(path))
         )
     if facts["is_file"] and facts["readable"] and not facts["holders"].other_name:
-        facts["unwritable"] = disk_state.why_not_written(path)
-        facts |= _inside(path, patience_ms if facts["writable"] and facts["folder_writable"] else None)
+        facts["unwritable"] = disk_state.unwritable_reason(path)
+        facts |= _inspect(path, timeout_ms if facts["writable"] and facts["folder_writable"] else None)
     return Facts(**facts)
 
 
-def _inside(path: str, patience_ms: int | None) -> dict[str, object]:
+def _inspect(path: str, timeout_ms: int | None) -> dict[str, object]:
     """Return the findings that require opening the file with SQLite."""
     found: dict[str, object] = {}
     try:
-        connection = connect_to_look(path)
+        connection = connect_read_only(path)
         try:
             objects = connection.execute("pragma schema_version").get
             found["is_store"] = connection.execute("pragma application_id").get == APPLICATION_ID
@@ -99,19 +99,19 @@ def _inside(path: str, patience_ms: int | None) -> dict[str, object]:
                 found["damage"] = [line for line in lines if line != "ok"]
         finally:
             connection.close(True)
-        if found["is_store"] and patience_ms is not None:
-            found["locked"] = _locked(path, patience_ms)
+        if found["is_store"] and timeout_ms is not None:
+            found["locked"] = _locked(path, timeout_ms)
     except apsw.Error as error:
         found["refusal"] = refusal_of(error).detail
         found["is_unreadable"] = isinstance(error, apsw.NotADBError | apsw.CorruptError)
     return found
 
 
-def _locked(path: str, patience_ms: int) -> bool:
-    connection = connect_to_look(path)
+def _locked(path: str, timeout_ms: int) -> bool:
+    connection = connect_read_only(path)
     try:
         connection.execute("pragma query_only = 0")
-        connection.set_busy_timeout(patience_ms)
+        connection.set_busy_timeout(timeout_ms)
         connection.execute("begin immediate")
         connection.execute("rollback")
     except apsw.BusyError:
@@ -121,10 +121,10 @@ def _locked(path: str, patience_ms: int) -> bool:
     return False
 
 
-def network_of(folder: Path, table: Path = MOUNTS) -> str | None:
+def network_of(directory: Path, table: Path = MOUNTS) -> str | None:
     """Return the type of the network file system that a directory is on, or None. Linux only."""
     try:
-        device = os.stat(folder).st_dev
+        device = os.stat(directory).st_dev
         lines = table.read_text(encoding="utf-8", errors="replace").splitlines()
     except OSError:
         return None

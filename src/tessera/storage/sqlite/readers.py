@@ -18,8 +18,8 @@ from tessera.core.loggers import logger
 from tessera.storage.port import Verb
 from tessera.storage.read_only import ReadOnly
 from tessera.storage.sqlite.clock import Clock
-from tessera.storage.sqlite.connection import connect, connect_to_look, refusal_of
-from tessera.storage.sqlite.lasting_locks import is_marked, nothing_moves, place
+from tessera.storage.sqlite.connection import connect, connect_read_only, refusal_of
+from tessera.storage.sqlite.lasting_locks import block_checkpoints, has_read_mark, wal_position
 from tessera.storage.sqlite.migrate import upgraded
 from tessera.storage.sqlite.prepared_statements import Prepared, prepare
 from tessera.storage.sqlite.writer import Writer
@@ -45,7 +45,7 @@ class SqliteSnapshot(ReadOnly):
         return self._prepared[name].all(params)
 
 
-class _Moved(Exception):
+class _SnapshotLost(Exception):
     """A checkpoint overwrote a query's snapshot, because other code in this process dropped its lock."""
 
 
@@ -61,41 +61,41 @@ class Reader:
         self.prepared = prepare(self.connection, cursor, remember=False)
         self.durable_version: int | None = None
 
-    def read(self, look: Verb, runtime: Runtime, args: tuple[Any, ...]) -> Any:
+    def read(self, query: Verb, runtime: Runtime, args: tuple[Any, ...]) -> Any:
         """Run a query in its own transaction, and return once everything it may have seen is on disk.
 
         Its timestamp is never earlier than the data it sees. If its snapshot is overwritten, it is retried
         with checkpoints blocked.
         """
         try:
-            answer, version = self._look(look, runtime, args)
-        except _Moved:
-            with nothing_moves(self._locks):
-                answer, version = self._look(look, runtime, args)
+            result, version = self._run_query(query, runtime, args)
+        except _SnapshotLost:
+            with block_checkpoints(self._locks):
+                result, version = self._run_query(query, runtime, args)
         if version != self.durable_version and self._disk.trouble() is None:
             # The commit may be another process's, so only a sync that starts now is sure to cover it.
             self._wal.cover(self._wal.commit())
             self.durable_version = version
-        return answer
+        return result
 
-    def _look(self, look: Verb, runtime: Runtime, args: tuple[Any, ...]) -> tuple[Any, int]:
+    def _run_query(self, query: Verb, runtime: Runtime, args: tuple[Any, ...]) -> tuple[Any, int]:
         """Return the query's result and the database version that it saw."""
         try:
             before, instant = self._begin()
             self._clock.outlive(instant)
             try:
                 writable = self._disk.trouble() is None
-                answer = look(
+                result = query(
                     SqliteSnapshot(self.prepared, self._clock.instant(), writable=writable), runtime, *args
                 )
                 version = self.execute("pragma data_version").get
             except Exception as error:
-                if self._has_moved(before):
-                    raise _Moved from error
+                if self._lost_snapshot(before):
+                    raise _SnapshotLost from error
                 raise
-            if self._has_moved(before):
-                raise _Moved
-            return answer, version
+            if self._lost_snapshot(before):
+                raise _SnapshotLost
+            return result, version
         finally:
             if self.connection.in_transaction:
                 self.execute("rollback")
@@ -107,32 +107,32 @@ class Reader:
         """
         for tries_left in reversed(range(LOST_RACES_MAX)):
             before = self._locks.header()
-            if self._locks.writes_index and not is_marked(before) and (why := self._disk.trouble()):
-                raise Unavailable(why, definite=True)  # starting a read would write a read mark
+            if self._locks.writes_index and not has_read_mark(before) and (reason := self._disk.trouble()):
+                raise Unavailable(reason, definite=True)  # starting a read would write a read mark
             self.execute("begin")
             instant = self.prepared["last_instant"].one({}).value or 0
             after = self._locks.header()
-            if before == after or not tries_left or place(before).frames == place(after).frames:
+            if before == after or not tries_left or wal_position(before).frames == wal_position(after).frames:
                 break
             self.execute("rollback")
         return before, instant
 
-    def _has_moved(self, before: bytes) -> bool:
+    def _lost_snapshot(self, before: bytes) -> bool:
         after = self._locks.header()
-        return before != after and not place(before).holds(place(after))
+        return before != after and not wal_position(before).holds(wal_position(after))
 
 
-def look_at_file(path: str, runtime: Runtime, look: Verb, *args: Any) -> Any:
+def look_at_file(path: str, runtime: Runtime, query: Verb, *args: Any) -> Any:
     """Run a query on a store file that no engine has open, without changing the file."""
     try:
-        connection = connect_to_look(path)
+        connection = connect_read_only(path)
         try:
             cursor = connection.cursor()
             prepared = prepare(connection, cursor, remember=False)
             cursor.execute("begin")
             clock = Clock(runtime)
             clock.outlive(prepared["last_instant"].one({}).value or 0)
-            return look(SqliteSnapshot(prepared, clock.instant()), runtime, *args)
+            return query(SqliteSnapshot(prepared, clock.instant()), runtime, *args)
         finally:
             connection.close(True)
     except apsw.Error as error:
@@ -147,20 +147,20 @@ class Readers:
         self._writer = writer
         self._runtime = runtime
         # Both are updated with single calls, so that an interrupt cannot leave them inconsistent.
-        self._places: queue.SimpleQueue[None] = queue.SimpleQueue()  # a semaphore for reading threads
+        self._slots: queue.SimpleQueue[None] = queue.SimpleQueue()  # a semaphore for reading threads
         self._idle: list[Reader] = []  # a stack: the most recently used comes first
         self._closed = False
         self._offer(READERS_MAX)
 
-    def read(self, look: Verb, *args: Any) -> Any:
+    def read(self, query: Verb, *args: Any) -> Any:
         """Run a query on an idle reader, waiting for one if all are busy."""
-        self._places.get()
+        self._slots.get()
         reader = None
         try:
             if self._closed:
                 raise Unavailable("the store is closed", definite=True)
-            reader = self._lend()
-            return reader.read(look, self._runtime, args)
+            reader = self._take_reader()
+            return reader.read(query, self._runtime, args)
         except (apsw.Error, TypeError) as error:  # TypeError: a newer schema may have added columns
             if reader is not None and (newer := upgraded(reader.connection)):
                 raise newer from error
@@ -172,7 +172,7 @@ class Readers:
         finally:
             if reader is not None:
                 self._idle.append(reader)
-            self._places.put(None)
+            self._slots.put(None)
 
     def close(self) -> None:
         """Close all readers after they finish. The wait is bounded, in case an interrupt leaked one."""
@@ -184,16 +184,16 @@ class Readers:
 
     def hold(self) -> list[Reader | None]:
         """Take all readers, waiting for busy ones. No query runs until `put_back` is called."""
-        places = self._take_all()
+        slots = self._take_all()
         held, self._idle = self._idle, []
-        return [*held, *([None] * (places - len(held)))]
+        return [*held, *([None] * (slots - len(held)))]
 
     def put_back(self, held: list[Reader | None]) -> None:
         """Return the readers taken by `hold` to the pool."""
         self._idle += [reader for reader in held if reader is not None]
         self._offer(len(held))
 
-    def _lend(self) -> Reader:
+    def _take_reader(self) -> Reader:
         try:
             return self._idle.pop()
         except IndexError:
@@ -204,10 +204,10 @@ class Readers:
         taken = 0
         with suppress(queue.Empty):
             while taken < READERS_MAX:
-                self._places.get(timeout=LOOK_SECONDS_MAX)
+                self._slots.get(timeout=LOOK_SECONDS_MAX)
                 taken += 1
         return taken
 
-    def _offer(self, places: int) -> None:
-        for _ in range(places):
-            self._places.put(None)
+    def _offer(self, slots: int) -> None:
+        for _ in range(slots):
+            self._slots.put(None)

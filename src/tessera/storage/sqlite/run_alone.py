@@ -36,9 +36,9 @@ def run_alone(writer: Writer, job: Job) -> None:
             job.outcome = Unavailable(
                 "the operation kept conflicting with other writes; try again", definite=True
             )
-        except TesseraError as refusal:
+        except TesseraError as rejection:
             writer.rollback()
-            job.outcome = refusal
+            job.outcome = rejection
             return
         except Exception as error:
             writer.rollback()

@@ -11,9 +11,9 @@ from typing import Any
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import FILES_LOOK_SECONDS, LOOK_SECONDS_MAX, READERS_MAX, SECOND_US
-from tessera.storage.forks import USED_BY_PARENT, abandon, bar, watch
+from tessera.storage.forks import USED_BY_PARENT, abandon, forbid_reopen, register_fork_hooks
 from tessera.storage.port import Answer, Verb
-from tessera.storage.sqlite.group_commit import GroupCommit, Place
+from tessera.storage.sqlite.group_commit import GroupCommit, Waiter
 from tessera.storage.sqlite.readers import Reader, Readers
 from tessera.storage.sqlite.run_alone import run_alone
 from tessera.storage.sqlite.writer import Writer
@@ -52,28 +52,28 @@ class DirectEngine:
         self._path = path
         self._writer = Writer(path, runtime)
         self._readers = Readers(path, runtime, self._writer)
-        self._meeting = GroupCommit()
+        self._group_commit = GroupCommit()
         self._files = StoreFiles(path)
         self._elapsed_us = runtime.elapsed_us
-        self._looked_us = runtime.elapsed_us()  # when the files were last checked
-        self._refusal: str | None = None  # set once the engine is closed
-        self._forking = Place(None)  # our entry in the commit queue during a fork
-        self._stands = False  # True if that entry became the leader
+        self._checked_us = runtime.elapsed_us()  # when the files were last checked
+        self._closed_reason: str | None = None  # set once the engine is closed
+        self._forking = Waiter(None)  # our entry in the commit queue during a fork
+        self._is_paused = False  # True if that entry became the leader
         self._held: list[Reader | None] = []  # the readers held during a fork
-        watch(self)
+        register_fork_hooks(self)
 
     def submit(self, verb: Verb, *args: Any) -> Answer:
         """Run an operation and return its completed result."""
         job = Job(verb, args)
         job.outcome = AGAIN
         self._check()
-        place = Place(job)
+        waiter = Waiter(job)
         try:
-            if self._meeting.join(place):
-                self._lead(place, job)
+            if self._group_commit.join(waiter):
+                self._lead(waiter, job)
         except BaseException:  # an interrupt, possibly while waiting: the job has either run or never will
-            self._meeting.leave(place)
-            _wake(place.others)
+            self._group_commit.leave(waiter)
+            _wake(waiter.others)
             raise
         if job.outcome is AGAIN:
             raise Unavailable("the thread that was to run this operation was interrupted", definite=True)
@@ -81,75 +81,75 @@ class DirectEngine:
             self._writer.wal.cover(job.number)
         return Done(job.outcome)
 
-    def read(self, look: Verb, *args: Any) -> Any:
+    def read(self, query: Verb, *args: Any) -> Any:
         """Run a read-only operation concurrently with the writer."""
         self._check()
-        self._refuse_lost()
-        return self._readers.read(look, *args)
+        self._check_files()
+        return self._readers.read(query, *args)
 
     def close(self) -> None:
         """Close the store. A second call does nothing."""
-        alone = Place(None)
+        alone = Waiter(None)
         try:
-            self._meeting.join(alone)
-            if self._refusal is None:
-                self._refusal = "the store is closed"
+            self._group_commit.join(alone)
+            if self._closed_reason is None:
+                self._closed_reason = "the store is closed"
                 self._readers.close()
                 self._writer.close()
         finally:
-            self._meeting.leave(alone)
+            self._group_commit.leave(alone)
 
-    def stand_still(self) -> None:
+    def before_fork(self) -> None:
         """Wait until no other thread is inside SQLite, and keep them out during the fork.
 
         Gives up after a timeout, for example if the forking thread itself is inside SQLite.
         """
-        self._stands = self._meeting.join(self._forking, LOOK_SECONDS_MAX)
-        self._held = self._readers.hold() if self._refusal is None else []
+        self._is_paused = self._group_commit.join(self._forking, LOOK_SECONDS_MAX)
+        self._held = self._readers.hold() if self._closed_reason is None else []
 
-    def go_on(self) -> None:
+    def after_fork_in_parent(self) -> None:
         """Resume the engine in the parent after a fork."""
         self._readers.put_back(self._held)
-        self._meeting.leave(self._forking)
+        self._group_commit.leave(self._forking)
 
-    def forked(self) -> None:
+    def after_fork_in_child(self) -> None:
         """Disable the engine in the child, which must not use the parent's connections."""
-        if self._refusal is None:
-            connections = [one.connection for one in self._held if one]
-            if self._stands and len(self._held) == READERS_MAX:
+        if self._closed_reason is None:
+            connections = [reader.connection for reader in self._held if reader]
+            if self._is_paused and len(self._held) == READERS_MAX:
                 for connection in (self._writer.connection, *connections):
                     abandon(connection)
             else:
-                bar(self._path, self._writer, self._readers)
-        self._refusal = USED_BY_PARENT
-        self._meeting = GroupCommit()
+                forbid_reopen(self._path, self._writer, self._readers)
+        self._closed_reason = USED_BY_PARENT
+        self._group_commit = GroupCommit()
 
     def _check(self) -> None:
-        if self._refusal is not None:
-            raise Unavailable(self._refusal, definite=True)
+        if self._closed_reason is not None:
+            raise Unavailable(self._closed_reason, definite=True)
 
-    def _refuse_lost(self) -> None:
+    def _check_files(self) -> None:
         """Raise `Unavailable` if the store's files were removed or replaced. Rate-limited, as it takes 5
         µs.
         """
         now_us = self._elapsed_us()
-        if now_us - self._looked_us >= FILES_LOOK_SECONDS * SECOND_US:
+        if now_us - self._checked_us >= FILES_LOOK_SECONDS * SECOND_US:
             with told():
-                lost = self._files.are_lost()
+                lost = self._files.are_replaced()
             if lost:
                 raise Unavailable(_LOST, definite=True)
-            self._looked_us = now_us
+            self._checked_us = now_us
 
-    def _lead(self, own: Place, job: Job) -> None:
+    def _lead(self, own: Waiter, job: Job) -> None:
         """Run this job and all waiting jobs, then wake their threads once the commit is on disk."""
-        patience = self._writer.wal.meter.sync_us / SECOND_US  # waiting is worth up to one extra sync
+        timeout = self._writer.wal.meter.sync_us / SECOND_US  # waiting is worth up to one extra sync
         try:
-            others = self._meeting.take(own, patience)
-            jobs = [job, *(place.job for place in others if place.job is not None)] if others else [job]
+            others = self._group_commit.take(own, timeout)
+            jobs = [job, *(waiter.job for waiter in others if waiter.job is not None)] if others else [job]
             try:
                 self._run_all(jobs)
             finally:
-                self._meeting.leave(own)
+                self._group_commit.leave(own)
             if others:
                 self._writer.wal.cover(max(0 if job.provisional else job.number for job in jobs))
         finally:
@@ -169,11 +169,11 @@ class DirectEngine:
     def _run(self, jobs: list[Job]) -> None:
         try:
             self._check()  # the engine may have been closed while we waited
-            self._refuse_lost()
+            self._check_files()
             self._writer.begin()
-        except TesseraError as refusal:
+        except TesseraError as error:
             for job in jobs:
-                job.outcome = refusal
+                job.outcome = error
             return
         try:
             self._writer.attempt(jobs)
@@ -190,6 +190,6 @@ class DirectEngine:
                 run_alone(self._writer, job)
 
 
-def _wake(places: list[Place]) -> None:
-    for place in places:
-        place.wake()
+def _wake(waiters: list[Waiter]) -> None:
+    for waiter in waiters:
+        waiter.wake()

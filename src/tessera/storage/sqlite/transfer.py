@@ -27,7 +27,7 @@ from tessera.storage.transfer_tables import MARK, WHOLE, Row, Table, after
 ENDING: Final = ".moving"  # the file name suffix until the copy is complete
 
 
-class _End:
+class _Endpoint:
     """A SQLite file that is locked exclusively while it is open."""
 
     def __init__(self, path: str, flags: int, in_use: str) -> None:
@@ -48,11 +48,9 @@ class _End:
         return found
 
     def rows(self, table: Table, start: Row | None = None) -> Iterator[Row]:
-        asked = (
-            f"select {', '.join(table.columns)} from {table.name} {after(table, start, lambda n: f'?{n}')}"
-        )
+        sql = f"select {', '.join(table.columns)} from {table.name} {after(table, start, lambda n: f'?{n}')}"
         try:
-            for row in self.connection.execute(asked, start or ()):
+            for row in self.connection.execute(sql, start or ()):
                 if table.name != "meta" or row[0] != MARK:
                     yield row
         except UnicodeDecodeError as error:
@@ -65,7 +63,7 @@ class _End:
         self.connection.close(True)
 
 
-class SqliteSource(_End):
+class SqliteSource(_Endpoint):
     """The SQLite file that a store is moved from. An older schema is upgraded first."""
 
     def __init__(self, path: str, runtime: Runtime) -> None:
@@ -87,13 +85,13 @@ class SqliteSource(_End):
         return json_text([kept["store_id"], last, kept.get("last_instant")])
 
 
-class SqliteTarget(_End):
+class SqliteTarget(_Endpoint):
     """The SQLite file that a store is moved to."""
 
     def __init__(self, path: str, runtime: Runtime) -> None:
         self.shown = self._path = path
         self._runtime = runtime
-        self._made = path + ENDING
+        self._temp_path = path + ENDING
         if os.path.lexists(path):
             raise InvalidRequest(f"{path} already exists: a store can only be moved to a new file")
         if not store_files.folder_of(path).is_dir():
@@ -102,8 +100,8 @@ class SqliteTarget(_End):
 
     def _open(self) -> None:
         in_use = "another process is moving a store to this path{}: wait for it, or stop it"
-        store_files.made_private(self._made)
-        super().__init__(self._made, apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE, in_use)
+        store_files.create_private(self._temp_path)
+        super().__init__(self._temp_path, apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE, in_use)
         for pragma in ("page_size = 4096", "journal_mode = wal", "synchronous = normal"):
             self.connection.execute(f"pragma {pragma}")
 
@@ -111,17 +109,17 @@ class SqliteTarget(_End):
         migrate(self.connection, self._runtime)
         found = self.connection.execute("select value from meta where name = ?", (MARK,)).get
         if found != identity:
-            self._begin_anew(identity)
+            self._restart(identity)
         return bool(found == identity)
 
     def clear(self) -> None:
-        self._begin_anew(self.connection.execute("select value from meta where name = ?", (MARK,)).get)
+        self._restart(self.connection.execute("select value from meta where name = ?", (MARK,)).get)
 
-    def _begin_anew(self, identity: str) -> None:
+    def _restart(self, identity: str) -> None:
         self.close()
-        for end in ("", *store_files.SIDECARS):
+        for suffix in ("", *store_files.SIDECARS):
             with suppress(FileNotFoundError):
-                os.unlink(self._made + end)
+                os.unlink(self._temp_path + suffix)
         self._open()
         migrate(self.connection, self._runtime)
         with self.connection:
@@ -130,8 +128,8 @@ class SqliteTarget(_End):
 
     def last(self, table: Table) -> Row | None:
         down = ", ".join(f"{column} desc" for column in table.key)
-        asked = f"select {', '.join(table.key)} from {table.name} order by {down} limit 1"
-        found: Row | None = self.connection.execute(asked).fetchone()
+        sql = f"select {', '.join(table.key)} from {table.name} order by {down} limit 1"
+        found: Row | None = self.connection.execute(sql).fetchone()
         return found
 
     def kept(self, table: Table, row: Row) -> Row:
@@ -139,43 +137,43 @@ class SqliteTarget(_End):
         return row
 
     def put(self, table: Table, rows: Iterable[Row]) -> None:
-        places = ", ".join("?" * len(table.columns))
+        placeholders = ", ".join("?" * len(table.columns))
         with self.connection:
             if table.name in WHOLE:
                 kept = "where name <> ?" if table.name == "meta" else "where ?1 = ?1"
                 self.connection.execute(f"delete from {table.name} {kept}", (MARK,))
-            self.connection.executemany(f"insert into {table.name} values ({places})", rows)
+            self.connection.executemany(f"insert into {table.name} values ({placeholders})", rows)
 
     def exchange(self, table: Table, keys: Iterable[Row], rows: Iterable[Row]) -> None:
         """Delete the rows with `keys`, then insert `rows`, replacing any that conflict."""
         named = " and ".join(f"{column} = ?" for column in table.key)
-        places = ", ".join("?" * len(table.columns))
+        placeholders = ", ".join("?" * len(table.columns))
         with self.connection:
             self.connection.executemany(f"delete from {table.name} where {named}", keys)
-            self.connection.executemany(f"insert or replace into {table.name} values ({places})", rows)
+            self.connection.executemany(f"insert or replace into {table.name} values ({placeholders})", rows)
 
-    def write(self, statement: str, given: Iterable[dict[str, object]]) -> None:
-        made = catalogue.load()[statement]
+    def write(self, statement: str, param_sets: Iterable[dict[str, object]]) -> None:
+        parsed = catalogue.load()[statement]
         with self.connection:
-            self.connection.executemany(made.text, [made.bind(one) for one in given])
+            self.connection.executemany(parsed.text, [parsed.bind(params) for params in param_sets])
 
-    def look(self, look: Verb, *args: Any) -> Any:
+    def look(self, query: Verb, *args: Any) -> Any:
         prepared = prepare(self.connection, self.connection.cursor(), remember=False)
         clock = Clock(self._runtime)
         clock.outlive(prepared["last_instant"].one({}).value or 0)
         with self.connection:
-            return look(SqliteSnapshot(prepared, clock.instant()), self._runtime, *args)
+            return query(SqliteSnapshot(prepared, clock.instant()), self._runtime, *args)
 
     def finish(self) -> None:
         self.connection.execute("delete from meta where name = ?", (MARK,))
         self.connection.execute("pragma wal_checkpoint(truncate)").fetchall()
         self.connection.execute("pragma journal_mode = delete").fetchall()
         self.close()
-        store_files.sync(self._made)
+        store_files.sync(self._temp_path)
         self._runtime.reach("move.placing")
-        for end in store_files.SIDECARS:  # SQLite would apply leftover sidecars to the new store
+        for suffix in store_files.SIDECARS:  # SQLite would apply leftover sidecars to the new store
             with suppress(FileNotFoundError):
-                os.unlink(self._path + end)
-        store_files.put_in_place(self._made, self._path, replace=False)
+                os.unlink(self._path + suffix)
+        store_files.put_in_place(self._temp_path, self._path, replace=False)
         with suppress(FileNotFoundError):
-            os.unlink(self._made)
+            os.unlink(self._temp_path)

@@ -37,14 +37,14 @@ class Wal:
         self._numbering = threading.Lock()  # separate, so that numbering never waits for a sync
         self.committed = 0
         self.synced = 0
-        folder = os.open(Path(path).parent, os.O_RDONLY)
+        directory = os.open(Path(path).parent, os.O_RDONLY)
         try:
-            disk_sync.fsync(folder)
+            disk_sync.fsync(directory)
         except OSError as error:
             if error.errno != errno.EROFS:  # a read-only file system has nothing to sync
                 raise
         finally:
-            os.close(folder)
+            os.close(directory)
 
     def commit(self) -> int:
         """Assign a number to a commit, by any process, that is not known to be on disk."""
@@ -81,12 +81,12 @@ class Wal:
         try:
             fdatasync(self._fd)
         except OSError:
-            die("could not sync the write-ahead log, so the state on disk is unknown")
+            exit_process("could not sync the write-ahead log, so the state on disk is unknown")
         self.meter.synced(self._elapsed_us() - start_us)
         self._reach("commit.synced")
 
 
-def die(reason: str) -> None:
+def exit_process(reason: str) -> None:
     """Exit the process, because the stored state is unknown until the store is reopened."""
     log.critical("%s; exiting", reason)
     os._exit(SYNC_FAILED)

@@ -25,14 +25,14 @@ from tessera.storage.port import LostRace, News, Overdue, Verb
 from tessera.storage.sqlite.checkpoints import AfterCommits
 from tessera.storage.sqlite.clock import Clock
 from tessera.storage.sqlite.connection import HELD, Busy, connect, refusal_of
-from tessera.storage.sqlite.lasting_locks import LastingLocks, hold, let_go
+from tessera.storage.sqlite.lasting_locks import LastingLocks, hold, release_locks
 from tessera.storage.sqlite.migrate import migrate
 from tessera.storage.sqlite.prepared_statements import Remembered, prepare
 from tessera.storage.sqlite.wal import Wal
 from tessera.storage.verb_jobs import AGAIN, Backlog, Job, run_grouped
 
 log = logger("tessera.storage")
-_AT_ONCE: Final = 16  # events per insert; the statement lookup costs a third as much as a row
+_EVENTS_PER_INSERT: Final = 16  # events per insert; the statement lookup costs a third as much as a row
 
 
 class SqliteTransaction(PendingTransaction):
@@ -43,7 +43,7 @@ class SqliteTransaction(PendingTransaction):
     now: int
 
     def __init__(self, writer: Writer) -> None:
-        super().__init__(writer.gathered)
+        super().__init__(writer.pending)
         self._writer = writer
         self._prepared = writer.prepared
         self._changes = writer.connection.changes
@@ -112,7 +112,7 @@ class Writer:
             assert self.locks.index is not None
             self.disk = Disk(path, self.locks.index, runtime)
             self.wal = Wal(path, runtime)
-            self._patience_ms = 0 if on_loop else int(BUSY_SECONDS_MAX * 1_000)
+            self._timeout_ms = 0 if on_loop else int(BUSY_SECONDS_MAX * 1_000)
             if on_loop:  # never block the loop; a thread runs the checkpoints
                 self.connection.set_busy_timeout(0)
                 self.connection.execute("pragma wal_autocheckpoint = 0")
@@ -125,8 +125,10 @@ class Writer:
             raise refusal_of(error) from error
         self._change_counts = self.prepared["change_counts"].text_for(*STATES, "queue")
         self._append_event = self.prepared["append_event"].text_for(*EVENT_FIELDS)
-        self._append_events = self._append_event + f",({','.join('?' * len(EVENT_FIELDS))})" * (_AT_ONCE - 1)
-        self.gathered = Pending()
+        self._append_events = self._append_event + f",({','.join('?' * len(EVENT_FIELDS))})" * (
+            _EVENTS_PER_INSERT - 1
+        )
+        self.pending = Pending()
         self.watch: Callable[[News], None] | None = None
         self._foreign = False  # another process has written since the last notification
         self.alarms: dict[int, int] = {}  # queue -> nothing is due before this time; absent if unknown
@@ -141,9 +143,9 @@ class Writer:
 
         Raises `Busy` if another process holds the lock.
         """
-        if (why := self.disk.trouble()) is not None:
-            raise Unavailable(why, definite=True)
-        if not self.locks.writing.take(self, self._patience_ms):
+        if (reason := self.disk.trouble()) is not None:
+            raise Unavailable(reason, definite=True)
+        if not self.locks.writing.take(self, self._timeout_ms):
             raise Busy(HELD, definite=True)
         try:
             self.execute("begin immediate")
@@ -168,9 +170,9 @@ class Writer:
         An outcome is a result, a `TesseraError`, or `AGAIN` if more work is overdue than one turn may
         process.
         """
-        run_grouped(jobs, self._settling)
+        run_grouped(jobs, self._run_operation)
 
-    def _settling(self, job: Job, verb: Verb, args: tuple[Any, ...]) -> Any:
+    def _run_operation(self, job: Job, verb: Verb, args: tuple[Any, ...]) -> Any:
         """Run an operation, first processing any overdue work that it reports."""
         tx = self._transaction
         tx.passed_over.clear()
@@ -185,9 +187,9 @@ class Writer:
                 except Overdue as overdue:
                     assert not tx.wrote, "an operation must not raise Overdue after its first write"
                     backlog = Backlog(overdue)
-                except TesseraError as refusal:
+                except TesseraError as rejection:
                     assert not tx.wrote, "an operation must not raise an error after its first write"
-                    return refusal
+                    return rejection
             tx.renew(job.settled)
             job.settled += backlog.steps.popleft()(tx, self.runtime)
         assert backlog is not None
@@ -200,10 +202,10 @@ class Writer:
         Returns the number of the commit that must be on disk before results are delivered. That is this
         commit or, if it wrote nothing, the last one that it could see.
         """
-        gathered = self.gathered
-        if self.watch is not None and (gathered.ready or gathered.events or self._foreign):
-            news = gathered.news(self._queue_name, foreign=self._foreign)
-            gathered.after.append(partial(self.watch, news))
+        pending = self.pending
+        if self.watch is not None and (pending.ready or pending.events or self._foreign):
+            news = pending.news(self._queue_name, foreign=self._foreign)
+            pending.after.append(partial(self.watch, news))
             self._foreign = False
         wrote = self._flush()
         self.runtime.reach("commit.before")
@@ -213,13 +215,13 @@ class Writer:
         self._own_version = self.connection.data_version()  # if skipped, the commit counts as foreign
         self.open = False
         self.locks.writing.leave(self)
-        gathered.committed()
+        pending.committed()
         self.runtime.reach("commit.written")
         return self._seen
 
     def tell(self) -> None:
         """Run the after-commit callbacks. They may start another operation, so call this last."""
-        for call in self.gathered.to_call():
+        for call in self.pending.take_callbacks():
             call()
 
     def rollback(self) -> None:
@@ -228,7 +230,7 @@ class Writer:
             self.execute("rollback")
         self.open = False
         self.locks.writing.leave(self)
-        self.gathered.clear()
+        self.pending.clear()
         self._foreign = True  # a spurious wake-up is better than a missed one
         self.forget()
 
@@ -244,7 +246,7 @@ class Writer:
         self.wal.close()
         if self.disk.trouble() is not None:
             self.connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
-        let_go(self.locks, self.connection)
+        release_locks(self.locks, self.connection)
 
     def _queue_name(self, queue: int) -> str:
         name: str = self.prepared["queue_numbered"].one({"queue": queue}).name
@@ -252,17 +254,19 @@ class Writer:
 
     def _flush(self) -> bool:
         """Write the buffered counts and events. Return True if the transaction changed anything."""
-        events = self.gathered.events
+        events = self.pending.events
         if not events and self.connection.total_changes() == self._changes_before:
             return False
-        for queue, changes in self.gathered.counts.items():
+        for queue, changes in self.pending.counts.items():
             self.execute(self._change_counts, (*changes, queue))
         if len(events) == 1:
             self.execute(self._append_event, events[0])
         elif events:
-            rest = len(events) - len(events) % _AT_ONCE
-            for first in range(0, rest, _AT_ONCE):
-                self.execute(self._append_events, list(chain.from_iterable(events[first : first + _AT_ONCE])))
+            rest = len(events) - len(events) % _EVENTS_PER_INSERT
+            for first in range(0, rest, _EVENTS_PER_INSERT):
+                self.execute(
+                    self._append_events, list(chain.from_iterable(events[first : first + _EVENTS_PER_INSERT]))
+                )
             self.execute_all(self._append_event, events[rest:])
         else:  # events already record the timestamp
             self.prepared["set_meta"].write({"name": "last_instant", "value": self._transaction.now})
@@ -280,6 +284,6 @@ def _open(path: str, runtime: Runtime) -> tuple[apsw.Connection, LastingLocks]:
         migrate(connection, runtime)
         locks.writing.leave(connection)
     except BaseException:
-        let_go(locks, connection)
+        release_locks(locks, connection)
         raise
     return connection, locks
