@@ -1,4 +1,4 @@
-"""Forked children, and the store that they and their parent use."""
+"""Helpers for tests that fork."""
 
 from __future__ import annotations
 
@@ -14,60 +14,61 @@ import apsw
 import tessera
 from tessera.library import Tessera
 
-PATIENCE_SECONDS = 20  # with a child that says nothing
+PATIENCE_SECONDS = 20  # how long to wait for a child's output
 
 
 class Child:
-    """A forked child that does one thing, says what came of it, and ends without running anything else of
-    this process. What it is sent, the act can wait for.
+    """A forked child that runs one function, reports its result and exits without cleanup.
+
+    The function receives a callable that blocks until the parent calls `resume`.
     """
 
-    def __init__(self, act: Callable[[Callable[[], None]], str]) -> None:
-        self._hears, child_says = os.pipe()
-        child_hears, self._says = os.pipe()
+    def __init__(self, action: Callable[[Callable[[], None]], str]) -> None:
+        self._from_child, child_out = os.pipe()
+        child_in, self._to_child = os.pipe()
         with warnings.catch_warnings():
-            warnings.simplefilter("ignore", DeprecationWarning)  # of forking with threads, which is the point
+            warnings.simplefilter("ignore", DeprecationWarning)  # forking with threads is intentional
             self._pid = os.fork()
         if self._pid == 0:
-            said = "nothing"
+            output = "nothing"
             try:
-                said = act(lambda: os.read(child_hears, 1) and None)
+                output = action(lambda: os.read(child_in, 1) and None)
             except BaseException as error:
-                said = f"{type(error).__name__}: {error}"
+                output = f"{type(error).__name__}: {error}"
             finally:
-                os.write(child_says, f"{said}\n".encode())
+                os.write(child_out, f"{output}\n".encode())
                 os._exit(0)
-        os.close(child_says)
-        os.close(child_hears)
+        os.close(child_out)
+        os.close(child_in)
 
-    def tell(self) -> None:
-        """Let the act go on that waits."""
-        os.write(self._says, b"!")
+    def resume(self) -> None:
+        """Unblock the child's wait."""
+        os.write(self._to_child, b"!")
 
-    def said(self) -> str:
-        """What came of its act; the child has ended. One that hangs is killed."""
+    def output(self) -> str:
+        """Wait for the child to exit and return its result. A child that hangs is killed."""
         text = b""
         while not text.endswith(b"\n"):
-            ready, _, _ = select.select([self._hears], [], [], PATIENCE_SECONDS)
+            ready, _, _ = select.select([self._from_child], [], [], PATIENCE_SECONDS)
             if not ready:
                 os.kill(self._pid, signal.SIGKILL)
-            if not (piece := os.read(self._hears, 65_536)):
+            if not (piece := os.read(self._from_child, 65_536)):
                 break
             text += piece
         os.waitpid(self._pid, 0)
-        os.close(self._hears)
-        os.close(self._says)
+        os.close(self._from_child)
+        os.close(self._to_child)
         return text.decode().strip() or "the child hung"
 
 
 def put(store: Tessera, number: int = 1) -> str:
-    """Some tasks more."""
+    """Enqueue `number` tasks."""
     store.enqueue_batch([{"queue": "q", "kind": "k", "brief": {}}] * number)
     return "put"
 
 
 def make_store(path: str) -> str:
-    """The file of a store with the queue `q` and one task."""
+    """Create a store with the queue `q` and one task, and return its path."""
     with tessera.open(path) as store:
         store.define_queue("q")
         put(store)
@@ -75,7 +76,7 @@ def make_store(path: str) -> str:
 
 
 def holds(path: str, number: int) -> None:
-    """The file is whole, and holds so many ready tasks, counted and recounted."""
+    """Assert that the store is intact and has `number` ready tasks."""
     with closing(apsw.Connection(path)) as file:
         assert file.execute("pragma integrity_check").get == "ok"
     with tessera.open(path) as store:

@@ -1,4 +1,4 @@
-"""Scenes on the event loop's engine."""
+"""Helpers for running scenarios on the SQLite event-loop engine."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.testing import World
 
 SPEC = TaskSpec(queue="q", kind="k", brief=Raw(b'{"a":1}'))
-Scene = Callable[[LoopEngine], Awaitable[Any]]
+Scenario = Callable[[LoopEngine], Awaitable[Any]]
 
 
-def play(tmp_path: Path, runtime: Runtime, scene: Scene) -> Any:
-    """Play a scene on a new engine with one queue."""
+def play(tmp_path: Path, runtime: Runtime, scenario: Scenario) -> Any:
+    """Run a scenario on a new engine with one queue, then check its counts."""
 
     async def main() -> Any:
         engine = LoopEngine(str(tmp_path / "s.db"), runtime, asyncio.get_running_loop())
         try:
             await engine.submit(define_queue, OWNER, DefineQueue(name="q"))
-            answer = await scene(engine)
+            answer = await scenario(engine)
             counts = await engine.read(queries.counts, OWNER, AskCounts(recount=True))
             assert counts.agree
             return answer
@@ -40,10 +40,10 @@ def play(tmp_path: Path, runtime: Runtime, scene: Scene) -> Any:
 
 
 def commits(world: World) -> int:
-    """How many transactions were committed so far."""
+    """Return the number of commits so far."""
     return world.reached.count("commit.written")
 
 
 def slow_disk(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let the engine take every disk for a slow one, whose syncs it leaves to its thread."""
+    """Make the engine treat the disk as slow, so that it syncs in its thread."""
     monkeypatch.setattr("tessera.storage.sqlite.loop_engine.SPOT_SYNC_US_MAX", -1)

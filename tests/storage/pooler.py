@@ -1,6 +1,4 @@
-"""The least that a pooler of connections to PostgreSQL could do: it says who it is by a number of its own,
-and lends its connections by the transaction, or to each client one of its own.
-"""
+"""A minimal PostgreSQL connection pooler, in session or transaction mode, that reports its own process id."""
 
 from __future__ import annotations
 
@@ -14,17 +12,18 @@ from typing import Self
 
 import psycopg
 
-_ENDS = {b"Q", b"S"}  # what a client sends last before it waits: a simple query, a synchronisation
-_TOLD = (
+_ENDS = {b"Q", b"S"}  # the messages after which a client waits: Query and Sync
+_PARAMETERS = (
     "server_version", "server_encoding", "client_encoding", "DateStyle", "TimeZone", "integer_datetimes",
     "standard_conforming_strings", "in_hot_standby", "default_transaction_read_only",
 )  # fmt: skip
 
 
 class Pooler:
-    """One for a database, until its context ends. Its clients use no encryption, and name no password. Once
-    it is full, whoever comes is greeted, and then waits. If it lends by the transaction, it has so many
-    connections `to_lend`, and lends them in turn.
+    """A pooler for one database, used as a context manager. Clients use no encryption or password.
+
+    While `is_full` is set, new clients are accepted and then kept waiting. In transaction mode, it rotates
+    through `to_lend` server connections.
     """
 
     def __init__(self, dsn: str, *, by_the_transaction: bool, port: int = 0, to_lend: int = 1) -> None:
@@ -42,7 +41,7 @@ class Pooler:
 
     @property
     def dsn(self) -> str:
-        """Where it answers."""
+        """The pooler's connection URL."""
         return f"postgresql://whoever@127.0.0.1:{self.port}/?sslmode=disable&gssencmode=disable"
 
     def __enter__(self) -> Self:
@@ -75,12 +74,14 @@ class Pooler:
     def _keep_waiting(self, client: socket.socket) -> None:
         with suppress(OSError, EOFError):
             _exactly(client, struct.unpack("!I", _exactly(client, 4))[0] - 4)
-            told = [_made(b"S", f"{name}\0off\0".encode()) for name in _TOLD[-2:]]  # else it would be asked
-            client.sendall(b"".join([_made(b"R", b"\0\0\0\0"), *told, _made(b"Z", b"I")]))
+            parameters = [
+                _frame(b"S", f"{name}\0off\0".encode()) for name in _PARAMETERS[-2:]
+            ]  # or libpq queries them
+            client.sendall(b"".join([_frame(b"R", b"\0\0\0\0"), *parameters, _frame(b"Z", b"I")]))
             self.kept_waiting.set()
 
     def _server(self) -> tuple[socket.socket, bytes]:
-        """A connection to the server, to be talked on directly; and what a client of it is greeted with."""
+        """Open a raw server connection, and return it with the startup messages for its clients."""
         connection = psycopg.connect(
             self._dsn, sslmode="disable", gssencmode="disable", application_name="tessera"
         )
@@ -88,40 +89,42 @@ class Pooler:
         end = socket.socket(fileno=os.dup(connection.pgconn.socket))
         end.setblocking(True)
         self._ends.append(end)
-        told = [(name, connection.info.parameter_status(name)) for name in _TOLD]
-        greeting = [_made(b"R", b"\0\0\0\0")]
-        greeting += [_made(b"S", f"{name}\0{value}\0".encode()) for name, value in told if value is not None]
-        greeting += [_made(b"K", struct.pack("!II", 424_242, 1)), _made(b"Z", b"I")]
+        parameters = [(name, connection.info.parameter_status(name)) for name in _PARAMETERS]
+        greeting = [_frame(b"R", b"\0\0\0\0")]
+        greeting += [
+            _frame(b"S", f"{name}\0{value}\0".encode()) for name, value in parameters if value is not None
+        ]
+        greeting += [_frame(b"K", struct.pack("!II", 424_242, 1)), _frame(b"Z", b"I")]
         return end, b"".join(greeting)
 
     def _serve(self, client: socket.socket) -> None:
         with client, suppress(OSError, EOFError, psycopg.Error):
-            _exactly(client, struct.unpack("!I", _exactly(client, 4))[0] - 4)  # who it says it is
+            _exactly(client, struct.unpack("!I", _exactly(client, 4))[0] - 4)  # skip the startup message
             server, greeting = self._shared[0] if self._shared else self._server()
             is_idle = True
-            if self._is_over:  # whoever came last is not left waiting
+            if self._is_over:  # do not leave a late client waiting
                 self._close()
                 return
             client.sendall(greeting)
             while True:
-                asked, kind = b"", b""
+                request, kind = b"", b""
                 while kind not in _ENDS:
                     kind, message = _message(client)
                     if kind == b"X":
                         return
-                    asked += message
+                    request += message
                 with self._lent:
                     if self._shared and is_idle:
                         self._turn += 1
                         server, _ = self._shared[self._turn % len(self._shared)]
-                    server.sendall(asked)
+                    server.sendall(request)
                     while kind != b"Z":
                         kind, message = _message(server)
                         client.sendall(message)
                     is_idle = message[-1:] == b"I"
 
 
-def _made(kind: bytes, body: bytes) -> bytes:
+def _frame(kind: bytes, body: bytes) -> bytes:
     return kind + struct.pack("!I", 4 + len(body)) + body
 
 

@@ -1,4 +1,4 @@
-"""A store on PostgreSQL that a test may do anything with, as long as it leaves it sound."""
+"""A PostgreSQL test store that is checked for consistency after use."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _WAITING = """select from pg_locks join pg_stat_activity using (pid)
 
 @contextmanager
 def sound(dsn: str) -> Iterator[tessera.Tessera]:
-    """The store with the queue `q`; at the end its counts agree and it is sound."""
+    """Yield a store with the queue `q`, then check its counts and verify it."""
     with tessera.open(dsn) as store:
         store.define_queue("q", **QUEUE)
         yield store
@@ -25,7 +25,7 @@ def sound(dsn: str) -> Iterator[tessera.Tessera]:
 
 
 def until_one_waits(dsn: str) -> None:
-    """Return once somebody waits for a lock in the database."""
-    with psycopg.connect(dsn, autocommit=True) as looking:
-        while looking.execute(_WAITING).fetchone() is None:
+    """Block until some session is waiting for a lock in the database."""
+    with psycopg.connect(dsn, autocommit=True) as observer:
+        while observer.execute(_WAITING).fetchone() is None:
             pass

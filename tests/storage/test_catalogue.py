@@ -1,4 +1,4 @@
-"""The statement files: how they load, what they refuse, how they run."""
+"""Tests for loading the SQL catalogue, and for its SQLite query plans."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ HOT = (
 
 @pytest.fixture
 def writer(tmp_path: Path, world: World) -> Writer:
-    """The connection that writes, on a new store."""
+    """The write connection of a new store."""
     return Writer(str(tmp_path / "s.db"), world.runtime())
 
 
 @pytest.mark.parametrize("name", HOT)
 def test_hot_plans(writer: Writer, name: str) -> None:
-    """What every claim or submit reads is sought in an index: nothing scans a table, nothing sorts."""
+    """The queries of claims and submits use an index, with no table scan or sort."""
     statement = writer.prepared[name]
     plan = [
         row[3]
@@ -46,10 +46,8 @@ def test_hot_plans(writer: Writer, name: str) -> None:
     writer.close()
 
 
-def test_only_a_recount_walks_a_table_that_grows(writer: Writer) -> None:
-    """No statement of a verb but the recount walks tasks, leases, results, jobs, dependencies or the log.
-    Those that look a whole store over, or bring one back, are in files of their own and walk everything.
-    """
+def test_only_the_recount_scans_a_growing_table(writer: Writer) -> None:
+    """Only the recount scans a growing table. Maintenance statements are exempt."""
     whole = (catalogue.PACKAGE / "upkeep" / "statements.sql").read_text()
     upkeep = set(re.findall(r"-- name: (\w+)", whole))
     walks = re.compile(
@@ -62,12 +60,12 @@ def test_only_a_recount_walks_a_table_that_grows(writer: Writer) -> None:
         if walks.match(row[3])
     }
 
-    assert walkers - upkeep == {"recount", "last_instant"}  # the latter stops at the last event
+    assert walkers - upkeep == {"recount", "last_instant"}  # last_instant stops at the last event
     writer.close()
 
 
 def test_a_filtered_claim_seeks_in_each_lane(writer: Writer) -> None:
-    """A claim with filters looks at the head of each lane in the lanes' own index."""
+    """A filtered claim reads the first task of each lane from the lane index."""
     text = writer.prepared["next_ready_in_lanes"].text
     plan = [row[3] for row in writer.execute(f"explain query plan {text}", ("[1,2]", 1))]
 
@@ -77,7 +75,7 @@ def test_a_filtered_claim_seeks_in_each_lane(writer: Writer) -> None:
 
 
 def test_a_batch_of_records_seeks_each_head(writer: Writer) -> None:
-    """The heads that a batch of writes compares with are sought one by one, by store and key."""
+    """A batch of record writes looks up each current version by primary key."""
     text = writer.prepared["each_record_head"].text
     plan = [row[3] for row in writer.execute(f"explain query plan {text}", ('[["s","k"]]',))]
 
@@ -88,9 +86,7 @@ def test_a_batch_of_records_seeks_each_head(writer: Writer) -> None:
 
 
 def test_every_statement_fits_the_schema_and_its_row(writer: Writer, tmp_path: Path) -> None:
-    """Its columns are its row's fields, in order; one without a row only writes. A process compiles only what
-    it runs, so a statement that is wrong has to be found here.
-    """
+    """Each statement's columns match its row type. Statements load lazily, so only this test checks all."""
     WakeStore(str(tmp_path / "wake.db"), World().runtime()).close()
     wakes = apsw.Connection(str(tmp_path / "wake.db"))
     for connection, statements in (
@@ -107,13 +103,13 @@ def test_every_statement_fits_the_schema_and_its_row(writer: Writer, tmp_path: P
 
 
 def written(package: Path, stem: str, text: str) -> None:
-    """A file of statements in a feature's folder."""
+    """Write a statements file into a feature's directory."""
     (package / "core").mkdir(exist_ok=True)
     (package / "core" / f"{stem}.sql").write_text(text)
 
 
 def test_a_name_is_used_once(tmp_path: Path) -> None:
-    """A statement defined twice refuses to load."""
+    """A duplicate statement name is rejected."""
     written(tmp_path, "statements", "-- name: x\n-- One.\nselect 1;\n-- name: x\n-- Two.\nselect 2;\n")
 
     with pytest.raises(ValueError, match="x is defined twice"):
@@ -121,7 +117,7 @@ def test_a_name_is_used_once(tmp_path: Path) -> None:
 
 
 def test_a_dialect_replaces_by_name(tmp_path: Path) -> None:
-    """A dialect's folder replaces a statement by its name, and one that replaces nothing refuses to load."""
+    """A dialect overrides statements by name, and an override of an unknown name is rejected."""
     other = Dialect("other", "$", (("cross join", "join"),))
     written(tmp_path, "statements", "-- name: x\n-- One.\nselect :b, :a, :b;\n")
     written(tmp_path, "statements_other", "-- name: x\n-- Two.\nselect :a;\n")

@@ -1,4 +1,4 @@
-"""A store from before the index: opened at once, indexed by the reaper, nothing lost."""
+"""Tests for indexing a store that predates the search index."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ NEW = ("nouns", "reflexes", "nouns_words", "reflexes_words", "reflexes_parts")
 
 
 def upgraded(path: Path) -> None:
-    """Take from a store what the migration gave it, and migrate it again: now nothing in it is indexed."""
+    """Drop the search tables and rerun their migration, so that nothing is indexed."""
     with closing(apsw.Connection(str(path))) as file:
         for table in NEW:
             file.execute(f"drop table {table}")
@@ -28,7 +28,7 @@ def upgraded(path: Path) -> None:
 
 @pytest.fixture
 def old(tmp_path: Path, world: World) -> Path:
-    """The file of a store that was just upgraded, with records, objects, a reflex and a tombstone in it."""
+    """A freshly upgraded store with records, objects, a reflex and a tombstone."""
     path = tmp_path / "old.db"
     with tessera.open(str(path), runtime=world.runtime()) as store:
         for n in range(2 * NOUNS_PER_CATCH_UP + 7):
@@ -45,7 +45,7 @@ def old(tmp_path: Path, world: World) -> Path:
 
 
 def test_an_older_store_is_indexed_by_the_reaper(old: Path, world: World) -> None:
-    """Opening it indexes nothing; a reap indexes all of it, in pages; it verifies before and after."""
+    """Opening indexes nothing, and a reap indexes everything. The store verifies before and after."""
     with tessera.open(str(old), runtime=world.runtime()) as store:
         assert store.search_nouns("everything") == []
         assert store.verify().ok
@@ -61,8 +61,8 @@ def test_an_older_store_is_indexed_by_the_reaper(old: Path, world: World) -> Non
         assert file.execute("select count(*) from meta where name = 'catch_up'").get == 0
 
 
-def test_writes_before_it_is_done(old: Path, world: World) -> None:
-    """What is written meanwhile is found at once, and stays as it was written."""
+def test_writes_during_indexing(old: Path, world: World) -> None:
+    """Writes made before indexing finishes are searchable immediately and are not overwritten."""
     with tessera.open(str(old), runtime=world.runtime()) as store:
         store.put_record("notes", "n-3", {"title": "rewritten"}, 1)
         store.put_record("notes", "fresh", {"title": "rewritten too"})
@@ -74,7 +74,7 @@ def test_writes_before_it_is_done(old: Path, world: World) -> None:
 
 
 def test_a_workspaces_work_is_not_indexed(tmp_path: Path, world: World) -> None:
-    """What a workspace's dead task was about is as unknown to the index after an upgrade as before."""
+    """The brief of a workspace's dead task stays out of the index after an upgrade."""
     path = tmp_path / "old.db"
     with tessera.open(str(path), runtime=world.runtime()) as store:
         furnish(store)
@@ -89,8 +89,8 @@ def test_a_workspaces_work_is_not_indexed(tmp_path: Path, world: World) -> None:
         assert [one.ref for one in store.search_nouns("lite")] == [f"negative.knowledge/{lease.task_id}"]
 
 
-def test_damage_does_not_hold_it_up(old: Path, world: World) -> None:
-    """What cannot be read is indexed by its key alone, and the rest is indexed whole."""
+def test_damage_does_not_stop_indexing(old: Path, world: World) -> None:
+    """Unreadable entries are indexed by key only, and the rest in full."""
     with closing(apsw.Connection(str(old))) as file:
         file.execute("update records set value = cast(x'fffe00' as text) where key in ('n-5', 'r')")
         file.execute("update briefs set brief = cast(x'ff' as text)")

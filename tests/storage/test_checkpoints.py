@@ -1,4 +1,4 @@
-"""The service's write-ahead log: however much is written, and whoever reads, its file stays short."""
+"""Tests that the service keeps the write-ahead log (WAL) short."""
 
 from __future__ import annotations
 
@@ -25,55 +25,53 @@ from tessera.storage.sqlite.loop_engine import LoopEngine
 from tests.storage.playing import SPEC, play
 
 
-def test_a_long_log_starts_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Under writers that never rest the log's file stays as long as it was when it started again."""
+def test_a_long_wal_restarts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Under continuous writes, the WAL restarts and stops growing."""
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.RESTART_PAGES", 100)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_BYTES", 1 << 16)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_SECONDS", 0.01)
-    monkeypatch.setattr(wal, "fdatasync", lambda _: time.sleep(0.001))  # whatever the tests' disk is
+    monkeypatch.setattr(wal, "fdatasync", lambda _: time.sleep(0.001))  # independent of the real disk's speed
     log = tmp_path / "s.db-wal"
 
-    async def scene(engine: LoopEngine) -> None:
+    async def scenario(engine: LoopEngine) -> None:
         async def write() -> None:
             for _ in range(800):
                 await engine.submit(enqueue, OWNER, SPEC)
                 pages.append(log.stat().st_size >> 12)
 
         await asyncio.gather(*(write() for _ in range(4)))
-        assert max(pages) < 1_500  # of 8,000 that were written
+        assert max(pages) < 1_500  # out of 8,000 written
         assert pages == sorted(pages)
 
     pages: list[int] = []
-    play(tmp_path, real_runtime(), scene)
+    play(tmp_path, real_runtime(), scenario)
 
 
 def test_a_failed_sync_of_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The process ends before the log can start again, for only the log is sure to have everything."""
+    """After a failed database sync, the process exits before the WAL can restart."""
     ended: SimpleQueue[str] = SimpleQueue()
-    monkeypatch.setattr(checkpoints, "die", ended.put)
+    monkeypatch.setattr(checkpoints, "exit_process", ended.put)
     monkeypatch.setattr(
         checkpoints, "disk_sync", Mock(fdatasync=Mock(side_effect=OSError(errno.EIO, "lost")))
     )
     monkeypatch.setattr(checkpoints, "RESTART_PAGES", 1)
     monkeypatch.setattr(checkpoints, "CHECKPOINT_BYTES", 1)
 
-    async def scene(engine: LoopEngine) -> None:
+    async def scenario(engine: LoopEngine) -> None:
         await engine.submit(enqueue, OWNER, SPEC)
-        assert "could not be synced" in ended.get(timeout=30)
+        assert "could not sync" in ended.get(timeout=30)
 
-    play(tmp_path, real_runtime(), scene)
+    play(tmp_path, real_runtime(), scenario)
 
 
 def test_the_log_stays_short_under_readers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Readers that overlap without a gap do not let the write-ahead log grow without bound, and after a long
-    reader has gone the log is cut short.
-    """
+    """The WAL is truncated after a long reader finishes, even while short queries continue."""
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.WAL_BYTES_LARGE", 1 << 20)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_BYTES", 1 << 18)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_SECONDS", 0.02)
     log = tmp_path / "s.db-wal"
 
-    async def scene(engine: LoopEngine) -> None:
+    async def scenario(engine: LoopEngine) -> None:
         reader = apsw.Connection(str(tmp_path / "s.db"))
         reader.execute("begin").fetchall()
         reader.execute("select count(*) from tasks").fetchall()
@@ -87,25 +85,21 @@ def test_the_log_stays_short_under_readers(tmp_path: Path, monkeypatch: pytest.M
                 break
         assert log.stat().st_size < 2 << 20
 
-    play(tmp_path, real_runtime(), scene)
+    play(tmp_path, real_runtime(), scenario)
 
 
-def test_a_reader_of_the_end_is_waited_for_less_and_less(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Somebody who looks at the log's end keeps it from starting again as well: after each try that was in
-    vain more rounds are let go by.
-    """
+def test_wal_restarts_back_off(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The checkpointer backs off exponentially while a reader at the WAL's end prevents a restart."""
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_BYTES", 1)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_SECONDS", 3_600)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.WAL_BYTES_LARGE", 1)
-    tries, start_again = list[int](), Checkpointer._start_again
+    tries, start_again = list[int](), Checkpointer._restart_wal
 
     def note(checkpointer: Checkpointer, mode: int, wait_ms: int) -> None:
         tries.append(mode)
         start_again(checkpointer, mode, 1)
 
-    monkeypatch.setattr(Checkpointer, "_start_again", note)
+    monkeypatch.setattr(Checkpointer, "_restart_wal", note)
     with tessera.open(str(tmp_path / "s.db")) as store:
         store.define_queue("q")
         reader = apsw.Connection(str(tmp_path / "s.db"))
@@ -125,31 +119,29 @@ def test_a_reader_of_the_end_is_waited_for_less_and_less(
 
 
 def test_a_long_reader_is_not_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """While somebody looks at what is old, for as long as it takes, no writer waits for the log to start
-    again: it could not.
-    """
+    """While a reader holds an old snapshot, no restart is attempted, so writers are not blocked."""
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.LAG_PAGES_MAX", 50)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.RESTART_PAGES", 100)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.WAL_BYTES_LARGE", 1 << 20)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_BYTES", 1 << 16)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_SECONDS", 0.01)
     log, stood = tmp_path / "s.db-wal", list[object]()
-    stand = LoopEngine._stand_in_line
+    stand = LoopEngine._requeue
 
     def note(engine: LoopEngine, *args: Any) -> None:
         stood.append(args)
         stand(engine, *args)
 
-    async def scene(engine: LoopEngine) -> None:
+    async def scenario(engine: LoopEngine) -> None:
         reader = apsw.Connection(str(tmp_path / "s.db"))
         reader.execute("begin").fetchall()
         reader.execute("select count(*) from tasks").fetchall()
         while log.stat().st_size < 1 << 20:
             await engine.submit(enqueue, OWNER, SPEC)
-        monkeypatch.setattr(LoopEngine, "_stand_in_line", note)
+        monkeypatch.setattr(LoopEngine, "_requeue", note)
         for _ in range(400):
             await engine.submit(enqueue, OWNER, SPEC)
         assert stood == []
         reader.close()
 
-    play(tmp_path, real_runtime(), scene)
+    play(tmp_path, real_runtime(), scenario)

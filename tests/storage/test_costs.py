@@ -1,4 +1,4 @@
-"""What a look costs does not grow with what it does not show. Counted in SQLite's own steps, not in time."""
+"""Tests that query cost does not grow with store size, measured in SQLite VM steps."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from benchmarks import pages
 
 @pytest.fixture(scope="module")
 def stores(tmp_path_factory: pytest.TempPathFactory) -> Any:
-    """A store with a few finished tasks, records and objects, and one with many."""
+    """A small and a large store with finished tasks, records and objects."""
     folder: Path = tmp_path_factory.mktemp("costs")
     with (
         pages.store(str(folder / "small.db"), 200) as small,
@@ -23,9 +23,9 @@ def stores(tmp_path_factory: pytest.TempPathFactory) -> Any:
         yield small, large
 
 
-def steps(store: tessera.Tessera, look: Callable[[], Any]) -> int:
-    """How many steps SQLite takes for a look."""
-    look()  # now a reader is there
+def steps(store: tessera.Tessera, query: Callable[[], Any]) -> int:
+    """Return the number of SQLite VM steps that a query takes."""
+    query()  # opens a reader
     (reader,) = store._door._engine._readers._idle
     counted = [0]
 
@@ -34,16 +34,16 @@ def steps(store: tessera.Tessera, look: Callable[[], Any]) -> int:
         return False
 
     reader.connection.set_progress_handler(count, 1)
-    look()
+    query()
     reader.connection.set_progress_handler(None)
     return counted[0]
 
 
 @pytest.mark.parametrize("name", pages.looks(None, 100))
-def test_a_look_costs_the_same_at_any_size(
+def test_query_cost_is_independent_of_store_size(
     stores: tuple[tessera.Tessera, tessera.Tessera], name: str
 ) -> None:
-    """Pages near the end, rare states and kinds, and figures take no more steps in a large store."""
+    """Late pages, rare states and kinds, and statistics take no more steps in a large store."""
     small, large = stores
     few, many = steps(small, pages.looks(small, 200)[name]), steps(large, pages.looks(large, 4_000)[name])
     assert many <= 1.2 * few + 50

@@ -1,4 +1,4 @@
-"""What a full disk, a read-only file or a damaged one does: a clear refusal, nothing by half."""
+"""Tests that a full, read-only or damaged disk gives a clear error and no partial write."""
 
 from __future__ import annotations
 
@@ -28,10 +28,8 @@ with open(sys.argv[1], "r+b") as file:
 """
 
 
-def test_a_full_disk_is_told(tmp_path: Path, world: World, caplog: pytest.LogCaptureFixture) -> None:
-    """When the file can grow no more a verb answers `unavailable`, leaves nothing by half and one line in the
-    process's log, and the store goes on once there is room.
-    """
+def test_a_full_disk_is_reported(tmp_path: Path, world: World, caplog: pytest.LogCaptureFixture) -> None:
+    """A full disk gives `unavailable` and one log line. The store works again once there is space."""
     with tessera.open(str(tmp_path / "s.db"), runtime=world.runtime()) as store:
         store.define_queue("q")
         connection = store._door._engine._writer.connection
@@ -52,7 +50,7 @@ def test_a_full_disk_is_told(tmp_path: Path, world: World, caplog: pytest.LogCap
 def test_many_small_commits_keep_the_log_short(
     tmp_path: Path, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Commits that write the same pages over and over have them moved from the log, which starts anew."""
+    """Many small commits trigger a checkpoint, so the WAL restarts."""
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_COMMITS", 8)
     with tessera.open(str(tmp_path / "s.db"), runtime=world.runtime()) as store:
         store.define_queue("q")
@@ -63,10 +61,10 @@ def test_many_small_commits_keep_the_log_short(
         assert sizes[-1] == sizes[15] > 0
 
 
-def test_a_log_that_cannot_be_moved_is_told(
+def test_a_failed_checkpoint_is_logged(
     tmp_path: Path, world: World, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """A commit stands even if moving the log fails after it; the failure is in the process's log."""
+    """A failed checkpoint is logged and does not affect the commit."""
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_COMMITS", 1)
     unlimited = resource.getrlimit(resource.RLIMIT_FSIZE)
     with tessera.open(str(tmp_path / "s.db"), runtime=world.runtime()) as store:
@@ -80,10 +78,10 @@ def test_a_log_that_cannot_be_moved_is_told(
         assert store.counts(recount=True).queues["q"].ready == 1
 
 
-def test_a_log_that_another_process_moves_is_no_trouble(
+def test_a_concurrent_checkpoint_is_skipped(
     tmp_path: Path, world: World, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """While another process moves the log nobody else can, and nobody is told: it is being done."""
+    """A checkpoint is skipped silently while another process is running one."""
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_COMMITS", 1)
     with tessera.open(str(tmp_path / "s.db"), runtime=world.runtime()) as store:
         store.define_queue("q")
@@ -100,8 +98,8 @@ def test_a_log_that_another_process_moves_is_no_trouble(
         assert (tmp_path / "s.db").stat().st_size > moved
 
 
-def test_a_damaged_file_is_told(tmp_path: Path) -> None:
-    """A store whose pages are overwritten answers `unavailable` and says what to do."""
+def test_a_damaged_file_is_reported(tmp_path: Path) -> None:
+    """A store with overwritten pages gives `unavailable` and reports the damage."""
     path = tmp_path / "s.db"
     with tessera.open(str(path)) as store:
         store.define_queue("q")
@@ -117,14 +115,14 @@ def test_a_damaged_file_is_told(tmp_path: Path) -> None:
 
 
 def read_all(path: str) -> None:
-    """Open the store and look at everything in it."""
+    """Open the store and read all its tasks."""
     with tessera.open(path) as store:
         store.counts(recount=True)
         store.tasks(limit=1_000)
 
 
 def test_a_killed_process_leaves_a_whole_store(tmp_path: Path) -> None:
-    """A process that dies without closing leaves everything it was answered, and a store that opens."""
+    """A process that exits without closing loses no acknowledged write."""
     path = str(tmp_path / "s.db")
     code = (
         f"import os, tessera; s = tessera.open({path!r}); s.define_queue('q');"
@@ -152,18 +150,14 @@ with tessera.open(sys.argv[1]) as store:
 
 
 def test_a_system_without_fdatasync(tmp_path: Path) -> None:
-    """Where the system lacks what macOS lacks a store opens, and a verb is answered once the drive has
-    emptied its cache.
-    """
+    """With only the system calls of macOS, a store opens and each write flushes the drive's cache."""
     subprocess.run([sys.executable, "-c", AS_ON_MACOS, str(tmp_path / "s.db")], check=True)
     with tessera.open(str(tmp_path / "s.db")) as store:
         assert store.counts(recount=True).queues["q"].ready == 1
 
 
 def test_a_disk_that_has_become_read_only(path: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A store whose disk takes nothing any more refuses to write and says why; looks go on, health says that
-    the store is not well, and once the disk is mended all goes on.
-    """
+    """On a read-only disk, writes fail, reads work and the health check fails, until the disk recovers."""
 
     def pwrite(*_: object) -> int:
         raise OSError(errno.EROFS, "Read-only file system")
@@ -173,9 +167,9 @@ def test_a_disk_that_has_become_read_only(path: str, monkeypatch: pytest.MonkeyP
         with monkeypatch.context() as broken:
             broken.setattr(os, "pwrite", pwrite)
             time.sleep(2 * DISK_LOOK_SECONDS)
-            with pytest.raises(Unavailable, match="disk has become read-only") as refusal:
+            with pytest.raises(Unavailable, match="disk has become read-only") as raised:
                 store.enqueue(queue="q", kind="k", brief={})
-            assert refusal.value.definite
+            assert raised.value.definite
             assert len(store.tasks().tasks) == 1
             assert not store.health().db_ok
         time.sleep(2 * DISK_LOOK_SECONDS)
@@ -195,28 +189,28 @@ with tessera.open(sys.argv[1]) as store:
 
 
 def test_a_store_that_may_only_be_read(path: str) -> None:
-    """Somebody who may read a store and not write it looks at everything; a verb that writes is refused."""
+    """A user with read-only access can read everything, and writes are rejected."""
     files = [Path(path + end) for end in ("", "-wal", "-shm")]
     with tessera.open(path) as store:
         store.enqueue(queue="q", kind="k", brief={})
         for file in files:
             file.chmod(0o444)
         program = [*WITHOUT_ROOTS_RIGHT, sys.executable, "-c", ONLY_READS, path]
-        said = subprocess.run(program, stdout=subprocess.PIPE, text=True, check=True).stdout
+        output = subprocess.run(program, stdout=subprocess.PIPE, text=True, check=True).stdout
         for file in files:
             file.chmod(0o644)
-    assert said.splitlines() == ["2 False True", "unavailable True"]
+    assert output.splitlines() == ["2 False True", "unavailable True"]
 
 
-def test_a_limit_on_a_file(path: str) -> None:
-    """What a file's limit keeps from being written is told as such, and has changed nothing."""
+def test_a_file_size_limit_is_reported(path: str) -> None:
+    """Hitting the file size limit gives an error that names it, and changes nothing."""
     unlimited = resource.getrlimit(resource.RLIMIT_FSIZE)
     with tessera.open(path) as store:
         resource.setrlimit(resource.RLIMIT_FSIZE, (os.stat(f"{path}-wal").st_size + 8192, unlimited[1]))
         try:
-            with pytest.raises(Unavailable, match=r"ulimit -f") as refusal:
+            with pytest.raises(Unavailable, match=r"ulimit -f") as raised:
                 store.enqueue(queue="q", kind="k", brief={"x": "y" * 100_000})
         finally:
             resource.setrlimit(resource.RLIMIT_FSIZE, unlimited)
-        assert refusal.value.definite
+        assert raised.value.definite
         assert store.counts(recount=True).queues["q"].ready == 1

@@ -1,4 +1,4 @@
-"""Files: new, old, newer, foreign; two processes on one; the clock that survives them."""
+"""Tests for opening, migrating and sharing SQLite store files."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ SCHEMA_OF = "select type, name, tbl_name, sql from sqlite_schema where name not 
 
 
 def shape(connection: apsw.Connection) -> list[object]:
-    """A schema by what it means: tables with their columns, indexes with theirs."""
+    """Return a schema's tables, columns and indexes, for comparison."""
     tables = [row[0] for row in connection.execute("select name from sqlite_schema where type = 'table'")]
     columns = {table: list(connection.execute(f"pragma table_xinfo({table})")) for table in sorted(tables)}
     flags = sorted(connection.execute("select name, ncol, wr, strict from pragma_table_list"))
@@ -42,7 +42,7 @@ def test_a_migrated_store_ends_like_a_new_one() -> None:
 
 
 def test_a_new_store_has_later_migrations(tmp_path: Path, world: World) -> None:
-    """A migration alone is enough: a new store has what it adds, though the schema does not."""
+    """A new store also gets the migrations that are newer than `schema.sql`."""
     shutil.copytree(migrate.MIGRATIONS, tmp_path / "migrations")
     number = len(migrate.migrations()) + 1
     (tmp_path / "migrations" / f"{number:04}_hue.sql").write_text("alter table queues add column hue text;")
@@ -53,10 +53,10 @@ def test_a_new_store_has_later_migrations(tmp_path: Path, world: World) -> None:
     assert new.execute("select max(version) from migrations").get == number
 
 
-def test_a_schema_without_its_version_is_refused(tmp_path: Path) -> None:
-    """Nobody could tell which migrations it has."""
+def test_a_schema_without_its_version_is_rejected(tmp_path: Path) -> None:
+    """Without its version, it would be unknown which migrations a schema includes."""
     (tmp_path / "schema.sql").write_text("create table queues (name text);")
-    with pytest.raises(ValueError, match="does not begin with its version"):
+    with pytest.raises(ValueError, match="must start with its version"):
         migrate.schema([], tmp_path / "schema.sql")
 
 
@@ -82,9 +82,7 @@ def test_migrations_only_add() -> None:
 
 
 def test_an_older_store_is_migrated_when_opened(tmp_path: Path, world: World) -> None:
-    """Opening a store of an earlier version applies what it lacks, each step with its own record, and keeps
-    what is in it.
-    """
+    """An older store gets its missing migrations, each recorded once, and keeps its data."""
     path = str(tmp_path / "s.db")
     with tessera.open(path, runtime=world.runtime()) as store:
         store.define_queue("kept")
@@ -107,7 +105,7 @@ def test_an_older_store_is_migrated_when_opened(tmp_path: Path, world: World) ->
 
 
 def test_a_migration_that_fails_leaves_no_trace(tmp_path: Path, world: World) -> None:
-    """A step that breaks is undone whole, with its record; the steps before it stay."""
+    """A failing migration is rolled back with its record, and earlier ones remain."""
     path = str(tmp_path / "s.db")
     tessera.open(path, runtime=world.runtime()).close()
     folder = tmp_path / "migrations"
@@ -126,17 +124,17 @@ def test_a_migration_that_fails_leaves_no_trace(tmp_path: Path, world: World) ->
 
 
 def test_migrations_are_numbered_without_gaps(tmp_path: Path) -> None:
-    """A missing number or an odd name refuses to load."""
+    """A gap in the numbers or an invalid file name is rejected."""
     (tmp_path / "0002_x.sql").write_text("")
     with pytest.raises(ValueError, match="numbered"):
         migrate.migrations(tmp_path)
     (tmp_path / "x.sql").write_text("")
-    with pytest.raises(ValueError, match="not named like a migration"):
+    with pytest.raises(ValueError, match="not a valid migration name"):
         migrate.migrations(tmp_path)
 
 
-def test_a_newer_store_is_refused(tmp_path: Path, world: World) -> None:
-    """A file that a newer version has written is refused in words, and left as it is."""
+def test_a_newer_store_is_rejected(tmp_path: Path, world: World) -> None:
+    """A store from a newer version is rejected and left unchanged."""
     path = str(tmp_path / "s.db")
     tessera.open(path, runtime=world.runtime()).close()
     apsw.Connection(path).execute("insert into migrations values (99, 'later', 0)")
@@ -148,9 +146,7 @@ def test_a_newer_store_is_refused(tmp_path: Path, world: World) -> None:
 
 
 def test_a_store_upgraded_under_a_process_says_so(tmp_path: Path) -> None:
-    """When a newer version has brought a store up that this one has open, and its rows have grown, verbs and
-    looks that meet them are refused in words, and change nothing.
-    """
+    """After a newer version adds columns to an open store, operations fail clearly and change nothing."""
     path = str(tmp_path / "s.db")
     with tessera.open(path) as store:
         store.define_queue("q")
@@ -159,30 +155,30 @@ def test_a_store_upgraded_under_a_process_says_so(tmp_path: Path) -> None:
             newer.execute("alter table tasks add column more integer not null default 0")
             newer.execute("insert into migrations select max(version) + 1, 'more', 1 from migrations")
         for call in (lambda: store.claim("q", "w"), lambda: store.task(task_id), store.tasks):
-            with pytest.raises(Unavailable, match="a newer Tessera has upgraded the store") as refusal:
+            with pytest.raises(Unavailable, match="a newer version of Tessera upgraded the store") as raised:
                 call()
-            assert refusal.value.definite
+            assert raised.value.definite
         assert store.counts(recount=True).queues["q"].ready == 1
 
 
-def test_foreign_files_are_refused(tmp_path: Path) -> None:
-    """Another program's database, a file that is no database, and a folder are each refused in words."""
+def test_foreign_files_are_rejected(tmp_path: Path) -> None:
+    """A foreign database, a text file, a directory and a missing directory each give a specific error."""
     foreign = tmp_path / "foreign.db"
     apsw.Connection(str(foreign)).execute("create table theirs (a)")
     (tmp_path / "text.db").write_text("this is not a database, it is a shopping list " * 50)
     for name, words in (
-        ("foreign.db", "no Tessera store"),
-        ("text.db", "not a SQLite file"),
-        (".", "cannot be opened"),
-        ("missing/s.db", "there is no folder"),
+        ("foreign.db", "not a Tessera store"),
+        ("text.db", "not a SQLite database"),
+        (".", "cannot open or create"),
+        ("missing/s.db", "directory .* does not exist"),
     ):
         with pytest.raises(Unavailable, match=words):
             tessera.open(str(tmp_path / name))
     assert apsw.Connection(str(foreign)).execute("select count(*) from sqlite_schema").get == 1
 
 
-def test_unknown_urls_are_refused(tmp_path: Path) -> None:
-    """A store URL of a kind that this version does not open is refused; a path and sqlite:/// are opened."""
+def test_unknown_urls_are_rejected(tmp_path: Path) -> None:
+    """An unsupported URL scheme is rejected, and sqlite:/// is accepted."""
     with pytest.raises(tessera.TesseraError, match="unsupported store URL scheme redis://"):
         tessera.open("redis://somewhere")
     tessera.open(f"sqlite:///{tmp_path}/s.db").close()
@@ -191,15 +187,15 @@ def test_unknown_urls_are_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("path", [":memory:", "sqlite:///:memory:", "a\0b"])
-def test_what_is_no_file_is_refused(path: str) -> None:
-    """A store that no file could hold is refused, rather than kept in memory or made under a strange name."""
-    with pytest.raises(tessera.TesseraError, match="must be a file on disk") as refusal:
+def test_non_file_paths_are_rejected(path: str) -> None:
+    """In-memory and invalid paths are rejected."""
+    with pytest.raises(tessera.TesseraError, match="must be a file on disk") as raised:
         tessera.open(path)
-    assert refusal.value.code == "invalid_request"
+    assert raised.value.code == "invalid_request"
 
 
 def test_a_link_to_a_store(tmp_path: Path) -> None:
-    """A link is the store it leads to, for whoever opens it and whoever copies it, while both are in use."""
+    """A symlink and its target are the same store, for opening, backup and restore."""
     (tmp_path / "disk").mkdir()
     link, file = tmp_path / "link.db", tmp_path / "disk" / "s.db"
     link.symlink_to(file)
@@ -215,7 +211,7 @@ def test_a_link_to_a_store(tmp_path: Path) -> None:
 
 
 def test_a_store_stays_where_it_was_opened(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A store opened by a relative path is the same one after its process has gone to another folder."""
+    """A store opened by a relative path keeps working after the working directory changes."""
     monkeypatch.chdir(tmp_path)
     with tessera.open("s.db") as store:
         monkeypatch.chdir("/")
@@ -224,8 +220,8 @@ def test_a_store_stays_where_it_was_opened(tmp_path: Path, monkeypatch: pytest.M
         store.backup(str(tmp_path / "copy.db"))
 
 
-def test_what_another_process_writes_is_seen(tmp_path: Path, world: World) -> None:
-    """A second opener's changes count at the next verb: nothing remembered outlives them."""
+def test_writes_of_other_processes_are_visible(tmp_path: Path, world: World) -> None:
+    """Another connection's writes invalidate the caches before the next operation."""
     path = str(tmp_path / "s.db")
     with (
         tessera.open(path, runtime=world.runtime()) as ours,
@@ -243,24 +239,22 @@ def test_what_another_process_writes_is_seen(tmp_path: Path, world: World) -> No
         theirs.revoke_key(key.grant.key_id)
 
         assert first.hard_expires_at < second.hard_expires_at
-        with pytest.raises(tessera.TesseraError) as refusal:
+        with pytest.raises(tessera.TesseraError) as raised:
             holder.define_queue("q")
-        assert refusal.value.code == "unauthorized"
+        assert raised.value.code == "unauthorized"
 
 
-def test_a_held_write_lock_is_told(tmp_path: Path, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """While another process holds the write lock, a verb waits a bounded time, then answers `unavailable`;
-    looks go on.
-    """
+def test_a_held_write_lock_times_out(tmp_path: Path, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    """While another process holds the write lock, writes time out with `unavailable` and reads work."""
     monkeypatch.setattr("tessera.storage.sqlite.connection.BUSY_SECONDS_MAX", 0.05)
     path = str(tmp_path / "s.db")
     with tessera.open(path, runtime=world.runtime()) as store:
         store.define_queue("q")
         holder = apsw.Connection(path)
         holder.execute("begin immediate")
-        with pytest.raises(Unavailable) as refusal:
+        with pytest.raises(Unavailable) as raised:
             store.enqueue(queue="q", kind="k", brief={})
-        assert refusal.value.definite
+        assert raised.value.definite
         assert store.counts().queues["q"].ready == 0
         holder.execute("rollback")
         store.enqueue(queue="q", kind="k", brief={})
@@ -269,7 +263,7 @@ def test_a_held_write_lock_is_told(tmp_path: Path, world: World, monkeypatch: py
 
 
 def test_time_never_runs_backwards(tmp_path: Path, world: World) -> None:
-    """A clock that steps back, even between two openings, revives no lapsed lease."""
+    """A clock that steps back, even across a reopen, does not revive an expired lease."""
     path = str(tmp_path / "s.db")
     with tessera.open(path, runtime=world.runtime()) as store:
         store.define_queue("q", heartbeat_seconds=1, miss_limit=1)
@@ -290,7 +284,7 @@ def test_time_never_runs_backwards(tmp_path: Path, world: World) -> None:
 
 
 def test_two_processes_open_a_new_file_at_once(tmp_path: Path) -> None:
-    """Eight processes that meet at a file that does not exist yet make one whole store of it."""
+    """Eight processes that open a new file concurrently create one valid store."""
     path = str(tmp_path / "s.db")
     code = f"import tessera, sys; s = tessera.open({path!r}); s.define_queue(sys.argv[1]); s.close()"
     processes = [subprocess.Popen([sys.executable, "-c", code, f"q{n}"]) for n in range(8)]

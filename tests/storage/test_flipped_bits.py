@@ -1,4 +1,4 @@
-"""Bits that a bad disk flips anywhere in the pages that hold a blob."""
+"""Tests for bit flips in the pages that store a blob."""
 
 from __future__ import annotations
 
@@ -17,10 +17,8 @@ PAGE = 4_096
 FLIPS = 150
 
 
-def test_a_flipped_bit_is_never_given_out(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    """Whichever bit of a blob's pages is flipped, in its bytes or in what holds them together, a read gives
-    the right bytes or is refused as `unavailable`, and a refusal is logged.
-    """
+def test_corrupt_blobs_are_never_returned(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """After any bit flip, a read returns the correct bytes or fails with a logged `unavailable`."""
     path, world, chance = tmp_path / "s.db", World(), random.Random(20261130)
     data = hashlib.shake_256(b"whole").digest(1_200_000)
     with tessera.open(str(path), runtime=world.runtime()) as store:
@@ -33,7 +31,7 @@ def test_a_flipped_bit_is_never_given_out(tmp_path: Path, caplog: pytest.LogCapt
     assert len(pages) > 290
     for number in range(FLIPS):
         page = chance.choice(trees if number % 3 == 0 else pages)
-        byte = chance.randrange(4 if number % 5 == 0 else PAGE)  # the first four lead to the next page
+        byte = chance.randrange(4 if number % 5 == 0 else PAGE)  # the first four point to the next page
         spoiled = bytearray(whole)
         spoiled[(page - 1) * PAGE + byte] ^= 1 << chance.randrange(8)
         path.write_bytes(spoiled)
@@ -42,7 +40,7 @@ def test_a_flipped_bit_is_never_given_out(tmp_path: Path, caplog: pytest.LogCapt
             try:
                 assert store.get_blob(name) == data
                 assert store.get_blob(name, 5, 9) == data[5:9]
-            except tessera.TesseraError as refusal:
-                code, refused = refusal.code, refused + 1
+            except tessera.TesseraError as raised:
+                code, refused = raised.code, refused + 1
                 assert (code, bool(caplog.records)) == ("unavailable", True)
     assert FLIPS // 2 < refused < FLIPS

@@ -1,4 +1,4 @@
-"""A process that forks: the child may not use its parent's store, and does it no harm."""
+"""Tests that a forked child cannot use or damage its parent's store."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 import tessera
 from tessera.core.errors import TesseraError
 from tessera.library import Tessera
-from tests.storage.after_fork_in_child import Child, holds, put
+from tests.storage.forked import Child, holds, put
 
 ACTS: dict[str, Callable[[Tessera], object]] = {
     "verb": lambda store: put(store),
@@ -23,10 +23,8 @@ ACTS: dict[str, Callable[[Tessera], object]] = {
 
 @pytest.mark.parametrize("act", ACTS)
 @pytest.mark.parametrize("used", [False, True], ids=["unused", "used"])
-def test_a_child_is_refused_its_parent_s_store(path: str, act: str, used: bool) -> None:
-    """Verbs, looks and keys answer `unavailable`, definitely undone, and say what to do; at once, however
-    often.
-    """
+def test_a_child_is_rejected_its_parent_s_store(path: str, act: str, used: bool) -> None:
+    """Every call in the child fails immediately with a definite `unavailable` that says what to do."""
     with tessera.open(path) as store:
         if used:
             put(store), store.counts()
@@ -37,10 +35,10 @@ def test_a_child_is_refused_its_parent_s_store(path: str, act: str, used: bool) 
                 with pytest.raises(TesseraError) as caught:
                     ACTS[act](store)
                 found.append(f"{caught.value.code}, {caught.value.definite}: {caught.value.detail}")
-            (said,) = set(found)
-            return said
+            (output,) = set(found)
+            return output
 
-        assert Child(refusals).said() == (
+        assert Child(refusals).output() == (
             "unavailable, True: a forked process cannot use its parent's store: "
             "open the store again in the child"
         )
@@ -48,8 +46,8 @@ def test_a_child_is_refused_its_parent_s_store(path: str, act: str, used: bool) 
     holds(path, 2 + used)
 
 
-def test_a_child_lets_go_of_its_parent_s_store(path: str) -> None:
-    """Closing it in the child, or forgetting it, changes nothing for the parent."""
+def test_closing_in_the_child_is_harmless(path: str) -> None:
+    """Closing or garbage-collecting the store in the child does not affect the parent."""
     store = tessera.open(path)
     put(store), store.counts()
 
@@ -61,16 +59,14 @@ def test_a_child_lets_go_of_its_parent_s_store(path: str) -> None:
         gc.collect()
         return "let go"
 
-    assert Child(lets_go).said() == "let go"
+    assert Child(lets_go).output() == "let go"
     put(store), store.counts()
     store.close()
     holds(path, 3)
 
 
-def test_a_child_opens_the_store_anew(path: str) -> None:
-    """While the parent goes on, a child that opens the store again works in it; each sees what the other
-    does, and nothing is lost.
-    """
+def test_a_child_reopens_the_store(path: str) -> None:
+    """A child can reopen the store. Parent and child see each other's writes, and none is lost."""
     with tessera.open(path) as store:
         put(store), store.counts()
 
@@ -84,10 +80,10 @@ def test_a_child_opens_the_store_anew(path: str) -> None:
 
         child = Child(works)
         put(store, 1_000)
-        child.tell()
+        child.resume()
         for _ in range(50):
             put(store)
-        assert child.said() in [f"saw {1_012 + n}" for n in range(51)]
+        assert child.output() in [f"saw {1_012 + n}" for n in range(51)]
         assert store.counts().queues["q"].ready == 1_162
         put(store)
     holds(path, 1_163)
@@ -95,54 +91,50 @@ def test_a_child_opens_the_store_anew(path: str) -> None:
 
 @pytest.mark.parametrize("again", [False, True], ids=["closed", "opened again"])
 def test_a_child_outlives_its_parent_s_store(path: str, again: bool) -> None:
-    """When the parent closes its store while the child's is open, and perhaps opens it again, the child's
-    work goes on and all of it is kept: the one is not mistaken for the other.
-    """
+    """The child's writes survive when the parent closes, and possibly reopens, its store."""
     store = tessera.open(path)
     put(store), store.counts()
-    hears, says = os.pipe()
+    read_end, write_end = os.pipe()
 
     def works(wait: Callable[[], None]) -> str:
         with tessera.open(path) as own:
             put(own), own.counts()
-            os.write(says, b"!")
+            os.write(write_end, b"!")
             wait()
             put(own, 10)
             return f"saw {own.counts().queues['q'].ready}"
 
     child = Child(works)
-    os.read(hears, 1)
+    os.read(read_end, 1)
     store.close()
     if again:
         store = tessera.open(path)
         put(store, 100)
-    child.tell()
-    assert child.said() == f"saw {113 if again else 13}"
+    child.resume()
+    assert child.output() == f"saw {113 if again else 13}"
     store.close()
-    os.close(hears), os.close(says)
+    os.close(read_end), os.close(write_end)
     holds(path, 113 if again else 13)
 
 
 def test_a_child_and_its_child(path: str) -> None:
-    """What a child has opened is its own child's as little as anybody's."""
+    """A grandchild cannot use a store that the child opened."""
     with tessera.open(path) as store:
 
         def forks_again(_wait: object) -> str:
             with tessera.open(path) as own:
                 put(own)
-                inner = Child(lambda _: put(own)).said()
+                inner = Child(lambda _: put(own)).output()
                 put(own)
                 return inner
 
-        assert Child(forks_again).said().startswith("Unavailable: a forked process cannot use")
+        assert Child(forks_again).output().startswith("Unavailable: a forked process cannot use")
         put(store)
     holds(path, 4)
 
 
 def test_a_fork_in_the_middle_of_work(path: str) -> None:
-    """While other threads run verbs and look, a child is still refused at once rather than left waiting for a
-    lock that nobody will ever release; and the threads notice nothing.
-    """
+    """A fork while other threads use the store neither deadlocks the child nor disturbs those threads."""
     with tessera.open(path) as store:
         done = threading.Event()
         made = [0] * 4
@@ -156,9 +148,9 @@ def test_a_fork_in_the_middle_of_work(path: str) -> None:
         threads = [threading.Thread(target=work, args=(number,)) for number in range(4)]
         for thread in threads:
             thread.start()
-        said = {Child(lambda _: put(store)).said() for _ in range(20)}
+        output = {Child(lambda _: put(store)).output() for _ in range(20)}
         done.set()
         for thread in threads:
             thread.join()
-        assert all(one.startswith("Unavailable: a forked process cannot use") for one in said), said
+        assert all(result.startswith("Unavailable: a forked process cannot use") for result in output), output
     holds(path, 1 + sum(made))

@@ -1,4 +1,4 @@
-"""Ctrl-C wherever the interpreter lets it in: whoever stands in line with the interrupted thread goes on."""
+"""Tests that a KeyboardInterrupt at any point leaves other threads unblocked."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ from tessera.storage.sqlite import group_commit, readers, thread_engine
 from tessera.storage.sqlite.thread_engine import DirectEngine
 
 SPEC = TaskSpec(queue="q", kind="k", brief=Raw(b"{}"))
-# A signal's handler runs behind these: when a function begins, a call has returned, a loop goes back.
+# Signal handlers can run after these opcodes: function entry, call return and backward jump.
 LETS_IN = frozenset({"RESUME", "CALL", "CALL_FUNCTION_EX", "JUMP_BACKWARD"})
 PATIENCE = 10.0
 
 
 class Interrupt:
-    """Raises KeyboardInterrupt at the nth place where one could come in some modules' code."""
+    """Raises KeyboardInterrupt at the nth point where a signal could arrive in the given modules."""
 
     def __init__(self, *modules: Any, place: int) -> None:
         self._files = {module.__file__ for module in modules}
@@ -40,11 +40,11 @@ class Interrupt:
 
     @property
     def came(self) -> bool:
-        """Whether there were so many places."""
+        """True if the interrupt was raised."""
         return self._left <= 0
 
     def trace(self, frame: FrameType, event: str, arg: object) -> Any:
-        """What `sys.settrace` calls."""
+        """Count interruption points. This is the `sys.settrace` callback."""
         if event == "call":
             frame.f_trace_opcodes = frame.f_code.co_filename in self._files
             return self.trace if frame.f_trace_opcodes else None
@@ -62,7 +62,7 @@ class Interrupt:
 
 @contextmanager
 def traced(interrupt: Interrupt) -> Iterator[None]:
-    """This thread runs under it; an interrupt ends the block."""
+    """Trace this thread with `interrupt`. The interrupt ends the block."""
     before = sys.gettrace()
     sys.settrace(interrupt.trace)
     try:
@@ -83,7 +83,7 @@ def engine(tmp_path: Path) -> Iterator[DirectEngine]:
 
 
 class Round:
-    """Three threads meet while a fourth leads: first the one that is interrupted, then two that enqueue."""
+    """Queues three threads behind a leader: the one to interrupt, then two that enqueue."""
 
     def __init__(self, engine: DirectEngine) -> None:
         self._engine = engine
@@ -91,7 +91,7 @@ class Round:
         self.outcomes: list[Any] = []
 
     def play(self, interrupt: Interrupt) -> None:
-        """All of it; fails if anybody is left waiting."""
+        """Run the round, and fail if any thread is left waiting."""
         others = [threading.Thread(target=self._enqueue, daemon=True) for _ in range(2)]
         helpers = [
             threading.Thread(target=self._engine.submit, args=(self._lead,), daemon=True),
@@ -102,11 +102,11 @@ class Round:
         helpers[1].start()
         with traced(interrupt):
             self._engine.submit(_nothing)
-        if not self._go_on.is_set():  # interrupted before it stood in line: then another one stands there
+        if not self._go_on.is_set():  # interrupted before queueing, so queue a substitute
             threading.Thread(target=self._engine.submit, args=(_nothing,), daemon=True).start()
         for thread in [*helpers, *others]:
             thread.join(PATIENCE)
-            assert not thread.is_alive(), "somebody waits for ever"
+            assert not thread.is_alive(), "a thread is stuck"
 
     def _lead(self, tx: Any, runtime: Any) -> None:
         self._started.set()
@@ -129,35 +129,33 @@ class Round:
     def _enqueue(self) -> None:
         try:
             self.outcomes.append(self._engine.submit(enqueue, OWNER, SPEC).result())
-        except Unavailable as refusal:
-            self.outcomes.append(refusal)
+        except Unavailable:
+            self.outcomes.append(error)
 
 
 def _nothing(tx: Any, runtime: Any) -> None:
-    """A verb."""
+    """Do nothing, as an operation."""
 
 
-def test_whoever_leads_is_interrupted(engine: DirectEngine) -> None:
-    """Wherever an interrupt meets the thread that works for others, these are answered or told that nothing
-    was done for them, whoever comes next is served, and counts agree.
-    """
+def test_an_interrupted_leader(engine: DirectEngine) -> None:
+    """Wherever the leader is interrupted, its followers get a result or an error, and counts stay correct."""
     ready, place, came = 0, 0, True
     while came:
         place += 1
         round_, interrupt = Round(engine), Interrupt(thread_engine, group_commit, place=place)
         round_.play(interrupt)
         came = interrupt.came
-        refusals = [one for one in round_.outcomes if isinstance(one, Unavailable)]
+        errors = [outcome for outcome in round_.outcomes if isinstance(outcome, Unavailable)]
         counts = engine.read(queries.counts, OWNER, AskCounts(recount=True))
         assert counts.agree
-        least = ready + 2 - len(refusals)
+        least = ready + 2 - len(errors)
         ready = counts.queues["q"].ready
-        assert least <= ready <= least + sum(not refusal.definite for refusal in refusals)
+        assert least <= ready <= least + sum(not error.definite for error in errors)
     assert place > 50
 
 
-def test_whoever_looks_is_interrupted(engine: DirectEngine) -> None:
-    """Wherever an interrupt meets a look, the next looks are answered."""
+def test_an_interrupted_query(engine: DirectEngine) -> None:
+    """Wherever a query is interrupted, later queries still work."""
     place, came = 0, True
     while came:
         place += 1

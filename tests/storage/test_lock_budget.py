@@ -109,7 +109,7 @@ def test_only_consecutive_lost_races_count(any_engine: Engine) -> None:
 
     assert any_engine.submit(drain).result() == goal
     assert len(lost) > LOST_RACES_MAX
-    with pytest.raises(Unavailable, match="kept changing"):
+    with pytest.raises(Unavailable, match="kept conflicting"):
         any_engine.submit(never_wins).result()
 
 

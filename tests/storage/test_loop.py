@@ -1,4 +1,4 @@
-"""The event loop's engine: one commit for many verbs, answers after the disk, nobody held up."""
+"""Tests for group commit, durability and fairness in the SQLite event-loop engine."""
 
 from __future__ import annotations
 
@@ -32,39 +32,35 @@ from tests.storage.playing import SPEC, commits, play, slow_disk
 
 
 def test_turns_share_a_commit(tmp_path: Path, world: World) -> None:
-    """On a quick disk a transaction stays open while each turn brings several verbs more, but not for ever.
-    Nobody is answered before its sync.
-    """
+    """On a fast disk, turns share a transaction up to a size limit. No result precedes its sync."""
 
-    async def scene(engine: LoopEngine) -> None:
-        before, told = commits(world), []
+    async def scenario(engine: LoopEngine) -> None:
+        before, seen = commits(world), []
         for _ in range(GATHER_VERBS_MAX // 2):
-            assert (commits(world), told) == (before, [])
+            assert (commits(world), seen) == (before, [])
             for _ in range(2):
-                engine.call(lambda _: told.append(world.reached[-1]), enqueue, OWNER, SPEC)
+                engine.call(lambda _: seen.append(world.reached[-1]), enqueue, OWNER, SPEC)
             await asyncio.sleep(0)
-        assert (commits(world), told) == (before + 1, ["commit.synced"] * GATHER_VERBS_MAX)
+        assert (commits(world), seen) == (before + 1, ["commit.synced"] * GATHER_VERBS_MAX)
 
-    play(tmp_path, world.runtime(), scene)
+    play(tmp_path, world.runtime(), scenario)
 
 
-def test_verbs_of_a_turn_share_a_commit(
+def test_operations_of_a_turn_share_a_commit(
     tmp_path: Path, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """On a slow disk a hundred callers of one turn get a hundred answers out of two commits, the second made
-    of what ran while the first was synced; a few get them out of one.
-    """
+    """On a slow disk, a turn of 100 operations is split into two commits, and a small turn takes one."""
     slow_disk(monkeypatch)
 
-    async def scene(engine: LoopEngine) -> None:
+    async def scenario(engine: LoopEngine) -> None:
         before, syncs = commits(world), world.reached.count("commit.synced")
-        ran = threading.Event()  # a real sync may end before a busy loop comes to the second half
+        ran = threading.Event()  # a real sync could finish before the second half runs
         monkeypatch.setattr(wal, "fdatasync", lambda _: ran.wait(30))
-        asked = asyncio.gather(*(engine.submit(enqueue, OWNER, SPEC) for _ in range(100)))
+        pending = asyncio.gather(*(engine.submit(enqueue, OWNER, SPEC) for _ in range(100)))
         while world.reached.count("enqueue.written") < 100:
             await asyncio.sleep(0)
         ran.set()
-        answers = await asked
+        answers = await pending
         assert len({answer.task_id for answer in answers}) == 100
         assert commits(world) == before + 2
         assert world.reached.count("commit.synced") == syncs + 2
@@ -72,16 +68,14 @@ def test_verbs_of_a_turn_share_a_commit(
         assert commits(world) == before + 3
         assert world.reached.count("commit.synced") == syncs + 3
 
-    play(tmp_path, world.runtime(), scene)
+    play(tmp_path, world.runtime(), scenario)
 
 
 def test_claims_go_last(tmp_path: Path, world: World) -> None:
-    """Of one turn, whatever is no claim runs before the claims and is answered before them, though it came
-    after; and no turn runs more than a few claims, so that what comes meanwhile goes before the rest.
-    """
+    """Other operations run and return before claims, and each turn runs only a few claims."""
     run = SURFACE["claim"].run()
 
-    async def scene(engine: LoopEngine) -> list[str]:
+    async def scenario(engine: LoopEngine) -> list[str]:
         await asyncio.gather(*(engine.submit(enqueue, OWNER, SPEC) for _ in range(100)))
         order: list[str] = []
 
@@ -90,22 +84,22 @@ def test_claims_go_last(tmp_path: Path, world: World) -> None:
             future.add_done_callback(lambda _: order.append(name))
             return future
 
-        asks = [ask("claim", run, OWNER, Claim(queue="q", worker="w")) for _ in range(100)]
-        asks.append(ask("early", enqueue, OWNER, SPEC))
+        requests = [ask("claim", run, OWNER, Claim(queue="q", worker="w")) for _ in range(100)]
+        requests.append(ask("early", enqueue, OWNER, SPEC))
         await asyncio.sleep(0)  # one turn
-        asks.append(ask("late", enqueue, OWNER, SPEC))
-        leases = await asyncio.gather(*asks)
+        requests.append(ask("late", enqueue, OWNER, SPEC))
+        leases = await asyncio.gather(*requests)
         assert len({lease.task_id for lease in leases[:100]}) == 100
         return order
 
-    order = play(tmp_path, world.runtime(), scene)
+    order = play(tmp_path, world.runtime(), scenario)
 
     assert order[0] == "early"
     assert order.index("late") < 1 + 3 * CLAIMS_PER_TURN_MAX
 
 
-def test_no_answer_before_the_sync(tmp_path: Path, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """While the disk is syncing nothing is answered, more verbs run, and a look that saw them waits too."""
+def test_no_result_before_the_sync(tmp_path: Path, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    """During a sync, more operations run but none returns, including a query that saw their writes."""
     slow_disk(monkeypatch)
     disk, real = threading.Event(), wal.fdatasync
     entered = threading.Event()
@@ -115,7 +109,7 @@ def test_no_answer_before_the_sync(tmp_path: Path, world: World, monkeypatch: py
         disk.wait(10)
         real(fd)
 
-    async def scene(engine: LoopEngine) -> None:
+    async def scenario(engine: LoopEngine) -> None:
         monkeypatch.setattr(wal, "fdatasync", slow)
         first = [engine.submit(enqueue, OWNER, SPEC) for _ in range(2)]
         await asyncio.to_thread(entered.wait, 10)
@@ -127,11 +121,11 @@ def test_no_answer_before_the_sync(tmp_path: Path, world: World, monkeypatch: py
         await asyncio.gather(*first, second)
         assert (await look).queues["q"].ready in (2, 3)
 
-    play(tmp_path, world.runtime(), scene)
+    play(tmp_path, world.runtime(), scenario)
 
 
 def test_a_failed_sync_ends_the_process(tmp_path: Path) -> None:
-    """After a sync that failed nobody can tell what is on disk: the process ends, with nothing answered."""
+    """After a failed sync, the process exits without returning a result."""
     code = f"""
 import asyncio, tessera
 from tessera.storage.sqlite import wal
@@ -151,7 +145,7 @@ asyncio.run(main())
     ended = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
 
     assert (ended.returncode, ended.stdout) == (wal.SYNC_FAILED, "")
-    assert "could not be synced" in ended.stderr
+    assert "could not sync" in ended.stderr
 
 
 @pytest.mark.parametrize(
@@ -164,9 +158,7 @@ asyncio.run(main())
     ],
 )
 def test_a_store_that_is_taken_away_ends_the_process(tmp_path: Path, end: str, how: str) -> None:
-    """A service whose file is removed or replaced under it, or what is beside that, ends: nobody would find
-    what it stores.
-    """
+    """The service exits if its database, -wal or -shm file is removed or replaced."""
     code = f"""
 import asyncio, os
 from tessera.storage.sqlite.loop_engine import LoopEngine
@@ -188,15 +180,17 @@ asyncio.run(main())
 
 
 def broken(tx: Any, runtime: Any) -> None:
-    """A verb with a bug: it writes, then fails."""
+    """Write and then fail, like an operation with a bug."""
     tx.write("set_meta", name="reaper_last_run", value=1)
     raise ZeroDivisionError
 
 
-def test_one_bad_verb_in_a_batch(tmp_path: Path, world: World, caplog: pytest.LogCaptureFixture) -> None:
-    """A verb that breaks takes none of its batch with it, and leaves nothing behind."""
+def test_one_failing_operation_in_a_batch(
+    tmp_path: Path, world: World, caplog: pytest.LogCaptureFixture
+) -> None:
+    """A failing operation is rolled back without affecting the rest of its batch."""
 
-    async def scene(engine: LoopEngine) -> list[Any]:
+    async def scenario(engine: LoopEngine) -> list[Any]:
         futures = [
             engine.submit(enqueue, OWNER, SPEC),
             engine.submit(broken),
@@ -207,35 +201,35 @@ def test_one_bad_verb_in_a_batch(tmp_path: Path, world: World, caplog: pytest.Lo
         assert await engine.read(lambda tx, runtime: tx.one("reaper_last_run")) is None
         return outcomes
 
-    first, bad, second = play(tmp_path, world.runtime(), scene)
+    first, bad, second = play(tmp_path, world.runtime(), scenario)
 
     assert first.task_id != second.task_id
     assert type(bad) is TesseraError
-    assert "verb broken failed" in caplog.text
+    assert "operation broken failed" in caplog.text
 
 
-def test_what_is_committed_is_told_whatever_its_neighbour_does(tmp_path: Path, world: World) -> None:
-    """A verb that breaks beside its neighbour keeps no news of what that one did from those who wait."""
+def test_notifications_survive_a_failure_in_the_batch(tmp_path: Path, world: World) -> None:
+    """A failing operation does not suppress the notifications of others in its batch."""
 
     def broken(tx: Any, runtime: Any) -> None:
         raise ZeroDivisionError
 
-    async def scene(engine: LoopEngine) -> None:
-        told: list[News] = []
-        engine.watch(told.append)
+    async def scenario(engine: LoopEngine) -> None:
+        seen: list[News] = []
+        engine.watch(seen.append)
         outcomes = await asyncio.gather(
             engine.submit(enqueue, OWNER, SPEC), engine.submit(broken), return_exceptions=True
         )
-        assert [isinstance(one, TesseraError) for one in outcomes] == [False, True]
-        assert [one.ready for one in told] == [{"q"}]
+        assert [isinstance(item, TesseraError) for item in outcomes] == [False, True]
+        assert [item.ready for item in seen] == [{"q"}]
 
-    play(tmp_path, world.runtime(), scene)
+    play(tmp_path, world.runtime(), scenario)
 
 
-def test_much_falls_due_at_once(tmp_path: Path, world: World) -> None:
-    """Two thousand tasks that fall due together are settled over several turns, while others are answered."""
+def test_many_tasks_become_due_together(tmp_path: Path, world: World) -> None:
+    """2,000 tasks that become due together are processed over several turns, without blocking others."""
 
-    async def scene(engine: LoopEngine) -> None:
+    async def scenario(engine: LoopEngine) -> None:
         delayed = TaskSpec(queue="q", kind="k", brief=Raw(b"{}"), delay_seconds=5)
         await asyncio.gather(*(engine.submit(enqueue, OWNER, delayed) for _ in range(2_000)))
         await engine.submit(define_queue, OWNER, DefineQueue(name="other"))
@@ -245,19 +239,19 @@ def test_much_falls_due_at_once(tmp_path: Path, world: World) -> None:
         assert not claimed.done()
         assert (await claimed).fencing_token == 1
 
-    play(tmp_path, world.runtime(), scene)
+    play(tmp_path, world.runtime(), scenario)
 
 
 def test_another_process_holds_the_lock(tmp_path: Path, world: World) -> None:
-    """While another process writes, verbs stand in line in their order, and the loop goes on."""
+    """While another process holds the write lock, operations queue in order and the loop keeps running."""
 
-    async def scene(engine: LoopEngine) -> list[str]:
+    async def scenario(engine: LoopEngine) -> list[str]:
         holder = apsw.Connection(str(tmp_path / "s.db"))
         holder.execute("begin immediate")
         order: list[str] = []
         specs = [TaskSpec(queue="q", kind="k", brief=Raw(b"{}"), task_id=f"t{n}") for n in range(5)]
-        asks = [engine.submit(enqueue, OWNER, spec) for spec in specs]
-        for ask in asks:
+        requests = [engine.submit(enqueue, OWNER, spec) for spec in specs]
+        for ask in requests:
             ask.add_done_callback(lambda done: order.append(done.result().task_id))
         turns = 0
         for _ in range(20):
@@ -266,34 +260,34 @@ def test_another_process_holds_the_lock(tmp_path: Path, world: World) -> None:
         assert order == []
         assert turns == 20
         holder.execute("rollback")
-        await asyncio.gather(*asks)
+        await asyncio.gather(*requests)
         return order
 
-    assert play(tmp_path, world.runtime(), scene) == [f"t{n}" for n in range(5)]
+    assert play(tmp_path, world.runtime(), scenario) == [f"t{n}" for n in range(5)]
 
 
-def test_a_lock_held_too_long_is_told(tmp_path: Path, world: World) -> None:
-    """When another process keeps the lock, whoever stands in line gets `unavailable`, definitely undone."""
+def test_a_long_held_lock_times_out(tmp_path: Path, world: World) -> None:
+    """Queued operations fail with a definite `unavailable` if the write lock is held too long."""
 
-    async def scene(engine: LoopEngine) -> None:
+    async def scenario(engine: LoopEngine) -> None:
         holder = apsw.Connection(str(tmp_path / "s.db"))
         holder.execute("begin immediate")
         ask = engine.submit(enqueue, OWNER, SPEC)
         await asyncio.sleep(0.01)  # long enough to find the lock taken
         world.pass_seconds(6)
-        with pytest.raises(Unavailable) as refusal:
+        with pytest.raises(Unavailable) as raised:
             await ask
-        assert refusal.value.definite
+        assert raised.value.definite
         holder.execute("rollback")
         await engine.submit(enqueue, OWNER, SPEC)
 
-    play(tmp_path, world.runtime(), scene)
+    play(tmp_path, world.runtime(), scenario)
 
 
 def test_a_second_process_is_never_served_stale(tmp_path: Path) -> None:
-    """What another opener writes between two verbs is seen by the second, whatever the first remembered."""
+    """An operation sees another connection's writes, even if an earlier one cached the old data."""
 
-    async def scene(engine: LoopEngine) -> None:
+    async def scenario(engine: LoopEngine) -> None:
         await engine.submit(enqueue, OWNER, SPEC)
         await engine.submit(enqueue, OWNER, SPEC)
         first = await engine.submit(claim, OWNER, Claim(queue="q", worker="w"))
@@ -302,23 +296,23 @@ def test_a_second_process_is_never_served_stale(tmp_path: Path) -> None:
         second = await engine.submit(claim, OWNER, Claim(queue="q", worker="w"))
         assert (first.heartbeat_seconds, second.heartbeat_seconds) == (60, 7)
 
-    play(tmp_path, real_runtime(), scene)
+    play(tmp_path, real_runtime(), scenario)
 
 
-def test_closing_answers_what_is_open(tmp_path: Path, world: World) -> None:
-    """Closing commits, syncs and answers what was asked before; what is asked after is refused."""
+def test_closing_finishes_queued_operations(tmp_path: Path, world: World) -> None:
+    """Closing finishes the queued operations and rejects later ones."""
 
     async def main() -> tuple[Any, Any]:
         engine = LoopEngine(str(tmp_path / "s.db"), world.runtime(), asyncio.get_running_loop())
-        asked = engine.submit(define_queue, OWNER, DefineQueue(name="q"))
+        pending = engine.submit(define_queue, OWNER, DefineQueue(name="q"))
         engine.close()
         engine.close()
         late = engine.submit(define_queue, OWNER, DefineQueue(name="r"))
-        return await asyncio.gather(asked, late, return_exceptions=True)
+        return await asyncio.gather(pending, late, return_exceptions=True)
 
-    asked, late = asyncio.run(main())
+    pending, late = asyncio.run(main())
 
-    assert asked.name == "q"
+    assert pending.name == "q"
     assert isinstance(late, Unavailable)
     with tessera.open(str(tmp_path / "s.db"), runtime=world.runtime()) as store:
         assert [queue.name for queue in store.queues()] == ["q"]

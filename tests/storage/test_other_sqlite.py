@@ -1,6 +1,4 @@
-"""Other code of a process that has a store open, such as Python's sqlite3, closes the store's files. With
-that the process loses all POSIX locks on them, SQLite's own among them.
-"""
+"""Tests that a store survives other code, such as `sqlite3`, closing its files and dropping its locks."""
 
 from __future__ import annotations
 
@@ -16,7 +14,7 @@ from typing import Any
 import pytest
 
 import tessera
-from tessera.storage.sqlite.lasting_locks import WalPosition, Writing
+from tessera.storage.sqlite.lasting_locks import WalPosition, WriteLock
 
 OPENS_AND_CLOSES = (
     "import sqlite3, sys; c = sqlite3.connect(sys.argv[1]); c.execute('select * from queues'); c.close()"
@@ -33,23 +31,21 @@ with tessera.open(sys.argv[1]) as store:
 
 
 def query(path: str) -> None:
-    """Look into the store with Python's sqlite3."""
+    """Query the store with Python's sqlite3."""
     connection = sqlite3.connect(path)
     connection.execute("select count(*) from tasks").fetchall()
     connection.close()
 
 
 def read_files(path: str) -> None:
-    """Read the store's files, as a program does that copies them."""
+    """Read the store's files, as a backup tool would."""
     for end in ("", "-wal", "-shm"):
         Path(path + end).read_bytes()
 
 
 @pytest.mark.parametrize("meddle", [query, read_files])
-def test_the_log_is_not_deleted_by_the_next_that_closes(path: str, meddle: Callable[[str], None]) -> None:
-    """Another process that opens and closes the store does not take itself for the last one, so nothing goes
-    into a log that has been deleted.
-    """
+def test_another_process_does_not_delete_the_wal(path: str, meddle: Callable[[str], None]) -> None:
+    """Another process that opens and closes the store does not delete the WAL that is still in use."""
     with tessera.open(path) as store:
         store.enqueue(queue="q", kind="k", brief={})
         meddle(path)
@@ -63,7 +59,7 @@ def test_the_log_is_not_deleted_by_the_next_that_closes(path: str, meddle: Calla
 
 @pytest.mark.parametrize("meddle", [query, read_files])
 def test_two_processes_never_write_at_once(path: str, meddle: Callable[[str], None]) -> None:
-    """A process whose locks were dropped in the middle of a transaction still keeps others from writing."""
+    """A process that loses its POSIX locks during a transaction still excludes other writers."""
     program = [sys.executable, "-c", ENQUEUES, path, "1"]
 
     def slowly(tx: Any, _runtime: object) -> bool:
@@ -71,7 +67,7 @@ def test_two_processes_never_write_at_once(path: str, meddle: Callable[[str], No
         meddle(path)
         assert other.stdout is not None
         other.stdout.readline()
-        time.sleep(0.3)  # for the other to write, if it could
+        time.sleep(0.3)  # time for the other process to write, if it could
         return other.poll() is None
 
     with tessera.open(path) as store, subprocess.Popen(program, stdout=subprocess.PIPE) as other:
@@ -81,13 +77,11 @@ def test_two_processes_never_write_at_once(path: str, meddle: Callable[[str], No
         assert store.verify().ok
 
 
-def test_a_look_whose_state_was_written_over_begins_again(path: str) -> None:
-    """A look that has lost its mark in the log sees one state of the store all the same: it begins again when
-    another process has moved newer pages into the file meanwhile.
-    """
+def test_a_query_with_an_overwritten_snapshot_is_retried(path: str) -> None:
+    """A query that lost its read mark is retried if a checkpoint overwrote its snapshot."""
     seen: list[int] = []
 
-    def look(tx: Any, _runtime: object) -> int:
+    def read_late(tx: Any, _runtime: object) -> int:
         seen.append(len(tx.all("late", now=tx.now)))
         if len(seen) == 1:
             query(path)
@@ -97,19 +91,19 @@ def test_a_look_whose_state_was_written_over_begins_again(path: str) -> None:
 
     with tessera.open(path) as store:
         store.enqueue(queue="q", kind="k", brief={})
-        assert store._door._engine.read(look) == 2
+        assert store._door._engine.read(read_late) == 2
 
 
 @pytest.mark.parametrize(
     ("end", "holds"),
     [
-        (WalPosition(9, 1, 5, 5), True),  # commits since, nothing newer moved
-        (WalPosition(9, 1, 5, 9), False),  # a checkpoint is moving what came after
-        (WalPosition(0, 2, 0, 0), False),  # the log has started again under a look that needed it
+        (WalPosition(9, 1, 5, 5), True),  # later commits, none checkpointed
+        (WalPosition(9, 1, 5, 9), False),  # later commits are being checkpointed
+        (WalPosition(0, 2, 0, 0), False),  # the WAL restarted while the query needed it
     ],
 )
-def test_what_a_look_can_rely_on(end: WalPosition, holds: bool) -> None:
-    """Where the log was and is tells whether a look has seen one state."""
+def test_wal_positions_detect_a_lost_snapshot(end: WalPosition, holds: bool) -> None:
+    """The WAL positions before and after a query show whether its snapshot was consistent."""
     assert WalPosition(5, 1, 3, 3).holds(end) is holds
 
 
@@ -117,15 +111,15 @@ def test_what_a_look_can_rely_on(end: WalPosition, holds: bool) -> None:
     ("end", "holds"),
     [(WalPosition(4, 2, 0, 0), True), (WalPosition(4, 2, 4, 4), False), (WalPosition(4, 3, 0, 0), False)],
 )
-def test_a_look_that_needs_no_log(end: WalPosition, holds: bool) -> None:
-    """What is all in the file may be read while the log starts again, not while it is moved after that."""
+def test_a_query_that_needs_no_wal_frames(end: WalPosition, holds: bool) -> None:
+    """A query that needs no WAL frames survives one restart, but not a checkpoint after it."""
     assert WalPosition(5, 1, 5, 5).holds(end) is holds
 
 
-def test_the_right_to_write_is_for_one_process(path: str) -> None:
-    """Connections of one process hold it together; another process gets it once all have left."""
-    one, other = os.open(path, os.O_RDWR), os.open(path, os.O_RDWR)
-    ours, theirs = Writing(one), Writing(other)
+def test_the_write_lock_is_per_process(path: str) -> None:
+    """Connections in one process share the write lock, and another process gets it after all release it."""
+    first, other = os.open(path, os.O_RDWR), os.open(path, os.O_RDWR)
+    ours, theirs = WriteLock(first), WriteLock(other)
     assert ours.take("a", 0)
     assert ours.take("b", 0)
     ours.leave("a")
@@ -133,5 +127,5 @@ def test_the_right_to_write_is_for_one_process(path: str) -> None:
     ours.leave("b")
     ours.leave("b")
     assert theirs.take("c", 0)
-    os.close(one)
+    os.close(first)
     os.close(other)

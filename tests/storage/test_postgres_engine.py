@@ -1,4 +1,4 @@
-"""The engine for PostgreSQL: what it does about time, lost answers, power cuts, secrets, verbs that wait."""
+"""Tests for the PostgreSQL engine's clock, durability, notifications and error handling."""
 
 from __future__ import annotations
 
@@ -28,23 +28,19 @@ from tessera.testing_postgres import Server, database
 
 
 def test_time_follows_the_database_and_never_falls() -> None:
-    """An instant is the database's clock; one that was put back is outlived by the process's own, and one
-    that only lags by a little stands still.
-    """
+    """Timestamps follow the database's clock, pause for small skew, and keep advancing after a jump back."""
     world = World(elapsed_us=0)
     clock = Clock(replace(world.runtime(), scripted=False))
     assert clock.instant(1_000, 0) == 1_000
-    assert clock.instant(900, 0) == 1_000  # two connections, a moment apart
-    assert clock.instant(2_000, 5_000) == 5_000  # the log has seen more
+    assert clock.instant(900, 0) == 1_000  # skew between two connections
+    assert clock.instant(2_000, 5_000) == 5_000  # the store has a later timestamp
     world.pass_seconds(10)
-    assert clock.instant(0, 0) == 5_000 + 10 * SECOND_US  # the clock was put back, time went on
+    assert clock.instant(0, 0) == 5_000 + 10 * SECOND_US  # the clock jumped back
     assert clock.instant(20 * SECOND_US, 0) == 20 * SECOND_US
 
 
-def test_a_mark_tells_whether_a_commit_was_lost(dsn: str, store: tessera.Tessera) -> None:
-    """A transaction that was committed is known by its mark; one that was not never will be, though its
-    commit should still be on its way.
-    """
+def test_a_commit_marker_proves_a_commit(dsn: str, store: tessera.Tessera) -> None:
+    """A commit marker proves a commit. A transaction found to be uncommitted can never commit later."""
     database = Database(Dsn(dsn), real_runtime())
     writer = Writer(database)
 
@@ -57,7 +53,7 @@ def test_a_mark_tells_whether_a_commit_was_lost(dsn: str, store: tessera.Tessera
     assert job.outcome == 1
     assert committed(database, writer._name, 1)
     assert not committed(database, writer._name, 2)
-    assert not committed(database, writer._name, 2)  # what stands in its place is not taken for it
+    assert not committed(database, writer._name, 2)  # the placeholder is not mistaken for a marker
     with pytest.raises(LostRace):
         writer.run([Job(note, ())])
     writer.close()
@@ -65,9 +61,7 @@ def test_a_mark_tells_whether_a_commit_was_lost(dsn: str, store: tessera.Tessera
 
 
 def test_a_commit_is_measured_once(dsn: str, store: tessera.Tessera) -> None:
-    """A transaction tells once how many verbs it carried, and how long its sync took: claims are let in by
-    that.
-    """
+    """Each transaction records its batch size and sync duration once. Admission control depends on these."""
     engine = PostgresEngine(dsn, real_runtime())
 
     def note(tx: Transaction, runtime: Runtime) -> None:
@@ -82,10 +76,8 @@ def test_a_commit_is_measured_once(dsn: str, store: tessera.Tessera) -> None:
     assert 0 < meter.sync_us < SECOND_US
 
 
-def test_a_lost_answer_is_no_lost_commit(dsn: str, store: tessera.Tessera) -> None:
-    """A connection that ends just before its commit, or just after, makes no verb fail and none happen
-    twice.
-    """
+def test_a_lost_response_does_not_lose_the_commit(dsn: str, store: tessera.Tessera) -> None:
+    """Losing the connection just before or after a commit neither fails nor repeats an operation."""
     real = real_runtime()
     for point in ("commit.before", "commit.written"):
         left = [2]
@@ -107,10 +99,8 @@ def test_a_lost_answer_is_no_lost_commit(dsn: str, store: tessera.Tessera) -> No
             assert len(store.events(limit=1_000)) == before + 2
 
 
-def test_what_was_answered_survives_a_power_cut() -> None:
-    """A verb's answer, and a look's of what another session has committed without a sync, are on disk: the
-    server dies at that moment, comes back, and has them.
-    """
+def test_results_survive_a_power_cut() -> None:
+    """Results survive a server crash, including a query's view of another session's unsynced commit."""
     with Server() as server, database(server.dsn) as dsn:
         store = tessera.open(dsn)
         store.define_queue("q")
@@ -130,8 +120,8 @@ def test_what_was_answered_survives_a_power_cut() -> None:
         store.close()
 
 
-def test_lease_holders_do_not_stand_behind_claims(dsn: str, store: tessera.Tessera) -> None:
-    """While a claim waits in the database, heartbeats, submits and enqueues of the same process go on."""
+def test_lease_holders_do_not_wait_for_claims(dsn: str, store: tessera.Tessera) -> None:
+    """While a claim waits for a lock, the same process's heartbeats, submits and enqueues proceed."""
     store.enqueue(queue="q", kind="k", brief={})
     store.enqueue(queue="q", kind="k", brief={})
     lease = store.claim("q", "w", idempotency_key="first")
@@ -150,9 +140,9 @@ def test_lease_holders_do_not_stand_behind_claims(dsn: str, store: tessera.Tesse
     assert claims
 
 
-def test_news_fits_a_notification_and_is_not_ones_own() -> None:
-    """Others hear which queues and tasks a commit is about, or, if that is too much to say, that anything
-    may have changed; a process does not hear itself.
+def test_notification_payloads() -> None:
+    """A notification names queues and tasks, or reports a general change if too large. Its sender ignores
+    it.
     """
     news = News(
         ready=frozenset({"q"}), events=[("submitted", "t_1"), ("heartbeat", "t_2"), ("heartbeat", "t_3")]
@@ -160,10 +150,10 @@ def test_news_fits_a_notification_and_is_not_ones_own() -> None:
     text = encoded(news, "node-1")
     assert text is not None
     assert decoded(text, "node-1") is None
-    told = decoded(text, "node-2")
-    assert told is not None
-    assert told.ready == {"q"}
-    assert sorted(told.events) == [("heartbeat", None), ("submitted", "t_1")]
+    received = decoded(text, "node-2")
+    assert received is not None
+    assert received.ready == {"q"}
+    assert sorted(received.events) == [("heartbeat", None), ("submitted", "t_1")]
     much = encoded(News(events=[("submitted", f"t_{n}") for n in range(1_000)]), "node-1")
     assert much is not None
     assert len(much) < NEWS_BYTES_MAX
@@ -171,8 +161,8 @@ def test_news_fits_a_notification_and_is_not_ones_own() -> None:
     assert encoded(News(), "node-1") is None
 
 
-def test_a_password_is_told_to_nobody(caplog: pytest.LogCaptureFixture) -> None:
-    """Neither a refusal nor a log repeats the URL's password, whatever is wrong with the URL."""
+def test_passwords_are_never_revealed(caplog: pytest.LogCaptureFixture) -> None:
+    """The URL's password appears in no error or log, however malformed the URL is."""
     secret = "open-sesame"
     for rest in (
         f"me:{secret}@127.0.0.1:1/db",
@@ -188,8 +178,8 @@ def test_a_password_is_told_to_nobody(caplog: pytest.LogCaptureFixture) -> None:
     assert secret not in repr(found) + caplog.text
 
 
-def test_a_runner_gives_every_verb_an_outcome(dsn: str, store: tessera.Tessera) -> None:
-    """Verbs that fail together are run alone: the one at fault is refused, its neighbours are answered."""
+def test_a_runner_gives_every_job_an_outcome(dsn: str, store: tessera.Tessera) -> None:
+    """After a shared transaction fails, its operations run separately and only the faulty one fails."""
     database = Database(Dsn(dsn), real_runtime())
     runner = Runner(database)
 
@@ -207,19 +197,19 @@ def test_a_runner_gives_every_verb_an_outcome(dsn: str, store: tessera.Tessera) 
     database.close()
 
 
-def test_a_listener_that_fails_runs_no_verb_again(dsn: str, store: tessera.Tessera) -> None:
-    """What is told after a commit may go wrong; the verb has happened, once, and is answered."""
+def test_a_failing_callback_causes_no_retry(dsn: str, store: tessera.Tessera) -> None:
+    """A failing after-commit callback neither repeats nor fails the operation."""
     database = Database(Dsn(dsn), real_runtime())
     runner = Runner(database)
     times: list[int] = []
 
-    def told(tx: Transaction, runtime: Runtime) -> str:
+    def failing_callback(tx: Transaction, runtime: Runtime) -> str:
         times.append(1)
         tx.write("set_meta", name="reaper_last_run", value=len(times))
         tx.after_commit(lambda: 1 // 0)
         return "done"
 
-    job = Job(told, ())
+    job = Job(failing_callback, ())
     runner.run([job])
     runner.close()
     database.close()

@@ -1,4 +1,4 @@
-"""The thread that listens to what other processes commit."""
+"""Tests for the PostgreSQL notification listener."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.listener import Listener
 from tessera.storage.postgres.notifications import encoded
 
-FILES = 1_100  # more than `select` can tell apart
+FILES = 1_100  # more than `select` supports
 NEWS = News(ready=frozenset({"q"}))
 
 
 @contextmanager
 def many_open_files() -> Iterator[None]:
-    """A process that has so many files open that every further one has a large number."""
+    """Open so many files that every new descriptor is above 1,024."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, FILES + 100), hard))
     with ExitStack() as stack:
@@ -33,43 +33,43 @@ def many_open_files() -> Iterator[None]:
         yield
 
 
-def hears(dsn: str, told: list[News]) -> bool:
-    """Whether a listener tells of a commit, sooner or later."""
+def hears(dsn: str, received: list[News]) -> bool:
+    """Send notifications, and return True if the listener receives one before the timeout."""
     runtime = real_runtime()
     until = runtime.elapsed_us() + 20_000_000
     with psycopg.connect(dsn, autocommit=True) as other:
         while runtime.elapsed_us() < until:
             other.execute("select pg_notify('tessera', %s)", (encoded(NEWS, "another node"),))
-            if NEWS.ready in [news.ready for news in told]:
+            if NEWS.ready in [news.ready for news in received]:
                 return True
             runtime.sleep(0.05)
     return False
 
 
 def test_it_listens_with_any_number_of_open_files(dsn: str, store: object) -> None:
-    """A process with more than 1,024 open files hears what others commit."""
-    database, told = Database(Dsn(dsn), real_runtime()), list[News]()
+    """The listener works in a process with more than 1,024 open files."""
+    database, received = Database(Dsn(dsn), real_runtime()), list[News]()
     with many_open_files():
-        listener = Listener(database, told.append)
-        assert hears(dsn, told)
+        listener = Listener(database, received.append)
+        assert hears(dsn, received)
         listener.close()
     database.close()
 
 
-def test_it_goes_on_whatever_has_gone_wrong(
+def test_the_listener_recovers_from_any_error(
     dsn: str, store: object, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """A failure that nobody has foreseen is logged, and the thread listens again."""
-    database, told = Database(Dsn(dsn), real_runtime()), list[News]()
+    """After an unexpected error, the listener logs it and reconnects."""
+    database, received = Database(Dsn(dsn), real_runtime()), list[News]()
     failures = iter([ZeroDivisionError("unforeseen")])
 
-    def tell(news: News) -> None:
+    def callback(news: News) -> None:
         if news.ready and (failure := next(failures, None)) is not None:
             raise failure
-        told.append(news)
+        received.append(news)
 
-    listener = Listener(database, tell)
-    assert hears(dsn, told)
+    listener = Listener(database, callback)
+    assert hears(dsn, received)
     listener.close()
     database.close()
     assert "not listening: unforeseen" in caplog.text

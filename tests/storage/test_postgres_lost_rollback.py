@@ -1,4 +1,4 @@
-"""A connection that ends while the writer rolls back to confirm the disk."""
+"""Tests for a connection that is lost during the rollback before a standby check."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def test_the_operation_runs_again_on_a_new_connection(dsn, monkeypatch, caplog):
             )
             return False
 
-        monkeypatch.setattr(disk, "expects", end_connection)
+        monkeypatch.setattr(disk, "expects_confirmation", end_connection)
 
         assert store.enqueue(queue="q", kind="k", brief={}, task_id="a") == "a"
         assert store.counts().queues["q"].ready == 1

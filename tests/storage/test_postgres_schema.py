@@ -1,6 +1,4 @@
-"""How a PostgreSQL database becomes a store: from nothing, from an older one, by many at once, or not at
-all.
-"""
+"""Tests for creating and upgrading the PostgreSQL schema."""
 
 from __future__ import annotations
 
@@ -36,19 +34,19 @@ SHAPES = (
 
 
 def shape(dsn: str) -> list[Any]:
-    """All that makes up a store's schema, as the server tells it."""
+    """Return the server's description of a store's schema, for comparison."""
     with psycopg.connect(dsn) as connection:
         return [connection.execute(question.encode()).fetchall() for question in SHAPES]
 
 
 def migrated(dsn: str, folder: Path = schema.MIGRATIONS) -> None:
-    """Make the database a store."""
+    """Create or upgrade the store's schema."""
     with psycopg.connect(dsn, autocommit=True) as connection:
         schema.migrate(connection, World().runtime(), folder)
 
 
 def test_migrations_and_schema_agree(postgres: str, dsn: str, tmp_path: Path) -> None:
-    """The first store there was, brought up step by step, has the schema of a new one."""
+    """Migrating the baseline schema gives the same schema as a new store."""
     (version, name, text), *_ = schema.migrations()
     folder, first = tmp_path / "postgres", tmp_path / "first"
     folder.mkdir()
@@ -66,9 +64,9 @@ def test_migrations_and_schema_agree(postgres: str, dsn: str, tmp_path: Path) ->
 
 
 def test_both_engines_have_the_same_versions_and_columns(dsn: str) -> None:
-    """Every migration of SQLite has one of the same number and name here, and every table has the same
-    columns in the same order: what a dialect adds stands apart. An integer has 8 bytes here, but
-    for two that stay small.
+    """PostgreSQL and SQLite have the same migrations and columns, apart from the listed additions.
+
+    All but two `integer` columns are `bigint` on PostgreSQL.
     """
     migrated(dsn)
     with psycopg.connect(dsn) as connection:
@@ -101,7 +99,7 @@ def test_both_engines_have_the_same_versions_and_columns(dsn: str) -> None:
 
 
 def test_nodes_that_start_at_once_make_one_store(dsn: str) -> None:
-    """Eight nodes start on an empty database in one instant: one makes the store, the others find it."""
+    """Eight nodes that start concurrently on an empty database create one store."""
     failures: list[BaseException] = []
     start = threading.Barrier(8)
 
@@ -124,8 +122,8 @@ def test_nodes_that_start_at_once_make_one_store(dsn: str) -> None:
         assert connection.execute("select count(*) from buckets").fetchone() == (6,)
 
 
-def test_a_newer_store_is_refused(dsn: str) -> None:
-    """A store that a newer version has written is left alone."""
+def test_a_newer_store_is_rejected(dsn: str) -> None:
+    """A store from a newer version is rejected."""
     migrated(dsn)
     with psycopg.connect(dsn, autocommit=True) as connection:
         connection.execute("insert into migrations values (999, 'later', 0)")
@@ -135,9 +133,7 @@ def test_a_newer_store_is_refused(dsn: str) -> None:
 
 
 def test_a_store_upgraded_under_a_node_says_so(dsn: str) -> None:
-    """When a newer version has brought a store up that this node has open, and its rows have grown, verbs and
-    looks that meet them are refused in words, whether they had asked before or not, and change nothing.
-    """
+    """After a newer version adds columns, prepared and new statements fail clearly and change nothing."""
     with tessera.open(dsn) as store:
         store.define_queue("q")
         task_id = store.enqueue(queue="q", kind="k", brief={})
@@ -146,24 +142,24 @@ def test_a_store_upgraded_under_a_node_says_so(dsn: str) -> None:
             newer.execute("alter table tasks add column more bigint not null default 0")
             newer.execute("insert into migrations select max(version) + 1, 'more', 1 from migrations")
         for call in (lambda: store.task(task_id), lambda: store.claim("q", "w"), store.tasks):
-            with pytest.raises(Unavailable, match="a newer Tessera has upgraded the store") as refusal:
+            with pytest.raises(Unavailable, match="a newer version of Tessera upgraded the store") as raised:
                 call()
-            assert refusal.value.definite
+            assert raised.value.definite
         assert store.counts(recount=True).queues["q"].ready == 1
 
 
-def test_another_programs_database_is_refused(dsn: str) -> None:
-    """A database with tables of another program in it becomes no store, and keeps what it has."""
+def test_another_programs_database_is_rejected(dsn: str) -> None:
+    """A database with another program's tables is rejected and left unchanged."""
     with psycopg.connect(dsn, autocommit=True) as connection:
         connection.execute("create table theirs (a integer)")
 
-        with pytest.raises(Unavailable, match="make a database for the store alone"):
+        with pytest.raises(Unavailable, match="create a dedicated database"):
             schema.migrate(connection, World().runtime())
         assert connection.execute("select count(*) from theirs").fetchone() == (0,)
 
 
 def test_a_migration_that_dies_leaves_the_old_store(dsn: str, tmp_path: Path) -> None:
-    """A migration that fails half way changes nothing; the next start applies it whole."""
+    """A migration that fails halfway changes nothing, and the next start applies it in full."""
     migrated(dsn)
     before = shape(dsn)
     shutil.copytree(migrate.MIGRATIONS, tmp_path / "migrations")

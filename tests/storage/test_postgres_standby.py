@@ -1,4 +1,4 @@
-"""Commits that wait for a standby which does not confirm them: what is answered, what goes on, what ends."""
+"""Tests for an unresponsive synchronous standby or server, and for failover."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ import tessera
 from tessera.core.clock_and_chance import real_runtime
 from tessera.core.errors import Unavailable
 from tessera.core.limits import PATIENCE_SECONDS_MAX, SECOND_US, STOP_SECONDS_MAX
-from tests.storage.test_postgres_trouble import asked
+from tests.storage.test_postgres_errors import asked
 from tests.system.chaos.cluster import Cluster, cluster, pair
 from tests.system.chaos.nodes import Node
 
-LOOK_SECONDS = 0.05
+POLL_SECONDS = 0.05
 
 
 def took(act: Callable[[], object]) -> float:
-    """How many seconds something takes."""
+    """Return the seconds that a call takes."""
     runtime = real_runtime()
     since = runtime.elapsed_us()
     act()
@@ -29,43 +29,44 @@ def took(act: Callable[[], object]) -> float:
 
 
 def wait_for_standbys(server: Cluster, names: str) -> None:
-    """Let commits wait for the standbys of these names, and return once they do."""
+    """Set `synchronous_standby_names`, and wait until the setting takes effect."""
     server.ask(f"alter system set synchronous_standby_names = '{names}'")
     server.ask("select pg_reload_conf()")
     while server.ask("show synchronous_standby_names") != [(names,)]:
-        real_runtime().sleep(LOOK_SECONDS)
+        real_runtime().sleep(POLL_SECONDS)
 
 
 def await_its_reaper(node: Node, key: str) -> None:
-    """Return when a node has just settled what was due, and commits nothing of its own for some seconds. What
-    is being committed as a standby goes is told to nobody, so that looks wait for the standby, too.
+    """Wait until the node's reaper has just run, so that the node commits nothing for a few seconds.
+
+    A commit in flight when the standby disappears would make queries wait for the standby too.
     """
     first = asked(node, key, "/v1/health").json["reaper_last_run"]
     while asked(node, key, "/v1/health").json["reaper_last_run"] == first:
-        real_runtime().sleep(LOOK_SECONDS)
+        real_runtime().sleep(POLL_SECONDS)
 
 
 @contextmanager
 def frozen(server: Cluster) -> Iterator[None]:
-    """A server all of whose processes stand still."""
+    """Suspend all of a server's processes."""
     assert server.process is not None
     postmaster = psutil.Process(server.process.pid)
     family = [postmaster, *postmaster.children()]
-    for one in family:
-        one.suspend()
+    for item in family:
+        item.suspend()
     try:
         yield
     finally:
-        for one in family:
-            one.resume()
+        for item in family:
+            item.resume()
 
 
-def test_without_a_standby_nothing_is_written_and_looks_go_on(
+def test_a_missing_standby_blocks_writes_but_not_reads(
     tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
-    """While commits wait for a standby that is not there, a node refuses what would write, in time, and has
-    changed nothing; it answers looks, says in its health that it takes no writes, and ends on SIGTERM. Doctor
-    names the setting. Once there is nobody to wait for, the node goes on.
+    """Without its standby, a node rejects writes in time, serves reads, reports unhealthy and can stop.
+
+    `doctor` names the setting. The node recovers once the setting is cleared.
     """
     with cluster() as (server, dsn):
         with tessera.open(dsn) as store:
@@ -85,8 +86,8 @@ def test_without_a_standby_nothing_is_written_and_looks_go_on(
         counts, health = asked(node, key, "/v1/counts"), asked(node, key, "/v1/health")
         assert (counts.status, counts.json["queues"]["q"]["ready"]) == (200, 0)
         assert (health.status, health.json["db_ok"]) == (200, False)
-        told = {one.subject: one for one in tessera.doctor(dsn).advice if one.level == "act"}
-        assert "synchronous_standby_names" in str(told["standbys"].do)
+        advice_by_subject = {item.subject: item for item in tessera.doctor(dsn).advice if item.level == "act"}
+        assert "synchronous_standby_names" in str(advice_by_subject["standbys"].do)
 
         wait_for_standbys(server, "")
         assert asked(node, key, "/v1/tasks", ask).status == 201
@@ -95,9 +96,10 @@ def test_without_a_standby_nothing_is_written_and_looks_go_on(
         assert took(node.end) < STOP_SECONDS_MAX
 
 
-def test_what_a_silent_standby_has_not_confirmed_is_told_to_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A write that was committed while the standby stands still is answered 503, not definite; no look tells
-    of it; what is tried after it changes nothing. When the standby goes on, the same key has the answer.
+def test_unconfirmed_writes_are_hidden(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A write that the standby has not confirmed has an unknown outcome and is hidden from queries.
+
+    Later writes are rejected. Once the standby resumes, a retry with the same key replays the result.
     """
     monkeypatch.setattr("tessera.storage.postgres.durability.PATIENCE_SECONDS_MAX", 1)
     with pair() as (_, standby, dsn), tessera.open(dsn) as store:
@@ -108,21 +110,21 @@ def test_what_a_silent_standby_has_not_confirmed_is_told_to_nobody(monkeypatch: 
         with frozen(standby):
             with pytest.raises(Unavailable) as unknown:
                 store.submit(lease.task_id, lease.fencing_token, {}, "key")
-            with pytest.raises(Unavailable, match="does not confirm") as unseen:
+            with pytest.raises(Unavailable, match="has not confirmed") as unseen:
                 store.task(lease.task_id)
             with pytest.raises(Unavailable, match="nothing was changed") as refused:
                 store.claim("q", "w")
             assert not store.health().db_ok
         receipt = store.submit(lease.task_id, lease.fencing_token, {}, "key")
 
-        assert [one.value.definite for one in (unknown, unseen, refused)] == [False, True, True]
+        assert [item.value.definite for item in (unknown, unseen, refused)] == [False, True, True]
         assert receipt.replayed
         assert store.counts().queues["q"].ready == 1
         assert store.health().db_ok
 
 
-def test_a_server_that_stands_still_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A server whose machine takes connections and bytes but which answers nothing is given up in time."""
+def test_a_frozen_server_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Requests time out if the server's host accepts connections but the server never responds."""
     for module in ("connection", "workers", "readers"):
         monkeypatch.setattr(f"tessera.storage.postgres.{module}.PATIENCE_SECONDS_MAX", 1)
     with cluster() as (server, dsn), tessera.open(f"{dsn}&connect_timeout=2") as store:
@@ -135,10 +137,8 @@ def test_a_server_that_stands_still_is_given_up(monkeypatch: pytest.MonkeyPatch)
         assert store.define_queue("other").name == "other"
 
 
-def test_a_server_that_turns_read_only_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When a server takes no writes any more, though its connections stay, a store that has it open goes over
-    to the one that does: with what it writes, and with its looks.
-    """
+def test_failover_from_a_read_only_server(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Reads and writes move to the new primary when the old one becomes read-only but stays connected."""
     with pair() as (primary, standby, dsn), tessera.open(dsn) as store:
         store.define_queue("q")
         assert store.counts()

@@ -1,4 +1,4 @@
-"""Verbs whose writing counts only through a later one: answered before the disk has them."""
+"""Tests for provisional operations, which return before their writes are on disk."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from tessera.storage.sqlite.thread_engine import DirectEngine
 
 
 def note(tx: Any, runtime: Any, caller: Any, value: int) -> None:
-    """Write something."""
+    """Write a value to `meta`."""
     tx.write("set_meta", name="noted", value=value)
 
 
-def test_a_provisional_verb_waits_for_no_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its commit is not synced by itself; the next verb's sync covers both."""
+def test_a_provisional_operation_skips_the_sync(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A provisional commit is not synced by itself. The next operation's sync covers it."""
     syncs = []
     sync = wal.fdatasync
     monkeypatch.setattr(wal, "fdatasync", lambda handle: (syncs.append(handle), sync(handle)))

@@ -1,4 +1,4 @@
-"""The transaction's law, and what one bad verb does to its neighbours."""
+"""Tests for the transaction rules, and for isolation between the operations of a batch."""
 
 from __future__ import annotations
 
@@ -33,51 +33,53 @@ def engine(tmp_path: Path, world: World) -> Any:
 
 
 def ready(engine: DirectEngine) -> int:
-    """How many tasks are ready; the counts must agree with a recount."""
+    """Return the number of ready tasks, after checking the counts against a recount."""
     counts = engine.read(queries.counts, OWNER, AskCounts(recount=True))
     assert counts.agree
     return int(counts.queues["q"].ready)
 
 
 def test_no_read_after_a_write(engine: DirectEngine) -> None:
-    """A verb that reads after its first write is stopped, and what it wrote is undone."""
+    """An operation that reads after its first write fails and is rolled back."""
 
     def bad(tx: Any, runtime: Any) -> None:
         tx.write("set_meta", name="bad", value=1)
         tx.one("last_instant")
 
-    with pytest.raises(TesseraError) as refusal:
+    with pytest.raises(TesseraError) as raised:
         engine.submit(bad).result()
-    assert refusal.value.code == "internal"
+    assert raised.value.code == "internal"
     assert engine.read(lambda tx, runtime: tx.one("reaper_last_run")) is None
 
 
-def test_no_refusal_after_a_write(engine: DirectEngine) -> None:
-    """A verb that refuses after its first write has a bug: it answers `internal`, and nothing is kept."""
+def test_no_error_after_a_write(engine: DirectEngine) -> None:
+    """An operation that raises an error after its first write gives `internal` and is rolled back."""
 
     def bad(tx: Any, runtime: Any) -> None:
         tx.write("set_meta", name="reaper_last_run", value=1)
         raise tessera.TesseraError("too late")
 
-    with pytest.raises(TesseraError) as refusal:
+    with pytest.raises(TesseraError) as raised:
         engine.submit(bad).result()
-    assert refusal.value.detail != "too late"
+    assert raised.value.detail != "too late"
     assert engine.read(lambda tx, runtime: tx.one("reaper_last_run")) is None
 
 
-def test_a_look_cannot_write(engine: DirectEngine) -> None:
-    """A look that tries to write is stopped before the store sees it."""
-    with pytest.raises(AssertionError, match="may not write"):
+def test_a_query_cannot_write(engine: DirectEngine) -> None:
+    """A read-only operation cannot write."""
+    with pytest.raises(AssertionError, match="must not write"):
         engine.read(lambda tx, runtime: tx.write("set_meta", name="x", value=1))
 
 
-def test_one_bad_verb_in_a_backlog(engine: DirectEngine, caplog: pytest.LogCaptureFixture) -> None:
-    """Verbs that meet share a transaction; one that breaks takes none of the others with it."""
-    started, after_fork_in_parent = threading.Event(), threading.Event()
+def test_one_failing_operation_in_a_group_commit(
+    engine: DirectEngine, caplog: pytest.LogCaptureFixture
+) -> None:
+    """A failing operation does not affect the others in its transaction."""
+    started, release = threading.Event(), threading.Event()
 
     def slow(tx: Any, runtime: Any) -> str:
         started.set()
-        after_fork_in_parent.wait(10)
+        release.wait(10)
         return "slow"
 
     def broken(tx: Any, runtime: Any) -> None:
@@ -89,8 +91,8 @@ def test_one_bad_verb_in_a_backlog(engine: DirectEngine, caplog: pytest.LogCaptu
     def call(name: str, *verb: Any) -> None:
         try:
             outcomes[name] = engine.submit(*verb).result()
-        except TesseraError as refusal:
-            outcomes[name] = refusal
+        except TesseraError as raised:
+            outcomes[name] = raised
 
     threads = [threading.Thread(target=call, args=("slow", slow))]
     threads[0].start()
@@ -98,9 +100,9 @@ def test_one_bad_verb_in_a_backlog(engine: DirectEngine, caplog: pytest.LogCaptu
     for name, *verb in (("a", enqueue, OWNER, SPEC), ("bad", broken), ("b", enqueue, OWNER, SPEC)):
         threads.append(threading.Thread(target=call, args=(name, *verb)))
         threads[-1].start()
-    while len(engine._group_commit) < 3:  # until the three stand in line behind the slow one
-        after_fork_in_parent.wait(0.001)
-    after_fork_in_parent.set()
+    while len(engine._group_commit) < 3:  # wait until all three are queued behind the slow one
+        release.wait(0.001)
+    release.set()
     for thread in threads:
         thread.join()
 
@@ -109,16 +111,16 @@ def test_one_bad_verb_in_a_backlog(engine: DirectEngine, caplog: pytest.LogCaptu
     assert outcomes["a"].task_id != outcomes["b"].task_id
     assert ready(engine) == 2
     assert engine.read(lambda tx, runtime: tx.one("reaper_last_run")) is None
-    assert "verb broken failed" in caplog.text
+    assert "operation broken failed" in caplog.text
 
 
-def test_threads_that_meet_share_a_commit(engine: DirectEngine) -> None:
-    """Verbs of threads that stand in line together are one transaction; each thread has its own answer."""
-    started, after_fork_in_parent = threading.Event(), threading.Event()
+def test_concurrent_threads_share_a_commit(engine: DirectEngine) -> None:
+    """Queued threads share one transaction, and each gets its own result."""
+    started, release = threading.Event(), threading.Event()
 
     def slow(tx: Any, runtime: Any) -> None:
         started.set()
-        after_fork_in_parent.wait(10)
+        release.wait(10)
 
     answers: list[Any] = []
     first = threading.Thread(target=engine.submit, args=(slow,))
@@ -132,8 +134,8 @@ def test_threads_that_meet_share_a_commit(engine: DirectEngine) -> None:
     for thread in others:
         thread.start()
     while len(engine._group_commit) < 5:
-        after_fork_in_parent.wait(0.001)
-    after_fork_in_parent.set()
+        release.wait(0.001)
+    release.set()
     for thread in (first, *others):
         thread.join()
 
@@ -142,7 +144,7 @@ def test_threads_that_meet_share_a_commit(engine: DirectEngine) -> None:
 
 
 def test_a_lost_race_is_run_again(engine: DirectEngine) -> None:
-    """A verb whose row changed under it runs again, and gives up with `unavailable` after a few times."""
+    """An operation that loses a race is retried, and gives `unavailable` after several losses."""
     tries: list[int] = []
 
     def unlucky(tx: Any, runtime: Any) -> int:
@@ -155,13 +157,13 @@ def test_a_lost_race_is_run_again(engine: DirectEngine) -> None:
         raise LostRace("x")
 
     assert engine.submit(unlucky).result() == 4
-    with pytest.raises(Unavailable) as refusal:
+    with pytest.raises(Unavailable) as raised:
         engine.submit(hopeless).result()
-    assert refusal.value.definite
+    assert raised.value.definite
 
 
 def test_a_long_backlog_of_overdue_things(engine: DirectEngine) -> None:
-    """A verb may ask for more settles than one turn allows; what was settled is counted once each."""
+    """An operation can process more overdue work than fits in one turn, and each item is counted once."""
 
     def settle(tx: Any, runtime: Any) -> int:
         tx.write("set_meta", name="reaper_last_run", value=1)
@@ -175,26 +177,26 @@ def test_a_long_backlog_of_overdue_things(engine: DirectEngine) -> None:
     assert engine.submit(asks).result() == 75
 
 
-def test_told_after_the_commit(engine: DirectEngine) -> None:
-    """What waits for the commit is told after it, and not at all when the verb is undone."""
-    told: list[str] = []
+def test_after_commit_callbacks(engine: DirectEngine) -> None:
+    """After-commit callbacks run on commit, and not on rollback."""
+    called: list[str] = []
 
     def good(tx: Any, runtime: Any) -> None:
         tx.write("set_meta", name="x", value=1)
-        tx.after_commit(lambda: told.append("good"))
+        tx.after_commit(lambda: called.append("good"))
 
     def bad(tx: Any, runtime: Any) -> None:
-        tx.after_commit(lambda: told.append("bad"))
+        tx.after_commit(lambda: called.append("bad"))
         raise ZeroDivisionError
 
     engine.submit(good).result()
     with pytest.raises(TesseraError):
         engine.submit(bad).result()
-    assert told == ["good"]
+    assert called == ["good"]
 
 
 def test_an_interrupt_leaves_a_usable_store(engine: DirectEngine) -> None:
-    """A KeyboardInterrupt inside a verb undoes it and reaches the caller; the next verb runs."""
+    """A KeyboardInterrupt rolls back its operation and reaches the caller. The store stays usable."""
 
     def interrupted(tx: Any, runtime: Any) -> None:
         tx.write("set_meta", name="reaper_last_run", value=1)
@@ -208,7 +210,7 @@ def test_an_interrupt_leaves_a_usable_store(engine: DirectEngine) -> None:
 
 
 def test_a_closed_store_says_so(engine: DirectEngine) -> None:
-    """After `close` every verb and look answers `unavailable`, and closing twice is harmless."""
+    """After `close`, reads and writes give `unavailable`. Closing twice is harmless."""
     engine.close()
     engine.close()
     for call in (

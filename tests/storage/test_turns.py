@@ -1,4 +1,4 @@
-"""What one verb on the event loop's engine may do to the others."""
+"""Tests for operation priorities in the SQLite event-loop engine."""
 
 from __future__ import annotations
 
@@ -25,19 +25,19 @@ from tessera.testing import World
 from tests.storage.playing import SPEC, commits, play, slow_disk
 
 
-def test_a_heartbeat_runs_where_it_arrives(tmp_path: Path, world: World) -> None:
-    """A heartbeat is on disk and answered before its call returns, also in the middle of what others have
-    written and not synced, and those are answered with it; a second one before the next turn stands in line,
-    and so does each on a slow disk.
+def test_a_heartbeat_runs_immediately(tmp_path: Path, world: World) -> None:
+    """A heartbeat is synced before its call returns, together with earlier unsynced writes.
+
+    A second heartbeat before the next turn is queued, as is every heartbeat on a slow disk.
     """
     run = SURFACE["heartbeat"].run()
 
-    async def scene(engine: LoopEngine) -> None:
+    async def scenario(engine: LoopEngine) -> None:
         await engine.submit(enqueue, OWNER, SPEC)
         lease = await engine.submit(claim, OWNER, Claim(queue="q", worker="w"))
-        ask = Heartbeat(lease.task_id, lease.fencing_token)
+        request = Heartbeat(lease.task_id, lease.fencing_token)
         before = commits(world)
-        first, second = (engine.submit(run, OWNER, ask) for _ in range(2))
+        first, second = (engine.submit(run, OWNER, request) for _ in range(2))
         assert (first.done(), second.done()) == (True, False)
         assert commits(world) == before + 1
         assert world.reached[-1] == "commit.synced"
@@ -45,45 +45,45 @@ def test_a_heartbeat_runs_where_it_arrives(tmp_path: Path, world: World) -> None
 
         others = [engine.submit(enqueue, OWNER, SPEC) for _ in range(SPLIT_VERBS_MIN)]
         await asyncio.sleep(0)  # they have run
-        assert engine.submit(run, OWNER, ask).done()
+        assert engine.submit(run, OWNER, request).done()
         wrong = engine.submit(run, OWNER, Heartbeat(lease.task_id, 7))
         with pytest.raises(StaleLease):
             await wrong
         await asyncio.gather(*others)
 
         engine.meter.sync_us = SPOT_SYNC_US_MAX + 1
-        late = engine.submit(run, OWNER, ask)
+        late = engine.submit(run, OWNER, request)
         assert not late.done()
         await late
 
-    play(tmp_path, world.runtime(), scene)
+    play(tmp_path, world.runtime(), scenario)
 
 
 def test_a_heartbeat_in_line_waits_for_no_more_claims(tmp_path: Path, world: World) -> None:
-    """A heartbeat that could not run where it arrived is answered after one turn, of few claims."""
+    """A queued heartbeat returns after one turn, which runs only a few claims."""
     beat, take = SURFACE["heartbeat"].run(), SURFACE["claim"].run()
 
-    async def scene(engine: LoopEngine) -> None:
+    async def scenario(engine: LoopEngine) -> None:
         await asyncio.gather(*(engine.submit(enqueue, OWNER, SPEC) for _ in range(50)))
         lease = await engine.submit(claim, OWNER, Claim(queue="q", worker="w"))
         claims = [engine.submit(take, OWNER, Claim(queue="q", worker="w")) for _ in range(40)]
-        ask = Heartbeat(lease.task_id, lease.fencing_token)
-        _, second = (engine.submit(beat, OWNER, ask) for _ in range(2))
+        request = Heartbeat(lease.task_id, lease.fencing_token)
+        _, second = (engine.submit(beat, OWNER, request) for _ in range(2))
         await asyncio.sleep(0)
         assert second.done()
-        assert sum(one.done() for one in claims) == CLAIMS_BESIDE_HEARTBEATS_MAX
+        assert sum(future.done() for future in claims) == CLAIMS_BESIDE_HEARTBEATS_MAX
         await asyncio.gather(*claims)
 
-    play(tmp_path, world.runtime(), scene)
+    play(tmp_path, world.runtime(), scenario)
 
 
-def test_others_are_heard_between_the_halves_of_a_turn(
+def test_the_loop_runs_between_the_halves_of_a_turn(
     tmp_path: Path, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When half of a turn has run, the loop has a turn of its own before the other half does."""
+    """The loop runs other callbacks between the two halves of a split turn."""
     slow_disk(monkeypatch)
 
-    async def scene(engine: LoopEngine) -> None:
+    async def scenario(engine: LoopEngine) -> None:
         for _ in range(SPLIT_VERBS_MIN):
             engine.submit(enqueue, OWNER, SPEC)
         before = world.reached.count("enqueue.written")
@@ -94,57 +94,57 @@ def test_others_are_heard_between_the_halves_of_a_turn(
         ran.append(world.reached.count("enqueue.written"))
 
     ran: list[int] = []
-    play(tmp_path, world.runtime(), scene)
+    play(tmp_path, world.runtime(), scenario)
 
     assert [number - ran[0] for number in ran[1:]] == [SPLIT_VERBS_MIN // 2, SPLIT_VERBS_MIN]
 
 
 def test_claims_are_not_starved(tmp_path: Path, world: World) -> None:
-    """However many others there are, and though none of them has anything to write, a claim has its turn."""
+    """A claim runs even under a constant stream of other operations that write nothing."""
     stale = SURFACE["submit"].run(), OWNER, Submit("t_none", 1, output=Raw(b"1"), idempotency_key="k")
     run = SURFACE["claim"].run()
 
-    async def scene(engine: LoopEngine) -> None:
+    async def scenario(engine: LoopEngine) -> None:
         await engine.submit(enqueue, OWNER, SPEC)
 
-        async def hand_in() -> None:
-            while not claiming.done() and len(handed_in) < 40 * SPLIT_VERBS_MIN:
+        async def submit_stale() -> None:
+            while not claiming.done() and len(submitted) < 40 * SPLIT_VERBS_MIN:
                 with pytest.raises(NotFound):
                     await engine.submit(*stale)
-                handed_in.append(None)
+                submitted.append(None)
 
         claiming = engine.submit(run, OWNER, Claim(queue="q", worker="w"))
-        await asyncio.gather(*(hand_in() for _ in range(4 * SPLIT_VERBS_MIN)))
+        await asyncio.gather(*(submit_stale() for _ in range(4 * SPLIT_VERBS_MIN)))
         assert claiming.done()
 
-    handed_in: list[None] = []
-    play(tmp_path, world.runtime(), scene)
+    submitted: list[None] = []
+    play(tmp_path, world.runtime(), scenario)
 
 
-def test_whoever_cannot_be_told_is_no_harm_to_others(
+def test_a_failing_callback_does_not_affect_others(
     tmp_path: Path, world: World, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """A caller whose answer goes wrong leaves those of the same commit theirs, and is logged."""
+    """A failing result callback is logged, and other callers in its commit still get their results."""
 
-    async def scene(engine: LoopEngine) -> None:
+    async def scenario(engine: LoopEngine) -> None:
         def fails(_: Any) -> None:
             raise ZeroDivisionError
 
         engine.call(fails, enqueue, OWNER, SPEC)
-        asked = [engine.submit(enqueue, OWNER, SPEC) for _ in range(4)]
+        futures = [engine.submit(enqueue, OWNER, SPEC) for _ in range(4)]
         engine.call(fails, SURFACE["claim"].run(), OWNER, Claim(queue="q", worker="w"))
-        assert len({answer.task_id for answer in await asyncio.gather(*asked)}) == 4
+        assert len({answer.task_id for answer in await asyncio.gather(*futures)}) == 4
         assert (await engine.submit(claim, OWNER, Claim(queue="q", worker="w"))).attempts == 1
 
-    play(tmp_path, world.runtime(), scene)
+    play(tmp_path, world.runtime(), scenario)
 
-    assert caplog.text.count("could not be told") == 2
+    assert caplog.text.count("could not deliver") == 2
 
 
 def test_a_slow_disk_does_not_stop_the_loop(tmp_path: Path, world: World) -> None:
-    """A verb that is alone is synced by the thread when the disk is slow, and the loop goes on meanwhile."""
+    """On a slow disk, even a single operation is synced in the thread, so the loop keeps running."""
 
-    async def scene(engine: LoopEngine) -> None:
+    async def scenario(engine: LoopEngine) -> None:
         alone = engine.submit(enqueue, OWNER, SPEC)
         await asyncio.sleep(0)
         assert alone.done()
@@ -154,4 +154,4 @@ def test_a_slow_disk_does_not_stop_the_loop(tmp_path: Path, world: World) -> Non
         assert not alone.done()
         await alone
 
-    play(tmp_path, world.runtime(), scene)
+    play(tmp_path, world.runtime(), scenario)

@@ -1,4 +1,4 @@
-"""One file under two names: SQLite keeps a log beside each, so two processes would not know of each other."""
+"""Tests for one store file with two hard links, for which SQLite would keep separate WALs."""
 
 from __future__ import annotations
 
@@ -13,17 +13,15 @@ from tessera.storage.sqlite.lasting_locks import OPEN_ELSEWHERE
 
 
 def test_a_store_is_open_under_one_name(path: str) -> None:
-    """While a store is open under one name, another hard link to it is refused, and nothing is made beside
-    it. `doctor` says the same.
-    """
+    """While a store is open, opening it through another hard link is rejected, and `doctor` agrees."""
     other = f"{path}.link"
     os.link(path, other)
     with tessera.open(path) as store:
-        with pytest.raises(Unavailable, match="open under another name") as refusal:
+        with pytest.raises(Unavailable, match="open under another name") as raised:
             tessera.open(other)
-        assert refusal.value.definite
+        assert raised.value.definite
         found = tessera.doctor(other)
-        assert [one.says for one in found.advice if one.level == "act"] == [OPEN_ELSEWHERE]
+        assert [item.says for item in found.advice if item.level == "act"] == [OPEN_ELSEWHERE]
         assert not Path(f"{other}-wal").exists()
         store.enqueue(queue="q", kind="k", brief={})
         assert tessera.doctor(path).ok
@@ -32,7 +30,7 @@ def test_a_store_is_open_under_one_name(path: str) -> None:
 
 
 def test_a_snapshot_of_links_does_not_keep_a_store_closed(path: str) -> None:
-    """A store whose file a snapshot shares opens: having two links is no fault."""
+    """A store that merely has a second hard link, as from a snapshot, opens normally."""
     os.link(path, f"{path}.snapshot")
     with tessera.open(path) as store, tessera.open(path) as again:
         store.enqueue(queue="q", kind="k", brief={})

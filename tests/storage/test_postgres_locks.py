@@ -1,4 +1,4 @@
-"""Rows and locks that others hold on PostgreSQL: what claims make of them, and who cuts off the silent."""
+"""Tests for claims and deadlocks when other PostgreSQL transactions hold locks."""
 
 from __future__ import annotations
 
@@ -30,66 +30,62 @@ LOCK = "select from tasks where task_id = %s for no key update"
 
 
 @pytest.mark.parametrize("name", ["tessera", "agents"])
-def test_a_library_cuts_a_silent_process_off(
+def test_the_library_terminates_a_stalled_transaction(
     dsn: str,
     store: tessera.Tessera,
     monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
     name: str,
 ) -> None:
-    """Where no node looks out for it, a process that has fallen silent in the middle of a transaction, with
-    the log locked, is cut off by whoever has waited for it, and that verb is carried out: also if its URL has
-    a name of its own.
+    """Without a service, a blocked library call terminates a stalled transaction and then succeeds.
+
+    This also works if the stalled process has a custom application name.
     """
     monkeypatch.setitem(SESSION, "lock_timeout", "1500")
     monkeypatch.setattr("tessera.storage.postgres.writer.IDLE_VERB_SECONDS_MAX", 1)
-    with tessera.open(dsn) as waiting, connect(Dsn(f"{dsn}&application_name={name}"))[0] as one:
-        one.pgconn.enter_pipeline_mode()
+    with tessera.open(dsn) as waiting, connect(Dsn(f"{dsn}&application_name={name}"))[0] as stalled:
+        stalled.pgconn.enter_pipeline_mode()
         for statement in ("begin", ENGINE["lock_log"].text):
-            one.pgconn.send_query_params(statement.encode(), None)
-        one.pgconn.send_flush_request()
-        one.pgconn.flush()
-        with psycopg.connect(dsn, autocommit=True) as looking:
-            while looking.execute(HELD).fetchone() is None:
+            stalled.pgconn.send_query_params(statement.encode(), None)
+        stalled.pgconn.send_flush_request()
+        stalled.pgconn.flush()
+        with psycopg.connect(dsn, autocommit=True) as observer:
+            while observer.execute(HELD).fetchone() is None:
                 pass
         task_id = waiting.enqueue(queue="q", kind="k", brief={})
         assert waiting.task(task_id).state == "ready"
-        one.pgconn.finish()
-    assert "ended 1 transactions" in caplog.text
+        stalled.pgconn.finish()
+    assert "terminated 1 transactions" in caplog.text
 
 
-def test_a_claim_looks_again_at_what_others_let_go_of(dsn: str, store: tessera.Tessera) -> None:
-    """A ready task that another transaction holds and leaves as it was is claimed by the call that had passed
-    over it, with filters and without, and beside a claim that took another.
-    """
+def test_a_claim_retries_after_skipping_a_locked_task(dsn: str, store: tessera.Tessera) -> None:
+    """A claim that skipped a locked task retries and gets it after its release, with or without filters."""
     for number in range(3):
         store.enqueue(queue="q", kind="k", brief={}, task_id=f"t{number}")
     real = real_runtime()
     with psycopg.connect(dsn) as other:
-        for number, asked in enumerate(({}, {"kinds": ["k"]}, {"effect_classes": ["read"]})):
+        for number, filters in enumerate(({}, {"kinds": ["k"]}, {"effect_classes": ["read"]})):
             other.execute("select from tasks where task_id = %s for update", (f"t{number}",))
             held = [store.claim("q", "w") for _ in range(2 - number)]
-            looks: list[str] = []
+            attempts: list[str] = []
 
-            def reach(point: str, looks: list[str] = looks) -> None:
+            def reach(point: str, attempts: list[str] = attempts) -> None:
                 if point == "claim.read":
-                    looks.append(point)
+                    attempts.append(point)
                     other.rollback()
 
             with tessera.open(dsn, runtime=replace(real, reach=reach)) as claimer:
-                lease = claimer.claim("q", "w", **asked)
+                lease = claimer.claim("q", "w", **filters)
             assert lease is not None
             assert lease.task_id == f"t{number}"
-            assert len(looks) == 2
-            for one in held:
-                assert one is not None
-                store.release(one.task_id, one.fencing_token)
+            assert len(attempts) == 2
+            for item in held:
+                assert item is not None
+                store.release(item.task_id, item.fencing_token)
 
 
-def test_a_claim_says_that_others_hold_what_is_ready(dsn: str, store: tessera.Tessera) -> None:
-    """As long as a ready task is held, a claim is told to come back in a second; not so one that looks for
-    another kind, nor one of a paused queue, nor one beside a claim that has just taken the last task.
-    """
+def test_locked_tasks_shorten_the_retry_hint(dsn: str, store: tessera.Tessera) -> None:
+    """A claim gets a one-second retry hint only if a task that it could take is locked."""
     store.enqueue(queue="q", kind="k", brief={}, task_id="held")
     ask, other_kind = Claim("w", queue="q"), Claim("w", queue="q", kinds=["other"])
     engine = PostgresEngine(dsn, real_runtime())
@@ -103,7 +99,7 @@ def test_a_claim_says_that_others_hold_what_is_ready(dsn: str, store: tessera.Te
     engine.close()
     database = Database(Dsn(dsn), real_runtime())
     writer = Writer(database)
-    run = SURFACE["claim"].run()  # the two as one, as an engine runs them
+    run = SURFACE["claim"].run()  # batched, as an engine would run them
     jobs = [Job(run, (OWNER, ask)), Job(run, (OWNER, ask))]
     writer.run(jobs)
 
@@ -114,11 +110,11 @@ def test_a_claim_says_that_others_hold_what_is_ready(dsn: str, store: tessera.Te
     database.close()
 
 
-def test_a_lapse_that_meets_a_submit_out_of_order_is_run_again(dsn: str, world: World) -> None:
-    """A settle that holds a child and wants its parent, while somebody holds the parent and wants the child,
-    as a submit would: the database ends one of them, and the settle is carried out, whichever it was. It is
-    the settle that is ended and run again, but where a slow machine let its wait outlast `deadlock_timeout`
-    before the other one began to wait.
+def test_lease_expiry_survives_a_deadlock(dsn: str, world: World) -> None:
+    """Lease expiry completes even if it deadlocks with a transaction that locks parent before child.
+
+    Usually the expiry is aborted and retried. On a slow machine, the other transaction may be aborted
+    instead.
     """
     with tessera.open(dsn, runtime=world.runtime()) as store, ThreadPoolExecutor(1) as aside:
         store.define_queue("q", **QUEUE, max_attempts=1)
@@ -132,17 +128,15 @@ def test_a_lapse_that_meets_a_submit_out_of_order_is_run_again(dsn: str, world: 
             until_one_waits(dsn)
             with suppress(psycopg.errors.DeadlockDetected):
                 other.execute(LOCK, (child,))
-        lease = claiming.result() or store.claim("q", "w")  # by now nobody holds either
+        lease = claiming.result() or store.claim("q", "w")  # both tasks are unlocked by now
 
         assert (lease.task_id, lease.children[0].state) == (parent, "dead")
         assert store.counts(recount=True).agree
-        assert [one.type for one in store.events(limit=100)].count("lease_lapsed") == 1
+        assert [item.type for item in store.events(limit=100)].count("lease_lapsed") == 1
 
 
-def test_who_looks_again_holds_up_nobody(dsn: str, store: tessera.Tessera) -> None:
-    """A claim that got something is answered before its neighbour, in the same transaction, looks again for
-    what is held; while one looks again, another one is answered as it is.
-    """
+def test_a_retrying_claim_delays_no_other(dsn: str, store: tessera.Tessera) -> None:
+    """A retrying claim delays neither a successful claim in its batch nor a later empty claim."""
     store.define_queue("other", **QUEUE)
     store.enqueue(queue="q", kind="k", brief={})
     store.enqueue(queue="other", kind="k", brief={})
@@ -154,7 +148,7 @@ def test_who_looks_again_holds_up_nobody(dsn: str, store: tessera.Tessera) -> No
         other.execute("select from tasks t join queues using (queue) where name = 'q' for update of t")
         pool._run(runner, [held, free])
         assert answered == [[free], [held]]
-        with pool._looks_again:
+        with pool._retry_lock:
             pool._run(runner, [late])
         assert answered == [[free], [held], [late]]
 

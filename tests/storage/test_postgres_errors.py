@@ -1,4 +1,4 @@
-"""A database that cannot be used, reached, or had a connection of: what is said, to whom, and how soon."""
+"""Tests for the errors and timeouts when PostgreSQL is unusable or unreachable."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ from tests.storage.pooler import Pooler
 from tests.storage.sound import until_one_waits
 from tests.system.chaos.nodes import SERVE, Node
 
-LOOK_SECONDS = 0.05
+POLL_SECONDS = 0.05
 CLAIM = ("/v1/tasks/claim", {"queue": "q", "worker": "w"})
 ENQUEUE = ("/v1/tasks", {"queue": "q", "kind": "k", "brief": {}})
 
 
 @pytest.mark.parametrize("encoding", ["LATIN1", "SQL_ASCII"])
-def test_a_database_of_another_encoding_is_refused(postgres: str, encoding: str) -> None:
-    """A database that is not UTF-8 holds no store, and whoever tries is told how to make one that can."""
+def test_a_database_of_another_encoding_is_rejected(postgres: str, encoding: str) -> None:
+    """A database that is not UTF-8 is rejected with the command to create one that is."""
     name = f"tessera_test_{encoding.lower()}"
     with psycopg.connect(postgres, autocommit=True) as server:
         server.execute(f"create database {name} template template0 encoding '{encoding}'".encode())
@@ -51,18 +51,18 @@ def test_a_database_of_another_encoding_is_refused(postgres: str, encoding: str)
         ("select convert(convert_to('\u20ac', 'UTF8'), 'UTF8', 'LATIN1')", False),
     ],
 )
-def test_only_the_character_that_is_meant_is_named(postgres: str, statement: str, is_nul: bool) -> None:
-    """U+0000 is named when the server has refused it, and not when it was something else."""
+def test_nul_is_named_only_if_it_was_rejected(postgres: str, statement: str, is_nul: bool) -> None:
+    """An error mentions U+0000 only if that is the character that the server rejected."""
     with psycopg.connect(postgres) as connection, pytest.raises(psycopg.DataError) as refused:
         connection.execute(statement.encode())
-    said = refusal_of(refused.value)
+    error = refusal_of(refused.value)
 
-    assert isinstance(said, InvalidRequest)
-    assert ("U+0000" in said.detail) == is_nul
+    assert isinstance(error, InvalidRequest)
+    assert ("U+0000" in error.detail) == is_nul
 
 
 @pytest.mark.parametrize(
-    ("given", "told"),
+    ("given", "expected"),
     [
         ("postgresql:///db", "postgresql:///db"),
         ("postgresql://me:sesame@a:1,b/db?sslmode=require", "postgresql://me@a:1,b/db?sslmode=require"),
@@ -70,15 +70,13 @@ def test_only_the_character_that_is_meant_is_named(postgres: str, statement: str
         ("postgresql://:ses%40me@a/db", "postgresql://a/db"),
     ],
 )
-def test_a_url_is_shown_as_given_but_for_its_password(given: str, told: str) -> None:
-    """Where a database is is said in the words in which it was named, without what nobody may read."""
-    assert Dsn(given).shown == told
+def test_a_url_is_shown_as_given_but_for_its_password(given: str, expected: str) -> None:
+    """A URL is displayed as given, without its passwords."""
+    assert Dsn(given).shown == expected
 
 
-def test_who_gets_no_connection_leaves_the_line(dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With a pooler that has none left, what stands in line is done by those that have a connection; what
-    has none at all is refused in time, and says what it has waited for.
-    """
+def test_an_exhausted_pooler(dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With an exhausted pooler, connected threads serve the queue, and pools with no connection time out."""
     with Pooler(dsn, by_the_transaction=False) as pooler, tessera.open(pooler.dsn) as store:
         store.define_queue("q")
         monkeypatch.setattr("tessera.storage.postgres.connection.CONNECT_SECONDS_MAX", 0.3)
@@ -88,27 +86,30 @@ def test_who_gets_no_connection_leaves_the_line(dsn: str, monkeypatch: pytest.Mo
         refusals: list[TesseraError] = []
         with ThreadPoolExecutor(8) as threads:
             with psycopg.connect(dsn) as other:
-                other.execute("select pg_advisory_xact_lock(1413829459, 2)")  # nobody appends to the log
+                other.execute("select pg_advisory_xact_lock(1413829459, 2)")  # blocks the event log
                 ask = {"queue": "q", "kind": "k", "brief": {}}
                 tasks = [threads.submit(store.enqueue, **ask)]
-                until_one_waits(dsn)  # with the connection that there is, and with no other task
+                until_one_waits(dsn)  # the first task now occupies the only connection
                 tasks += [threads.submit(store.enqueue, **ask) for _ in range(7)]
                 assert pooler.kept_waiting.wait(10)
-                real_runtime().sleep(1)  # longer than anybody without a connection is patient here
+                real_runtime().sleep(1)  # longer than the connection timeouts set above
             assert len({task.result() for task in tasks}) == 8
         for ask in (lambda: store.claim("q", "w"), store.counts):
-            with pytest.raises(Unavailable, match=r"cannot be reached.*silent for 0\.3 s") as refused:
+            with pytest.raises(
+                Unavailable, match=r"cannot be reached.*did not respond for 0\.3 s"
+            ) as refused:
                 ask()
             refusals.append(refused.value)
 
-    assert all(one.definite and "silent" not in one.detail for one in refusals)
+    assert all(item.definite and "did not respond" not in item.detail for item in refusals)
 
 
-def test_an_outage_is_told_to_clients_without_its_place(
+def test_outage_errors_hide_the_database_address(
     dsn: str, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
-    """While the database is away every request is refused in time, definitely, without a word of where the
-    database is; the log says that, once; when it is back, so is the node; and SIGTERM ends it at any time.
+    """During an outage, requests fail in time without revealing the database's address.
+
+    The node logs the outage once, recovers afterwards, and stops on SIGTERM.
     """
     runtime = real_runtime()
     with tessera.open(dsn) as store:
@@ -121,65 +122,63 @@ def test_an_outage_is_told_to_clients_without_its_place(
     since = runtime.elapsed_us()
     with ThreadPoolExecutor(24) as threads:
         given: list[tuple[Any, ...]] = [CLAIM, ENQUEUE, ("/v1/counts",)]
-        replies = [one.result() for one in [threads.submit(asked, node, key, *ask) for ask in given * 8]]
+        replies = [item.result() for item in [threads.submit(asked, node, key, *ask) for ask in given * 8]]
     took = (runtime.elapsed_us() - since) / SECOND_US
     with Pooler(dsn, by_the_transaction=False, port=pooler.port):
         until = runtime.elapsed_us() + 10 * SECOND_US
         while "listening again" not in node.log.read_text() and runtime.elapsed_us() < until:
-            runtime.sleep(LOOK_SECONDS)
+            runtime.sleep(POLL_SECONDS)
         back, log = asked(node, key, *CLAIM), node.log.read_text()
     since = runtime.elapsed_us()
     ended = node.end()
 
     assert {(reply.status, reply.json["definite"]) for reply in replies} == {(503, True)}
     assert took < PATIENCE_SECONDS_MAX + CONNECT_SECONDS_MAX
-    told = b" ".join(reply.body for reply in replies).decode()
-    assert not [word for word in ("127.0.0.1", str(pooler.port), "whoever", "refused:") if word in told]
-    assert [log.count(said) for said in ("not listening", "listening again")] == [1, 1]
+    bodies = b" ".join(reply.body for reply in replies).decode()
+    assert not [word for word in ("127.0.0.1", str(pooler.port), "whoever", "refused:") if word in bodies]
+    assert [log.count(message) for message in ("not listening", "listening again")] == [1, 1]
     assert str(pooler.port) in log
     assert back.status == 200
     assert ended == 0
     assert (runtime.elapsed_us() - since) / SECOND_US < PATIENCE_SECONDS_MAX
 
 
-def test_a_role_without_rights_is_told(dsn: str) -> None:
-    """Whoever opens a store as a role that may not read it is refused in words, as by any other verb."""
+def test_a_role_without_privileges_gets_a_clear_error(dsn: str) -> None:
+    """A role without privileges gets a clear error when it opens the store."""
     tessera.open(dsn).close()
     with psycopg.connect(dsn, autocommit=True) as owner:
         role = f"{owner.info.dbname}_guest"
         owner.execute(f"create role {role} login".encode())
         try:
-            with pytest.raises(Unavailable, match="it must own the store's tables") as refusal:
+            with pytest.raises(Unavailable, match="must own the store's tables") as raised:
                 tessera.open(as_user(dsn, role))
-            assert refusal.value.definite
+            assert raised.value.definite
         finally:
             owner.execute(f"drop role {role}".encode())
 
 
 def test_nodes_know_each_other_whatever_they_are_called(dsn: str) -> None:
-    """A new epoch is refused while a process has the store open, also one whose URL names it otherwise."""
+    """A new epoch is rejected while a process has the store open, even under another application name."""
     with tessera.open(f"{dsn}&application_name=agents"), pytest.raises(Unavailable, match="is in use"):
         tessera.new_epoch(dsn)
     assert tessera.new_epoch(dsn)
 
 
 def as_user(dsn: str, user: str) -> str:
-    """The same database as somebody else."""
+    """Return the URL of the same database for another user."""
     given = conninfo_to_dict(dsn) | {"user": user}
     return "postgresql://?" + urlencode({name: str(value) for name, value in given.items()})
 
 
 def asked(node: Node, key: str, path: str, body: Any = None) -> Reply:
-    """What a node answers to a request."""
+    """Send a request to a node and return its response."""
     port = int(node.url.rpartition(":")[2])
     running = Running(port, node.log, node.log, node.process, key)
     return running.call("GET" if body is None else "POST", path, body)
 
 
 def test_a_service_waits_for_a_database_that_starts(tmp_path: Path, request: pytest.FixtureRequest) -> None:
-    """A service that is started before its PostgreSQL says so in its log, and serves once that is there. One
-    whose database refuses it ends at once, and so does one that is told to.
-    """
+    """A service waits for a database that is starting. It exits if it is rejected or gets SIGTERM."""
     with Server() as server:
         server.end()
         with ThreadPoolExecutor(1) as aside:
@@ -187,7 +186,7 @@ def test_a_service_waits_for_a_database_that_starts(tmp_path: Path, request: pyt
             log = tmp_path / "node.log"
             while not (log.exists() and "waiting up to" in log.read_text()):
                 assert not starting.done()
-                real_runtime().sleep(LOOK_SECONDS)
+                real_runtime().sleep(POLL_SECONDS)
             server.start()
             node = starting.result()
         request.addfinalizer(lambda: node.kill() if node.is_up() else None)

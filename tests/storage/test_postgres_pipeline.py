@@ -1,4 +1,4 @@
-"""What travels to PostgreSQL and back: how often, how far ahead, in which form."""
+"""Tests for round trips, pipelining and parameter encoding on PostgreSQL."""
 
 from __future__ import annotations
 
@@ -12,23 +12,23 @@ from tessera.storage.port import LostRace, Transaction
 from tessera.storage.postgres.array_parameters import arrays_of
 from tessera.storage.postgres.connection import Dsn
 from tessera.storage.postgres.database import Database
-from tessera.storage.postgres.statements import Asked, Pipeline
+from tessera.storage.postgres.statements import PendingResult, Pipeline
 from tessera.storage.postgres.writer import Writer
 from tessera.storage.verb_jobs import Job
 from tests.storage.pooler import Pooler
 
 
 def test_bytes_larger_than_a_socket_takes(store: tessera.Tessera) -> None:
-    """Pieces of a blob travel whole, whatever the socket holds."""
+    """Blob chunks arrive intact even if they exceed the socket buffer."""
     data = bytes(range(256)) * 20_000
     for _ in range(3):
         assert store.get_blob(store.put_blob(data)) == data
 
 
-def test_reads_travel_with_the_opening(
+def test_reads_are_prefetched_with_begin(
     dsn: str, store: tessera.Tessera, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A claim is two round trips, and so is a submit."""
+    """A claim takes two round trips, and so does a submit."""
     trips: list[str] = []
     flush = Pipeline.flush
     monkeypatch.setattr(Pipeline, "flush", lambda self: (trips.append(""), flush(self)))
@@ -37,7 +37,7 @@ def test_reads_travel_with_the_opening(
     for after_the_first in (False, True):
         trips.clear()
         lease = store.claim("q", "w")
-        if after_the_first:  # which still has to learn of the queue
+        if after_the_first:  # the first claim must also load the queue
             assert len(trips) == 2
         trips.clear()
         store.submit(lease.task_id, lease.fencing_token, {}, f"key-{lease.task_id}")
@@ -46,10 +46,8 @@ def test_reads_travel_with_the_opening(
 
 
 @pytest.mark.parametrize("sent_ahead", [False, True])
-def test_what_was_sent_ahead_is_undone_too(dsn: str, store: tessera.Tessera, sent_ahead: bool) -> None:
-    """A transaction that fails with writes on their way to the server leaves nothing of them, and its
-    connection serves the next one.
-    """
+def test_early_writes_are_rolled_back(dsn: str, store: tessera.Tessera, sent_ahead: bool) -> None:
+    """A failed transaction rolls back writes that were already sent, and its connection stays usable."""
     database = Database(Dsn(dsn), real_runtime())
     writer = Writer(database)
 
@@ -73,8 +71,8 @@ def test_what_was_sent_ahead_is_undone_too(dsn: str, store: tessera.Tessera, sen
     database.close()
 
 
-def test_a_failure_of_what_was_sent_ahead_comes_with_the_answers(dsn: str, store: tessera.Tessera) -> None:
-    """A write that fails on the server while the verb goes on undoes the transaction as any other does."""
+def test_a_failed_early_write_aborts_the_transaction(dsn: str, store: tessera.Tessera) -> None:
+    """A write that was sent early and fails on the server rolls back the transaction."""
     database = Database(Dsn(dsn), real_runtime())
     writer = Writer(database)
 
@@ -92,13 +90,13 @@ def test_a_failure_of_what_was_sent_ahead_comes_with_the_answers(dsn: str, store
 
 
 def test_a_batch_is_sent_ahead(store: tessera.Tessera, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The rows of a large batch are on their way before the log's lines are made, and all arrive."""
+    """The rows of a large batch are sent before its events are built, and all arrive."""
     store.enqueue_batch([{"queue": "q", "kind": "k", "brief": {"n": number}} for number in range(100)])
     sent: list[list[str]] = []
     send = Pipeline.send
 
     def noted(self: Pipeline) -> None:
-        sent.append([one.statement.name for one in self._expected if isinstance(one, Asked)])
+        sent.append([entry.statement.name for entry in self._expected if isinstance(entry, PendingResult)])
         send(self)
 
     monkeypatch.setattr(Pipeline, "send", noted)
@@ -109,7 +107,7 @@ def test_a_batch_is_sent_ahead(store: tessera.Tessera, monkeypatch: pytest.Monke
 
 
 def test_rows_arrive_as_they_were_given(dsn: str) -> None:
-    """Every text, number, truth and null of a column is the same behind the server's reading of it."""
+    """Strings, integers, booleans and nulls survive array encoding."""
     texts = [
         'a"b',
         r"a\b",
@@ -140,10 +138,8 @@ def test_rows_arrive_as_they_were_given(dsn: str) -> None:
     ]
 
 
-def test_a_pooler_that_lends_by_the_transaction_is_refused(dsn: str, store: tessera.Tessera) -> None:
-    """Behind a pooler that gives each client a connection of its own, a store is opened and used; behind one
-    that lends them by the transaction it is refused, in words that say what to set.
-    """
+def test_a_transaction_mode_pooler_is_rejected(dsn: str, store: tessera.Tessera) -> None:
+    """A session-mode pooler works, and a transaction-mode pooler is rejected with the setting to change."""
     with Pooler(dsn, by_the_transaction=False) as pooler, tessera.open(pooler.dsn) as other:
         assert [queue.name for queue in other.queues()] == ["q"]
     for to_lend in (1, 2, 5):
