@@ -76,12 +76,12 @@ def test_only_a_line_feed_ends_a_line(cli) -> None:
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        ("{}\n{\n", "not JSON: line 2: "),
-        ("{}\nNaN\n", "not JSON: line 2: "),
-        ("[{}", "not JSON: "),
-        ("[{}] x", "not JSON: "),
+        ("{}\n{\n", "invalid JSON: line 2: "),
+        ("{}\nNaN\n", "invalid JSON: line 2: "),
+        ("[{}", "invalid JSON: "),
+        ("[{}] x", "invalid JSON: "),
         (b'{"a": "\xff"}', "not UTF-8"),
-        ("[" * 9_999, "not JSON: nested too deeply"),
+        ("[" * 9_999, "invalid JSON: nested too deeply"),
     ],
 )
 def test_a_broken_file_is_wrong_usage(cli, command, text, why) -> None:
@@ -181,7 +181,7 @@ def test_submit_batch_exits_1_when_one_is_refused(cli, leased) -> None:
     answer = cli("submit-batch", "-", input=given, code=1)
     results = cli.json("submit-batch", "-", input=given, code=1)["results"]
 
-    assert answer.stderr == "error: 3 of 4 were refused: idempotency_conflict, not_found, stale_lease\n"
+    assert answer.stderr == "error: 3 of 4 were rejected: idempotency_conflict, not_found, stale_lease\n"
     rows = answer.stdout.splitlines()[1:]
     assert [row.split()[1] for row in rows] == ["refused", "ok", "refused", "refused"]
     assert "stale_lease: The lease has expired" in rows[0]
@@ -217,7 +217,7 @@ def test_an_empty_claim_with_a_limit(cli) -> None:
 
     assert empty["leases"] == []
     assert 1 <= empty["retry_after_seconds"] <= 30
-    assert cli("claim", "q", "--worker", "w", "--limit", "3").stdout.startswith("Nothing is ready.")
+    assert cli("claim", "q", "--worker", "w", "--limit", "3").stdout.startswith("No task is ready.")
 
 
 def test_claim_with_a_limit_waits_for_the_first(cli, enqueue) -> None:

@@ -22,14 +22,14 @@ def test_anything_but_one_json_document_is_wrong_usage(cli, text) -> None:
     """Invalid JSON is wrong usage, the message names the argument, and nothing is stored."""
     refused = cli("enqueue", "q", "k", text, code=2)
 
-    assert "Invalid value for 'BRIEF': not JSON" in refused.stderr
+    assert "Invalid value for 'BRIEF': invalid JSON" in refused.stderr
     assert cli.json("tasks", "list")["tasks"] == []
 
 
 def test_a_word_without_quotes(cli) -> None:
     """People answer `allow`, as they would say it: the message shows the quotes that the shell takes away."""
     refused = cli("questions", "answer", "q_1", "allow", code=2)
-    assert """a text needs quotes of its own, as in '"yes"'""" in refused.stderr
+    assert """a string needs its own quotes, as in '"yes"'""" in refused.stderr
 
 
 def test_brief_from_a_file_and_from_standard_input(cli, tmp_path) -> None:
@@ -111,5 +111,5 @@ def test_a_duration_is_typed_the_same_everywhere(cli) -> None:
 
     assert task["not_before"] > task["created_at"]
     assert cli.json("queues", "define", "q", "--lease-seconds", "10m")["lease_seconds"] == 600
-    assert "no whole number" in cli("queues", "define", "q", "--lease-seconds", "1.5", code=2).stderr
+    assert "not a whole number" in cli("queues", "define", "q", "--lease-seconds", "1.5", code=2).stderr
     assert "not a duration" in cli("enqueue", "q", "k", "{}", "--delay", "5_0", code=2).stderr

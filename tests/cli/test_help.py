@@ -130,8 +130,8 @@ def test_every_list_is_paged_by_the_same_options() -> None:
         if row.name in ("topic_messages", "export_entries"):
             continue  # print every row, for a program that reads them all
         options = {option: param for param in known[f"tessera {row.command}"].params for option in param.opts}
-        assert str(getattr(options["--limit"], "help", "")).startswith("How many, at most "), row.name
-        assert str(getattr(options["--after"], "help", "")).startswith("The page after this "), row.name
+        assert str(getattr(options["--limit"], "help", "")).startswith("Page size, at most "), row.name
+        assert str(getattr(options["--after"], "help", "")).startswith("Start after this "), row.name
         assert options["--limit"].default == PAGE_DEFAULT
 
 

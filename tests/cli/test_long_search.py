@@ -34,7 +34,7 @@ def test_pages_are_full(cli, sort: str, expected: list[str]) -> None:
 
 def test_no_match_means_that_every_task_was_searched(cli) -> None:
     result = cli("tasks", "find", "--min-priority", "2")
-    assert (result.stdout, result.stderr) == ("No such tasks among 1000.\n", "")
+    assert (result.stdout, result.stderr) == ("No matching tasks (1000 searched).\n", "")
 
 
 def test_a_dry_run_shows_old_matches(cli) -> None:

@@ -45,7 +45,7 @@ def test_a_long_file_is_stored_in_batches(cli, store) -> None:
 @pytest.mark.parametrize(
     ("broken", "code", "why"),
     [
-        ('{"queue": "q"\n', 2, "not JSON: line 2101: "),
+        ('{"queue": "q"\n', 2, "invalid JSON: line 2101: "),
         ('{"queue": "absent", "kind": "k", "brief": {}}\n', 1, "(tasks[100] is in line 2101)"),
     ],
 )
@@ -58,14 +58,14 @@ def test_a_run_that_was_cut_off_goes_on_without_doubles(cli, store, broken, code
     cut = cli("enqueue-batch", "-", input="".join([*given[:2_100], broken, *given[2_100:]]), code=code)
 
     assert why in " ".join(cut.stderr.split())
-    assert "2,000 tasks are stored, the last of them in line 2000." in cut.stderr
+    assert "2,000 tasks are stored, up to line 2000." in cut.stderr
     assert len(cut.stdout.split()) == 2_000
     mark = re.search(r"--continue (t_\w+:2000)", cut.stderr)[1]
     assert len(cli("enqueue-batch", "-", "--continue", mark, input="".join(given)).stdout.split()) == 500
     assert numbers(store) == list(range(LINES))
     cli("enqueue-batch", "-", "--continue", mark.partition(":")[0], input="".join(given))
     assert len(numbers(store)) == LINES
-    assert "is not what a run" in cli("enqueue-batch", "-", "--continue", "5", input="", code=2).stderr
+    assert "is not a mark" in cli("enqueue-batch", "-", "--continue", "5", input="", code=2).stderr
 
 
 def test_an_id_that_is_there_with_another_brief_is_told_with_its_line(cli) -> None:
@@ -73,11 +73,11 @@ def test_an_id_that_is_there_with_another_brief_is_told_with_its_line(cli) -> No
     given = [next(lines(task_id="a")), *lines(2), next(lines(task_id="a", brief={"n": "other"}))]
     refused = cli("enqueue-batch", "-", input="".join(given), code=1).stderr
 
-    assert "tasks[3]: task_id: tasks[0] has the same one, and another brief" in refused
+    assert "tasks[3]: task_id: tasks[0] has the same id but a different brief" in refused
     assert "(tasks[3] is in line 4, tasks[0] is in line 1)" in refused
     cli("enqueue-batch", "-", input=given[0])
     told = cli("enqueue-batch", "-", input="".join(given[1:]))
-    assert told.stderr == "warning: a (line 3) is there already and keeps its own brief\n"
+    assert told.stderr == "warning: a (line 3) already exists and keeps its original brief\n"
 
 
 def test_a_bar_tells_how_far_a_long_file_is(url, store, tmp_path) -> None:

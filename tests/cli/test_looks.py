@@ -68,7 +68,7 @@ def _spoil(url: str, what: str) -> None:
 def test_health(cli, enqueue) -> None:
     """Health exits 0 and tells the queue's state and the reaper's last run."""
     enqueue()
-    assert cli("health").stdout.startswith("The store answers.\n")
+    assert cli("health").stdout.startswith("The store is healthy.\n")
     assert "last reaped never" in cli("health").stdout
 
     cli("reap")
@@ -81,7 +81,7 @@ def test_health(cli, enqueue) -> None:
 def test_reap(cli) -> None:
     """Reaping tells how much was due."""
     assert cli.json("reap") == {"reaped": 0}
-    assert cli("reap").stdout == "0 settled.\n"
+    assert cli("reap").stdout == "0 processed.\n"
 
 
 def test_events(cli, enqueue) -> None:
@@ -92,7 +92,7 @@ def test_events(cli, enqueue) -> None:
 
     assert [(event["seq"], event["type"], event["task_id"]) for event in events] == [(2, "enqueued", task_id)]
     assert task_id in cli("events").stdout
-    assert cli("events", "--after", "99").stdout == "Nothing has happened since.\n"
+    assert cli("events", "--after", "99").stdout == "No new events.\n"
 
 
 def test_follow(cli, enqueue) -> None:

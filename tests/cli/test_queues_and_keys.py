@@ -95,7 +95,7 @@ def test_a_service_without_its_scheme(cli) -> None:
 def test_a_folder_that_is_not_there(cli, tmp_path) -> None:
     """A store in a folder that does not exist names the folder."""
     refused = cli("queues", "define", "q", "--store", str(tmp_path / "no" / "store.db"), code=1)
-    assert f"there is no folder {tmp_path / 'no'} for the store" in refused.stderr
+    assert f"the store's directory {tmp_path / 'no'} does not exist" in refused.stderr
 
 
 def test_a_field_that_does_not_fit(cli) -> None:
@@ -171,7 +171,7 @@ def test_issue_warns_that_a_secret_is_shown_once(cli) -> None:
     issued = cli("keys", "issue")
 
     assert " " not in issued.stdout.splitlines()[0]
-    assert "never shown again" in issued.stderr
+    assert "cannot be shown again" in issued.stderr
     assert issued.stdout.splitlines()[0] not in cli("keys", "list").stdout
 
 
@@ -180,7 +180,7 @@ def test_issue_warns_of_a_queue_that_is_not_there(cli, store) -> None:
     issued = cli("keys", "issue", "--queue", "q", "--queue", "absent", "--kind", "any")
 
     assert [line for line in issued.stderr.splitlines() if line.startswith("warning: ")] == [
-        "warning: there is no queue 'absent' yet; the key is issued all the same"
+        "warning: queue 'absent' does not exist yet; the key was issued anyway"
     ]
     assert store.keys()[-1].queues == ["absent", "q"]
     assert "warning" not in cli("keys", "issue").stderr
@@ -225,7 +225,7 @@ def test_approval_says_how_long_it_is_good(cli) -> None:
     word, end = cli("approvals", "issue", "--effect", "public").stdout.splitlines()
 
     assert " " not in word
-    assert end.startswith("Good for one key until ")
+    assert end.startswith("Valid for one key until ")
 
 
 def test_unknown_effect_is_wrong_usage(cli) -> None:

@@ -57,7 +57,7 @@ def test_a_table_is_the_same_however_it_was_saved(cli, store, saved) -> None:
     tasks = [store.task(task_id) for task_id in answer.stdout.split()]
     assert [(one.task_id, one.priority, one.depends_on, one.brief) for one in tasks] == TASKS
     assert tasks[1].not_before is not None
-    assert answer.stderr == "The briefs have: thread, due, note\n"
+    assert answer.stderr == "Brief fields: thread, due, note\n"
 
 
 @pytest.mark.parametrize("rows", ["unique_key,thread\nz,1\n", '{"unique_key": "z", "thread": "1"}'])
@@ -72,10 +72,10 @@ def test_a_field_of_a_task_in_a_brief_is_told(cli, store, rows: str) -> None:
 @pytest.mark.parametrize(
     ("rows", "why"),
     [
-        ([["q", "k", "1.000"]], "row 2, column C (priority): '1.000' is no whole number"),
+        ([["q", "k", "1.000"]], "row 2, column C (priority): '1.000' is not a whole number"),
         ([["q", "k", "", "", "x"]], "row 2, column E: the column has no name in row 1"),
-        ([["q", "k", "", "#REF!"]], "row 2, column D (due): #REF! is a formula that failed"),
-        ([["q", "k"], [], ["q"]], "row 4: the cell of the column kind is empty"),
+        ([["q", "k", "", "#REF!"]], "row 2, column D (due): #REF! is a formula error"),
+        ([["q", "k"], [], ["q"]], "row 4: the kind cell is empty"),
     ],
 )
 def test_a_doubtful_cell_is_refused_with_its_place(cli, rows, why) -> None:
@@ -91,16 +91,16 @@ def test_a_doubtful_cell_is_refused_with_its_place(cli, rows, why) -> None:
     [
         (
             "kind,brief\nk,1\n",
-            "none of the first 50 rows names the columns queue and kind (or give --queue and --kind)",
+            "none of the first 50 rows has the columns queue and kind (or specify --queue and --kind)",
         ),
-        ("queue,kind,due,due\n", "column C (due) and column D (due) have one name"),
-        ("queue,kind,task id,Task_ID\n", "column C (task id) and column D (Task_ID) have one name"),
+        ("queue,kind,due,due\n", "column C (due) and column D (due) have the same name"),
+        ("queue,kind,task id,Task_ID\n", "column C (task id) and column D (Task_ID) have the same name"),
         ('queue,kind\nq,"k"x\n', "row 2: "),
-        ("queue,kind,brief\nq,k,[]\n", "row 2, column C (brief): a brief is a JSON object"),
-        ('queue,kind,brief,a\nq,k,"{""a"": 1}",2\n', "row 2: the brief has 'a', and so has a column"),
+        ("queue,kind,brief\nq,k,[]\n", "row 2, column C (brief): the brief must be a JSON object"),
+        ('queue,kind,brief,a\nq,k,"{""a"": 1}",2\n', "row 2: 'a' is both a brief field and a column"),
         (
             b"queue,kind,a\nq,k,gr\xfcn\n",
-            "not UTF-8 in line 2: save the text as UTF-8, or name its encoding: --encoding cp1252",
+            "not UTF-8 in line 2: save the text as UTF-8, or specify its encoding, such as --encoding cp1252",
         ),
     ],
 )
@@ -117,10 +117,10 @@ def test_an_old_code_page_is_read_when_it_is_named(cli, store, tmp_path) -> None
 
     assert store.task(task_id).brief == {"a": "grün €"}
     refused = cli("enqueue-batch", "-", input="queue,kind\n", code=1).stderr
-    assert "there is no task in the file: each row below the names of the columns is one" in refused
+    assert "the file contains no tasks: add one row per task below the header" in refused
     (tmp_path / "empty.csv").write_text("\r\n")
     assert "the file is empty" in cli("enqueue-batch", "empty.csv", code=2).stderr
-    assert "no encoding is called" in cli("enqueue-batch", "tasks.csv", "--encoding", "x", code=2).stderr
+    assert "unknown encoding" in cli("enqueue-batch", "tasks.csv", "--encoding", "x", code=2).stderr
 
 
 def test_a_brief_may_be_json(cli, store) -> None:

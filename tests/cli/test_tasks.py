@@ -91,7 +91,7 @@ def test_unknown_task_is_refused(cli) -> None:
 def test_results_show_every_submit(cli, store, enqueue) -> None:
     """Failed submits are listed with their error, successful ones with their output."""
     task_id = enqueue()
-    assert cli("tasks", "results", task_id).stdout == "Nothing was submitted yet.\n"
+    assert cli("tasks", "results", task_id).stdout == "No results yet.\n"
     store.claim("q", "w")
     store.submit(task_id, 1, None, "one", ok=False, error="boom")
     store.claim("q", "w")
@@ -197,7 +197,7 @@ def test_an_id_that_keeps_another_brief_is_told(cli) -> None:
 
     again = cli("enqueue", "q", "k", '{"n": 2}', "--task-id", "a")
 
-    assert (again.stdout, again.stderr) == ("a\n", "warning: a is there already and keeps its own brief\n")
+    assert (again.stdout, again.stderr) == ("a\n", "warning: a already exists and keeps its original brief\n")
     assert cli("enqueue", "q", "k", '{"n": 1.0}', "--task-id", "a").stderr == ""
 
 

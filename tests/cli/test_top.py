@@ -139,7 +139,7 @@ def test_the_queue_of_agent_limits_is_not_offered_for_a_pause(store: Tessera, ur
     top.press("\x1b[B")
     top.until("> agent-limits", "p resume agent-limits")
     top.press("p")
-    top.until("gives tasks away again", "q quit", without="agent-limits   q quit")
+    top.until("agent-limits is resumed", "q quit", without="agent-limits   q quit")
     top.press("p")
     assert top.end() == 0
     assert not any(queue.paused for queue in store.queues())
@@ -168,9 +168,9 @@ def test_a_person_acts_from_the_terminal(swarm: Tessera, tmp_path: Path, look) -
         top.resize(40, 12)
         lines = top.until("> claude-1", "q quit", without="Enter back")
         assert max(map(len, lines)) <= 40
-    top.until("No answer since")
+    top.until("No response since")
     with serving(tmp_path, port=service.port):
-        top.until("> claude-1", without="No answer")
+        top.until("> claude-1", without="No response")
         assert top.end() == 0
 
     assert b"\x1b[33m" not in top.written

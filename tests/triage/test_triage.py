@@ -193,9 +193,9 @@ def test_requeues_many_and_undoes_it(town: StoreHarness) -> None:
     dead = [task.task_id for task in town.store.find_tasks(state="dead", limit=1_000).tasks]
     done = town.store.requeue_tasks([*dead, "nobody", town.enqueue("other")])
     assert list(done.requeued) == dead
-    assert sorted(done.passed_over.values()) == ["it is ready, neither dead nor cancelled", "no such task"]
+    assert sorted(done.passed_over.values()) == ["no such task", "the task is ready, not dead or cancelled"]
     again = town.store.requeue_tasks(dead[:1])
-    assert again.passed_over == {dead[0]: f"its work goes on as {done.requeued[dead[0]]}"}
+    assert again.passed_over == {dead[0]: f"already requeued as {done.requeued[dead[0]]}"}
     assert town.store.failures() == []
     taken = town.claim()
     assert town.store.change(done.change_id).requeued == done.requeued
@@ -203,7 +203,7 @@ def test_requeues_many_and_undoes_it(town: StoreHarness) -> None:
     undone = town.store.undo_change(done.change_id)
 
     assert len(undone.cancelled) == number - 1
-    assert undone.passed_over == {taken.task_id: "somebody has claimed it"}
+    assert undone.passed_over == {taken.task_id: "a worker has claimed it"}
     assert undone.requeued == {}
     assert town.store.failures()[0].count == number - 1
 
@@ -235,7 +235,7 @@ def test_cancels_many_and_undoes_it(town: StoreHarness) -> None:
     assert sorted(done.cancelled) == sorted([children[0], lease.task_id, waiting, delayed])
     assert done.descendants == 1
     assert {town.state(one) for one in (*children, lease.task_id, waiting, delayed)} == {"cancelled"}
-    assert town.store.cancel_tasks([waiting], "again").passed_over == {waiting: "it is cancelled already"}
+    assert town.store.cancel_tasks([waiting], "again").passed_over == {waiting: "the task is already cancelled"}
 
     requeued = town.store.undo_change(done.change_id)
 
@@ -278,7 +278,7 @@ def test_dismisses_many_and_undoes_it(town: StoreHarness) -> None:
     before = town.store.task(dead[0])
     done = town.store.dismiss_tasks([*dead[:2], town.enqueue("other")])
     assert done.dismissed == dead[:2]
-    assert [*done.passed_over.values()] == ["it is ready, not dead"]
+    assert [*done.passed_over.values()] == ["the task is ready, not dead"]
     assert [group.count for group in town.store.failures()] == [1]
     after = town.store.task(dead[0])
     assert (after.state, after.last_error, after.updated_at) == ("dead", "no such branch", before.updated_at)
@@ -299,7 +299,9 @@ def test_only_operators_change_many(town: StoreHarness) -> None:
     refused(town, "invalid_request", admin.requeue_tasks, "t")
     refused(town, "invalid_request", admin.cancel_tasks, [dead], "x" * 9_000)
     refused(town, "invalid_request", admin.change, "c_1")
-    assert admin.requeue_tasks([dead]).passed_over == {dead: "the key does not cover this queue"}
+    assert admin.requeue_tasks([dead]).passed_over == {
+        dead: "the API key does not grant access to this queue"
+    }
     assert town.store.change(NOBODY).requeued == {}
 
 

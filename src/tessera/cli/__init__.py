@@ -1,7 +1,7 @@
-"""The command line."""
+"""The `tessera` command-line interface."""
 
 import gc
 
-# Python looks for garbage after each 700 new objects. A command makes many as it loads, all of them to stay.
-# So this comes before click is loaded.
+# By default Python collects garbage after every 700 new objects. Imports create many objects that are never
+# freed, so raise the threshold before click is imported.
 gc.set_threshold(30_000)

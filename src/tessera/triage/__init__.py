@@ -1,1 +1,1 @@
-"""Finding tasks by what became of them, and changing many at once."""
+"""Task search, failure grouping, bulk changes, and reports on workers and costs."""

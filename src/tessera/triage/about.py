@@ -1,4 +1,4 @@
-"""What a page says of one task beside its story."""
+"""Extra details for a task's page in the web UI."""
 
 from __future__ import annotations
 
@@ -18,9 +18,7 @@ from tessera.triage.rows import FamilyCosts
 
 
 class About(Struct, frozen=True):
-    """What a task is about, the task that its work goes on as, what it has cost with all under it, and its
-    progress.
-    """
+    """A task's title, latest successor, costs including descendants, and progress."""
 
     title: str
     goes_on: str | None
@@ -29,9 +27,9 @@ class About(Struct, frozen=True):
     died_downstream: bool  # whether a parent or dependent died without its result and was not requeued
 
 
-def about(tx: Transaction, runtime: Runtime, caller: Caller, ask: TaskRef) -> About:
-    """The same for whoever may see the task."""
-    task = tasks.known(tx, caller, ask.task_id)
+def about(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> About:
+    """Return the extra details of a task in a queue that the caller can read."""
+    task = tasks.known(tx, caller, request.task_id)
     grants.covers_queue(caller, tasks.queue_of(tx, task).name)
     return About(
         title=titles(tx, caller, [task]).get(task.serial, ""),

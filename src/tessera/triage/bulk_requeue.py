@@ -45,7 +45,7 @@ class BulkRequeue:
         request = next(self._requests, None)
         if request is None:
             return None
-        # Unset options are omitted, since an older service refuses fields that it does not know.
+        # Unset options are omitted, since an older service rejects fields that it does not know.
         return {name: value for name, value in request.items() if value} | {"change_id": self.change_id}
 
     def record(self, response: Requeued) -> None:
@@ -60,7 +60,7 @@ class BulkRequeue:
         """Return all responses as one."""
         warnings = {task_id: text for task_id, text in self._warnings.items() if task_id not in self.requeued}
         passed_over = {
-            task_id: why for task_id, why in self.passed_over.items() if task_id not in self.requeued
+            task_id: reason for task_id, reason in self.passed_over.items() if task_id not in self.requeued
         }
         return Requeued(self.change_id or "", self.requeued, passed_over, warnings or UNSET)
 
@@ -71,13 +71,15 @@ class BulkRequeue:
         yield from _batches(task_ids, from_scratch=from_scratch, downstream=downstream, preview=True)
         named = set(task_ids)
         self._failed = {task_id: [] for task_id in task_ids} | self._failed
-        for restarts, some in groupby(self._prerequisites_first(), lambda one: from_scratch and one in named):
-            yield from _batches(list(some), from_scratch=restarts)
+        for restarts, group in groupby(
+            self._prerequisites_first(), lambda each: from_scratch and each in named
+        ):
+            yield from _batches(list(group), from_scratch=restarts)
 
     def _prerequisites_first(self) -> list[str]:
         sorter = TopologicalSorter[str](dict.fromkeys(self._failed, ()))
         for task_id, prerequisites in self._failed.items():
-            sorter.add(task_id, *(one for one in prerequisites if one in self._failed))
+            sorter.add(task_id, *(each for each in prerequisites if each in self._failed))
         return list(sorter.static_order())
 
 

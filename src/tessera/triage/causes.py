@@ -88,8 +88,9 @@ def _sha256(text: str) -> bytes:
 
 
 def merged(groups: Iterable[FailureGroup]) -> list[FailureGroup]:
-    """Groups of several stretches as one list, the largest first. Of one cause the first one has the latest
-    error.
+    """Merge the failure groups of several pages, largest group first.
+
+    Pass the pages newest first: each cause keeps the error of its first group.
     """
     by_cause: dict[str, FailureGroup] = {}
     for group in groups:

@@ -1,7 +1,7 @@
-"""requeue_tasks, cancel_tasks, dismiss_tasks, change: many tasks at once, under one id that undoes it.
+"""Bulk changes: requeue, cancel or dismiss many tasks under one change id that can undo them.
 
-A change may take any number of transactions. Each line that it writes in the log has its id, which begins
-with the instant of the first: so the log finds what a change has done, and nothing else has to keep it.
+A change may span any number of transactions. Every event that it writes contains the change id, and the id
+encodes the time of the first transaction. The event log is therefore the only record that an undo needs.
 
 Why: docs/decisions/leases-and-claims.md#a-change-of-many-tasks-is-found-in-the-log
 """
@@ -44,25 +44,26 @@ from tessera.triage.models import (
 DISMISSED: Final = "dismissed: it needs nobody"
 
 
-def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: RequeueTasks) -> Requeued:
-    """Create successors that take the places of dead or cancelled tasks, which stay as they are. A task is
-    left out if its work already continues or it could not be requeued alone; `passed_over` says why.
+def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: RequeueTasks) -> Requeued:
+    """Create successors for dead or cancelled tasks. The original tasks keep their state.
+
+    A task is skipped if it already has a successor or cannot be requeued. `passed_over` gives the reason.
     """
     grants.is_admin(caller)
-    change_id = ask.change_id or new_id(tx, runtime)
-    rows, passed_over = each_allowed(tx, caller, ask.task_ids, _may_requeue)
+    change_id = request.change_id or new_id(tx, runtime)
+    rows, passed_over = each_allowed(tx, caller, request.task_ids, _may_requeue)
     selection = Selection(tx, runtime, caller, rows)
     for row in sorted(rows, key=attrgetter("serial")):
-        if later := selection.continued_as(row):
-            passed_over[row.task_id] = f"its work goes on as {later}"
+        if successor := selection.continued_as(row):
+            passed_over[row.task_id] = f"already requeued as {successor}"
             continue
         try:
-            selection.add(row, from_scratch=ask.from_scratch)
-        except TesseraError as refusal:
-            passed_over[row.task_id] = refusal.detail
-    if ask.downstream:
+            selection.add(row, from_scratch=request.from_scratch)
+        except TesseraError as error:
+            passed_over[row.task_id] = error.detail
+    if request.downstream:
         selection.add_downstream(rows)
-    if ask.preview:
+    if request.preview:
         return Requeued(change_id, {}, {}, failed_prerequisites=selection.failed_prerequisites())
     selection.add_cancelled_children()
     succession, warnings = Succession(tx, selection), selection.warnings()
@@ -75,21 +76,22 @@ def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: Requeu
     return Requeued(change_id, named | new_ids, passed_over | selection.refused, warnings or msgspec.UNSET)
 
 
-def cancel_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: CancelTasks) -> CancelledTasks:
-    """Cancel tasks that have not ended, with all that is unfinished under them, in one transaction. Passed
-    over is what could not be cancelled alone; `passed_over` says why.
+def cancel_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: CancelTasks) -> CancelledTasks:
+    """Cancel tasks and their unfinished descendants in one transaction.
+
+    A task that cannot be cancelled is skipped. `passed_over` gives the reason.
     """
     grants.is_admin(caller)
-    text_sizes.refuse_longer(ask.reason, "reason", REASON_BYTES_MAX)
-    change_id = ask.change_id or new_id(tx, runtime)
-    rows, passed_over = each_allowed(tx, caller, ask.task_ids, _may_cancel)
-    if ask.unstarted:
+    text_sizes.refuse_longer(request.reason, "reason", REASON_BYTES_MAX)
+    change_id = request.change_id or new_id(tx, runtime)
+    rows, passed_over = each_allowed(tx, caller, request.task_ids, _may_cancel)
+    if request.unstarted:
         passed_over |= _started(tx, rows)
         rows = [row for row in rows if row.task_id not in passed_over]
     planned = plan_cancellation(tx, rows)
     runtime.reach("cancel_tasks.read")
 
-    carry_out(tx, planned, ask.reason, caller.key_id, change=change_id)
+    carry_out(tx, planned, request.reason, caller.key_id, change=change_id)
     runtime.reach("cancel_tasks.written")
     return CancelledTasks(
         change_id=change_id,
@@ -99,34 +101,37 @@ def cancel_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: CancelT
     )
 
 
-def dismiss_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: DismissTasks) -> Dismissed:
-    """Note of dead tasks that they need nobody: they stay as they are, and leave the failures and what is
-    `unresolved`. Passed over is a task that is not dead; `passed_over` says why.
+def dismiss_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: DismissTasks) -> Dismissed:
+    """Mark dead tasks as needing no attention.
+
+    They stay dead, but are excluded from `failures` and from searches with `unresolved`. A task that is not
+    dead is skipped. `passed_over` gives the reason.
     """
     grants.is_admin(caller)
-    change_id = ask.change_id or new_id(tx, runtime)
-    rows, passed_over = each_allowed(tx, caller, ask.task_ids, _may_dismiss)
-    data = json_text({"change": change_id, "dismissed": ask.dismissed})
+    change_id = request.change_id or new_id(tx, runtime)
+    rows, passed_over = each_allowed(tx, caller, request.task_ids, _may_dismiss)
+    data = json_text({"change": change_id, "dismissed": request.dismissed})
     runtime.reach("dismiss_tasks.read")
 
     for row in rows:
-        tasks.save(tx, transitions.dismissed(row, DISMISSED if ask.dismissed else None))
+        tasks.save(tx, transitions.dismissed(row, DISMISSED if request.dismissed else None))
         event_log.note(tx, "dismissed", row, caller.key_id, data)
     runtime.reach("dismiss_tasks.written")
     return Dismissed(change_id=change_id, dismissed=[row.task_id for row in rows], passed_over=passed_over)
 
 
-def change(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskChange) -> Change:
-    """What a change of many tasks has done. The log tells it, half a million lines at a time. `tessera tasks
-    undo` cancels its new tasks that nobody has claimed, requeues the cancelled ones, and recalls the
-    dismissed ones. The cancelled ones come oldest first, so each comes after what it depends on.
+def change(tx: Transaction, runtime: Runtime, caller: Caller, request: AskChange) -> Change:
+    """Return the tasks that a bulk change affected, which is what `tessera tasks undo` needs to reverse it.
+
+    Each call searches up to 500,000 events. Cancelled tasks are listed oldest first, so each comes after its
+    dependencies.
     """
     grants.is_admin(caller)
     last = tx.one("last_seq").value or 0
-    first = ask.beyond or first_line_at(tx, int(ask.change_id[2:17], 16), last)
+    first = request.beyond or first_line_at(tx, int(request.change_id[2:17], 16), last)
     until = first + EVENTS_SEARCHED_MAX
     rows: list[EventRow] = tx.all(
-        "events_of_change", first=first, until=until, pattern=f'%"change":"{ask.change_id}"%'
+        "events_of_change", first=first, until=until, pattern=f'%"change":"{request.change_id}"%'
     )
     seen = [row for row in rows if row.queue is not None and grants.sees_queue(caller, row.queue)]
     requeued = {
@@ -137,7 +142,7 @@ def change(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskChange) ->
     cancelled = [str(row.task_id) for row in seen if row.type == EVENT_NUMBER["cancelled"]]
     serials = {task_id: task.serial for task_id, task in tasks.named(tx, cancelled).items()}
     return Change(
-        change_id=ask.change_id,
+        change_id=request.change_id,
         requeued=requeued,
         cancelled=sorted(cancelled, key=lambda task_id: serials.get(task_id, 0)),
         dismissed=[
@@ -151,14 +156,16 @@ def change(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskChange) ->
 
 
 def new_id(tx: Transaction, runtime: Runtime) -> str:
-    """The id of a change that begins now."""
+    """Return a new change id that encodes the current time."""
     return f"c_{tx.now:015x}{runtime.new_id('')[-8:]}"
 
 
 def each_allowed(
     tx: Transaction, caller: Caller, task_ids: list[str], check: Callable[[Caller, TaskRow], None]
 ) -> tuple[list[TaskRow], dict[str, str]]:
-    """The tasks that the caller may change in this way, in the order given, and why not the others."""
+    """Return the tasks that pass `check` and the caller's permissions, in order, and a reason for each other
+    id.
+    """
     known = tasks.each_known(tx, task_ids)
     rows: list[TaskRow] = []
     passed_over: dict[str, str] = {}
@@ -170,34 +177,39 @@ def each_allowed(
             grants.covers_task(caller, tasks.queue_of(tx, row).name, row.kind)
             check(caller, row)
             rows.append(row)
-        except TesseraError as refusal:
-            passed_over[task_id] = refusal.detail
+        except TesseraError as error:
+            passed_over[task_id] = error.detail
     return rows, passed_over
 
 
 def _may_requeue(caller: Caller, row: TaskRow) -> None:
     grants.may_start(caller, row.effect)
     if row.state not in FAILED:
-        raise InvalidState(f"it is {STATES[row.state]}, neither dead nor cancelled")
+        raise InvalidState(f"the task is {STATES[row.state]}, not dead or cancelled")
 
 
 def _may_dismiss(caller: Caller, row: TaskRow) -> None:
     if row.state != DEAD:
-        raise InvalidState(f"it is {STATES[row.state]}, not dead")
+        raise InvalidState(f"the task is {STATES[row.state]}, not dead")
 
 
 def _may_cancel(caller: Caller, row: TaskRow) -> None:
     grants.holds_effect(caller, row.effect)
     if row.state in ENDED:
-        raise InvalidState(f"it is {STATES[row.state]} already")
+        raise InvalidState(f"the task is already {STATES[row.state]}")
 
 
 def _started(tx: Transaction, rows: Sequence[TaskRow]) -> dict[str, str]:
-    """Why some tasks do not count as unstarted, by id. A requeued parent has children before it runs."""
-    started = {row.task_id: "somebody has claimed it" for row in rows if row.attempts}
+    """Return a reason, by task id, for each task that has started.
+
+    A requeued parent has children before it runs, so it counts as started once one of them is claimed.
+    """
+    started = {row.task_id: "a worker has claimed it" for row in rows if row.attempts}
     for row in rows:
         if row.pending_children and not row.attempts:
-            under = tasks.numbered(tx, (one.serial for one in tx.all("unfinished_under", serial=row.serial)))
-            if any(one.attempts for one in under.values()):
+            descendants = tasks.numbered(
+                tx, (child.serial for child in tx.all("unfinished_under", serial=row.serial))
+            )
+            if any(child.attempts for child in descendants.values()):
                 started[row.task_id] = "one of its children has been claimed"
     return started

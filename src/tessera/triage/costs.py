@@ -1,4 +1,4 @@
-"""costs: what model jobs have cost, by queue, worker, model and day."""
+"""Add up the costs of model jobs by queue, worker, model and day."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from tessera.core.limits import INTEGER_MAX, JOBS_LOOKED_MAX
 from tessera.core.timestamps import rfc3339
 from tessera.queue import removed_tasks, tasks
 from tessera.storage.port import Transaction
-from tessera.triage.filters import moment
+from tessera.triage.filters import parse_time
 from tessera.triage.models import AskCosts, Cost, Costs
 from tessera.triage.rows import JobCost, RemovedJobs
 
-UNKNOWN = "unknown"  # the worker whose lease ended without a result
-# What programs call tokens that another of their numbers does not hold already.
+UNKNOWN = "unknown"  # the worker of a job whose lease ended without a result
+# Usage fields that do not overlap, so that their sum is the total number of tokens.
 TOKENS: Final = (
     "input_tokens",
     "output_tokens",
@@ -29,7 +29,7 @@ TOKENS: Final = (
 
 
 class _Spent(Struct, frozen=True):
-    """What one job has cost, or several of one day."""
+    """The cost of one job, or of one day's jobs of removed tasks."""
 
     day: str
     queue: str
@@ -40,13 +40,15 @@ class _Spent(Struct, frozen=True):
     unpriced: int = 0
 
 
-def costs(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskCosts) -> Costs:
-    """What model jobs have cost in the queues that the caller covers: the newest 50,000 at most, and those of
-    tasks that retention has removed. Of these the day is known: the first one counts whole.
+def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) -> Costs:
+    """Add up the costs of model jobs in the queues that the caller can read.
+
+    Covers at most the newest 50,000 jobs, plus those of tasks that retention has removed. Only daily totals
+    remain of removed tasks, so each day (UTC) that overlaps the period counts in full.
     """
-    since = moment(ask.since, "since") or 0
-    until = INTEGER_MAX if ask.until is None else moment(ask.until, "until") or 0
-    queues = tasks.covered(tx, caller, ask.queue)
+    since = parse_time(request.since, "since") or 0
+    until = INTEGER_MAX if request.until is None else parse_time(request.until, "until") or 0
+    queues = tasks.covered(tx, caller, request.queue)
     rows: list[JobCost] = tx.all(
         "latest_job_costs",
         before=INTEGER_MAX,
@@ -60,7 +62,7 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskCosts) -> C
         removed: list[RemovedJobs] = tx.all(
             "costs_of_removed", since=since // removed_tasks.DAY_US, queues=queues
         )
-        jobs += [_spent_once(row) for row in removed if row.day * removed_tasks.DAY_US < until]
+        jobs += [_spent_by_removed(row) for row in removed if row.day * removed_tasks.DAY_US < until]
     days = _by(jobs, lambda job: job.day)
     return Costs(
         total_usd=sum(job.cost_usd for job in jobs),
@@ -75,10 +77,10 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskCosts) -> C
 
 
 def tokens_in(usage: str) -> int:
-    """The tokens that a job's usage tells: their sum if it has that, or else its parts."""
-    told = msgspec.json.decode(usage)
-    total = told.get("total_tokens")
-    numbers = [total] if isinstance(total, int) else [told.get(name) for name in TOKENS]
+    """Return a job's token count: `total_tokens` if its usage has that, otherwise the sum of `TOKENS`."""
+    fields = msgspec.json.decode(usage)
+    total = fields.get("total_tokens")
+    numbers = [total] if isinstance(total, int) else [fields.get(name) for name in TOKENS]
     return sum(number for number in numbers if isinstance(number, int))
 
 
@@ -93,7 +95,7 @@ def _spent(row: JobCost) -> _Spent:
     )
 
 
-def _spent_once(row: RemovedJobs) -> _Spent:
+def _spent_by_removed(row: RemovedJobs) -> _Spent:
     return _Spent(
         day=removed_tasks.day_text(row.day),
         queue=row.queue,
@@ -106,17 +108,17 @@ def _spent_once(row: RemovedJobs) -> _Spent:
 
 
 def _by(jobs: Sequence[_Spent], name: Callable[[_Spent], str]) -> list[Cost]:
-    """The costs under each name, the highest first."""
-    several: dict[str, list[_Spent]] = {}
+    """Group the costs by `name`, highest first."""
+    groups: dict[str, list[_Spent]] = {}
     for job in jobs:
-        several.setdefault(name(job), []).append(job)
+        groups.setdefault(name(job), []).append(job)
     sums = [
         Cost(
-            name=one,
-            cost_usd=sum(job.cost_usd for job in those),
-            jobs=sum(job.jobs for job in those),
-            unpriced=sum(job.unpriced for job in those),
+            name=key,
+            cost_usd=sum(job.cost_usd for job in group),
+            jobs=sum(job.jobs for job in group),
+            unpriced=sum(job.unpriced for job in group),
         )
-        for one, those in several.items()
+        for key, group in groups.items()
     ]
     return sorted(sums, key=lambda cost: (-cost.cost_usd, cost.name))

@@ -37,7 +37,7 @@ def key_lines(error: str) -> list[str]:
 
 
 def _failed_tests(lines: list[str]) -> list[str]:
-    """One line for each test that pytest reports as failed, with its exception.
+    """Return one line for each test that pytest reports as failed, with its exception.
 
     The exception comes from the test's own section, because the summary cuts it to the terminal's width.
     """
@@ -49,7 +49,9 @@ def _failed_tests(lines: list[str]) -> list[str]:
     ]
     exceptions = _exceptions_by_section(lines)
     if not results:  # the summary was turned off or cut off
-        return sorted(f"FAILED {name} - {one}" for name, some in exceptions.items() for one in some)
+        return sorted(
+            f"FAILED {name} - {exception}" for name, raised in exceptions.items() for exception in raised
+        )
     failed = []
     for word, test_id, message in (found.groups() for found in results):
         path, _, name = test_id.partition("::")
@@ -61,7 +63,7 @@ def _failed_tests(lines: list[str]) -> list[str]:
 
 
 def _exceptions_by_section(lines: list[str]) -> dict[str, deque[str]]:
-    """The last exception in each of pytest's `___ name ___` sections. Names repeat across files."""
+    """Return the last exception in each of pytest's `___ name ___` sections. Names repeat across files."""
     sections: list[tuple[str, list[str]]] = []
     previous = ""
     for line in lines:
@@ -77,7 +79,7 @@ def _exceptions_by_section(lines: list[str]) -> dict[str, deque[str]]:
 
 
 def _exceptions(lines: list[str]) -> list[str]:
-    """The exception that ends a Python traceback, or the members of an exception group."""
+    """Return the exception that ends a Python traceback, or the members of an exception group."""
     last_frame = None
     members: set[str] = set()
     for number, line in enumerate(lines):
@@ -104,7 +106,7 @@ def _exceptions(lines: list[str]) -> list[str]:
 
 
 def _messages(lines: list[str]) -> list[str]:
-    """The first and the last error message of a log, and its first line if that mentions an error.
+    """Return the first and last error message of a log, and its first line if that mentions an error.
 
     Lines that begin like an error are preferred to those that only mention one.
     """
@@ -116,7 +118,7 @@ def _messages(lines: list[str]) -> list[str]:
 
 
 def _with_continuation(lines: list[str], number: int) -> str:
-    """A line, joined with the following ones if it only introduces them, as in `Error: 400 {`."""
+    """Return a line, joined with the following lines if it only introduces them, as in `Error: 400 {`."""
     first, *following = lines[number : number + 1 + _CONTINUATION_LINES_MAX]
     if not following or not _CONTINUES.search(first):
         return first.strip()

@@ -95,7 +95,9 @@ def _without_ids(text: str) -> str:
 
 
 def _is_random(word: str) -> bool:
-    """Whether a word of at least eight letters and digits looks generated, unlike `Base64DecodeError`."""
+    """Return True if a word of eight or more letters and digits looks generated, unlike
+    `Base64DecodeError`.
+    """
     if word.endswith(("Error", "Exception")):
         return False
     letters, numbers = _DIGITS.subn("", word)

@@ -1,5 +1,7 @@
-"""Which tasks a filter means. What an index answers is asked of the index; the rest is looked for among the
-newest tasks, a bounded number at a time.
+"""Match tasks against a `TaskFilter`.
+
+Indexes narrow by queue, kind, state, effect class and id prefix. The other conditions are checked in a
+bounded scan.
 """
 
 from __future__ import annotations
@@ -21,75 +23,82 @@ from tessera.storage.port import Transaction
 from tessera.triage.causes import cause_of
 from tessera.triage.models import TaskFilter
 
-_FIRST_CHUNK, _CHUNK = 200, 2_000  # rows that are read at a time: a page is often full after the first
-_ID_PART = 8  # characters of an id by which a task is found
+_FIRST_CHUNK, _CHUNK = 200, 2_000  # rows per read; the first is small because it often fills the page
+_ID_PART = 8  # the shortest search word that is matched against task ids
 
 
-def moment(stamp: str | None, field: str) -> int | None:
-    """An instant of a request in microseconds since 1970; None stays None."""
+def parse_time(stamp: str | None, field: str) -> int | None:
+    """Convert a request's RFC 3339 time to microseconds since 1970. None stays None."""
     if stamp is None:
         return None
     try:
         return instant_us(stamp)
     except (ValueError, TypeError, OverflowError) as error:
-        raise InvalidRequest(f"{field}: a time such as 2026-11-30T09:00:00Z") from error
+        raise InvalidRequest(f"{field}: expected a time such as 2026-11-30T09:00:00Z") from error
 
 
-class Meant:
-    """The tasks that a filter means for a caller, newest first (or oldest), and how many were looked at for
-    them.
+class TaskScan:
+    """A bounded scan for the tasks that match a filter and that the caller can read, newest first by
+    default.
     """
 
     def __init__(
-        self, tx: Transaction, caller: Caller, ask: TaskFilter, *, oldest_first: bool = False
+        self, tx: Transaction, caller: Caller, request: TaskFilter, *, oldest_first: bool = False
     ) -> None:
-        self._tx, self._ask = tx, ask
+        self._tx, self._request = tx, request
         self._oldest_first = oldest_first
-        self._queues = tasks.covered(tx, caller, ask.queue)
-        self._states = range(len(STATES)) if ask.state is None else [STATE_NUMBER[ask.state]]
-        self._effect = None if ask.effect_class is None else EFFECT_RANK[ask.effect_class]
-        self._since, self._until = moment(ask.since, "since"), moment(ask.until, "until")
-        self._error = None if ask.error is None else ask.error.casefold()
-        self._words = [] if ask.text is None else ask.text.casefold().split()
+        self._queues = tasks.covered(tx, caller, request.queue)
+        self._states = range(len(STATES)) if request.state is None else [STATE_NUMBER[request.state]]
+        self._effect = None if request.effect_class is None else EFFECT_RANK[request.effect_class]
+        self._since, self._until = parse_time(request.since, "since"), parse_time(request.until, "until")
+        self._error = None if request.error is None else request.error.casefold()
+        self._words = [] if request.text is None else request.text.casefold().split()
         self._reads_briefs = (
             caller.workspace_id is None
-        )  # a workspace's keys read a brief under its lease only
+        )  # a workspace's API keys may read a brief only under a lease
         self._bytes = 0
-        self.looked = 0
-        self.last: TaskRow | None = None  # that was looked at
-        self.ended = False  # whether no task is left to look at
+        self.scanned = 0
+        self.last: TaskRow | None = None  # the last task scanned
+        self.ended = False  # whether all tasks have been scanned
 
     @property
     def by_index(self) -> bool:
-        """Whether an index alone knows the answer."""
-        ask = self._ask
-        asked = (
+        """True if the matching tasks can be counted from an index alone."""
+        request = self._request
+        conditions = (
             self._since,
             self._until,
             self._error,
-            ask.worker,
-            ask.cause,
-            ask.min_priority,
-            ask.max_priority,
-            ask.id_prefix,
+            request.worker,
+            request.cause,
+            request.min_priority,
+            request.max_priority,
+            request.id_prefix,
         )
-        return not self._words and not self._ask.unresolved and all(one is None for one in asked)
+        return (
+            not self._words
+            and not self._request.unresolved
+            and all(condition is None for condition in conditions)
+        )
 
     def count(self) -> int:
-        """How many there are, where an index knows it."""
+        """Count the matching tasks. Valid only if `by_index` is true."""
         return int(self._tx.one("count_tasks_of", **self._lanes()).value)
 
     def after(self, last: int | None) -> Iterator[TaskRow]:
-        """Those that follow a serial, as far as one look goes: `ended` says whether it went to the end."""
+        """Yield the matches after the task with serial `last`, up to the scan limit.
+
+        Afterwards, `ended` is true if no tasks are left to scan.
+        """
         size = _FIRST_CHUNK
-        while self.looked < TASKS_LOOKED_MAX and self._bytes < TEXT_LOOKED_BYTES_MAX:
+        while self.scanned < TASKS_LOOKED_MAX and self._bytes < TEXT_LOOKED_BYTES_MAX:
             rows = self._rows(last, size)
-            for some in _slices(rows, VERIFY_BYTES_PAGE if self._words else _CHUNK):
-                meant = self._meant(some)
-                for row in some:
-                    self.looked += 1
+            for chunk in _slices(rows, VERIFY_BYTES_PAGE if self._words else _CHUNK):
+                matches = self._matching(chunk)
+                for row in chunk:
+                    self.scanned += 1
                     self.last = row
-                    if row.serial in meant:
+                    if row.serial in matches:
                         yield row
                 if self._bytes >= TEXT_LOOKED_BYTES_MAX:
                     break
@@ -102,49 +111,52 @@ class Meant:
 
     def _rows(self, last: int | None, size: int) -> list[TaskRow]:
         lanes = self._lanes()
-        if self._ask.id_prefix is not None:
-            prefix = self._ask.id_prefix
+        if self._request.id_prefix is not None:
+            prefix = self._request.id_prefix
             return self._tx.all("tasks_with_prefix", prefix=prefix, after=last or 0, limit=size, **lanes)
         if self._oldest_first:
             return self._tx.all("earliest_tasks_of", after=last or 0, limit=size, **lanes)
         before = INTEGER_MAX if last is None else last
-        if self._ask.state is lanes["kind"] is lanes["effect"] is lanes["queues"] is None:
+        if self._request.state is lanes["kind"] is lanes["effect"] is lanes["queues"] is None:
             return self._tx.all("latest_tasks", before=before, limit=size)
         return self._tx.all("latest_tasks_of", before=before, limit=size, **lanes)
 
     def _lanes(self) -> dict[str, object]:
         states = json_text([*self._states])
-        return dict(queues=self._queues, states=states, kind=self._ask.kind, effect=self._effect)
+        return dict(queues=self._queues, states=states, kind=self._request.kind, effect=self._effect)
 
-    def _meant(self, rows: Sequence[TaskRow]) -> set[int]:
-        """The serials of those that are meant, by what is cheapest to know first."""
-        left = [row for row in rows if self._fits(row)]
-        if left and self._ask.cause is not None:
-            left = self._with_cause(left, self._ask.cause)
-        if left and self._ask.unresolved:
-            gone_on = successors(self._tx, left)
-            left = [row for row in left if row.serial not in gone_on and not _dismissed(row)]
-        if left and self._ask.worker is not None:
-            by = workers(self._tx, left)
-            left = [row for row in left if by.get(row.serial) == self._ask.worker]
-        if left and self._words:
-            texts = self._texts(left)
-            left = [row for row in left if all(self._has(texts, row, word) for word in self._words)]
-        return {row.serial for row in left}
+    def _matching(self, rows: Sequence[TaskRow]) -> set[int]:
+        """Return the serials of the matching rows, checking the cheapest conditions first."""
+        remaining = [row for row in rows if self._fits(row)]
+        if remaining and self._request.cause is not None:
+            remaining = self._with_cause(remaining, self._request.cause)
+        if remaining and self._request.unresolved:
+            requeued = successors(self._tx, remaining)
+            remaining = [row for row in remaining if row.serial not in requeued and not _dismissed(row)]
+        if remaining and self._request.worker is not None:
+            by = workers(self._tx, remaining)
+            remaining = [row for row in remaining if by.get(row.serial) == self._request.worker]
+        if remaining and self._words:
+            texts = self._texts(remaining)
+            remaining = [row for row in remaining if all(self._has(texts, row, word) for word in self._words)]
+        return {row.serial for row in remaining}
 
     def _fits(self, row: TaskRow) -> bool:
         if self._since is not None and row.updated_at < self._since:
             return False
         if self._until is not None and row.updated_at > self._until:
             return False
-        if self._ask.min_priority is not None and row.priority < self._ask.min_priority:
+        if self._request.min_priority is not None and row.priority < self._request.min_priority:
             return False
-        if self._ask.max_priority is not None and row.priority > self._ask.max_priority:
+        if self._request.max_priority is not None and row.priority > self._request.max_priority:
             return False
         return self._error is None or self._error in (row.last_error or "").casefold()
 
     def _with_cause(self, rows: list[TaskRow], cause: str) -> list[TaskRow]:
-        """The dead tasks with this cause id, which an open alert may have from an earlier release."""
+        """Return the dead tasks with this cause id, including those that an open alert lists under it.
+
+        An alert may carry a cause id that an earlier release computed differently.
+        """
         dead = [row for row in rows if row.state == DEAD]
         others = {row.serial for row in dead if cause_of(row.last_error) != cause}
         if others:
@@ -154,20 +166,20 @@ class Meant:
 
     @staticmethod
     def _has(texts: dict[int, str], row: TaskRow, word: str) -> bool:
-        """Whether a task has a word. Of an id a short part says nothing."""
+        """Return True if the word occurs in the task's text, or is long enough and occurs in its id."""
         return word in texts[row.serial] or (len(word) >= _ID_PART and word in row.task_id.casefold())
 
     def _texts(self, rows: Sequence[TaskRow]) -> dict[int, str]:
-        """All that a search reads of some tasks, without regard to case."""
+        """Return each task's searchable text, casefolded, by serial."""
         serials = json_text([row.serial for row in rows])
         texts = {row.serial: [row.kind, row.last_error, row.park_reason, row.cancel_reason] for row in rows}
         documents = [
-            (one.serial, one.text)
+            (entry.serial, entry.text)
             for name in ("last_outputs", "notes_of_tasks")
-            for one in self._tx.all(name, serials=serials)
+            for entry in self._tx.all(name, serials=serials)
         ]
         if self._reads_briefs:
-            documents += [(one.serial, one.brief) for one in self._tx.all("briefs_of", serials=serials)]
+            documents += [(entry.serial, entry.brief) for entry in self._tx.all("briefs_of", serials=serials)]
         for serial, document in documents:
             self._bytes += len(document or b"")
             texts[serial].append((document or b"").decode(errors="replace"))
@@ -175,19 +187,19 @@ class Meant:
 
 
 def workers(tx: Transaction, rows: Sequence[TaskRow]) -> dict[int, str]:
-    """Who holds each of some tasks, or else handed in its last result."""
+    """Return each task's lease holder, or else the worker of its last result, by serial."""
     serials = [row.serial for row in rows if row.attempts and row.worker is None]
     last = tx.all("last_workers", serials=json_text(serials)) if serials else []
     held = {row.serial: row.worker for row in rows if row.worker is not None}
-    return {**{one.serial: one.worker for one in last}, **held}
+    return {**{entry.serial: entry.worker for entry in last}, **held}
 
 
 def _dismissed(row: TaskRow) -> bool:
-    """Whether somebody has noted of a dead task that it needs nobody."""
+    """Return True if the task is dead and was dismissed."""
     return row.state == DEAD and row.cancel_reason is not None
 
 
 def _slices(rows: Sequence[TaskRow], size: int) -> Iterator[list[TaskRow]]:
-    left = iter(rows)
-    while some := list(islice(left, size)):
-        yield some
+    remaining = iter(rows)
+    while chunk := list(islice(remaining, size)):
+        yield chunk

@@ -1,4 +1,4 @@
-"""find_tasks, count_tasks, failures: what became of many tasks, and why."""
+"""Search for tasks, count them, and group failures by cause."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tessera.queue import handover, tasks
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 from tessera.triage.causes import cause_of, error_excerpt, telling_line
-from tessera.triage.filters import Meant, workers
+from tessera.triage.filters import TaskScan, workers
 from tessera.triage.models import (
     AskFailures,
     CountTasks,
@@ -35,53 +35,61 @@ from tessera.triage.models import (
     TaskFilter,
 )
 
-# Where a task stands in a list that is sorted otherwise than by age.
-_PLACES: Final[dict[str, Callable[[TaskRow], tuple[int, int]]]] = {
+# Sort keys for the orders other than by age.
+_SORT_KEYS: Final[dict[str, Callable[[TaskRow], tuple[int, int]]]] = {
     "changed": lambda row: (-row.updated_at, -row.serial),
     "priority": lambda row: (-row.priority, row.serial),
 }
 
 
-def find_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: FindTasks) -> FoundTasks:
-    """Tasks that fit a filter, newest first, in the queues that the caller covers. One call looks through
-    10,000 tasks or 32 MiB of their texts at most. Then the page ends early, and `next` goes on from there.
-    Sorted by change or priority there are only those that one look finds among the newest tasks.
+def find_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: FindTasks) -> FoundTasks:
+    """Search for tasks in the queues that the caller can read, newest first by default.
+
+    One call scans at most 10,000 tasks or 32 MiB of text. If it reaches that limit, the page ends early and
+    `next` continues the scan. Sorting by `changed` or `priority` covers only one scan of the newest tasks.
     """
-    meant = Meant(tx, caller, ask, oldest_first=ask.sort == "oldest")
-    if (place := _PLACES.get(ask.sort)) is not None:
-        begin = None if not ask.after else place(tasks.known(tx, caller, ask.after))
-        found = sorted((row for row in meant.after(None) if begin is None or place(row) > begin), key=place)
-        rows, last = found[: ask.limit + 1], None
+    scan = TaskScan(tx, caller, request, oldest_first=request.sort == "oldest")
+    if (sort_key := _SORT_KEYS.get(request.sort)) is not None:
+        begin = None if not request.after else sort_key(tasks.known(tx, caller, request.after))
+        found = sorted(
+            (row for row in scan.after(None) if begin is None or sort_key(row) > begin), key=sort_key
+        )
+        rows, last = found[: request.limit + 1], None
     else:
-        rows = list(islice(meant.after(_serial(tx, caller, ask.after)), ask.limit + 1))
-        last = None if meant.ended else meant.last
-    if len(rows) > ask.limit:
-        last = rows[ask.limit - 1]
+        rows = list(islice(scan.after(_serial(tx, caller, request.after)), request.limit + 1))
+        last = None if scan.ended else scan.last
+    if len(rows) > request.limit:
+        last = rows[request.limit - 1]
     after = None if last is None else last.task_id
     return FoundTasks(
-        tasks=_shown(tx, caller, rows[: ask.limit]), as_of=rfc3339(tx.now), looked=meant.looked, next=after
+        tasks=_summaries(tx, caller, rows[: request.limit]),
+        as_of=rfc3339(tx.now),
+        looked=scan.scanned,
+        next=after,
     )
 
 
-def count_tasks(tx: Transaction, runtime: Runtime, caller: Caller, ask: CountTasks) -> TaskCount:
-    """How many tasks a filter means: at once if an index knows, else among 10,000 tasks at a time."""
-    meant = Meant(tx, caller, ask)
-    if meant.by_index:
-        count = meant.count()
+def count_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: CountTasks) -> TaskCount:
+    """Count the tasks that match a filter. If an index is not enough, each call scans up to 10,000 tasks."""
+    scan = TaskScan(tx, caller, request)
+    if scan.by_index:
+        count = scan.count()
         return TaskCount(count=count, looked=count, next=None)
-    count = sum(1 for _ in meant.after(_serial(tx, caller, ask.beyond)))
-    after = None if meant.ended or meant.last is None else meant.last.task_id
-    return TaskCount(count=count, looked=meant.looked, next=after)
+    count = sum(1 for _ in scan.after(_serial(tx, caller, request.beyond)))
+    after = None if scan.ended or scan.last is None else scan.last.task_id
+    return TaskCount(count=count, looked=scan.scanned, next=after)
 
 
-def failures(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskFailures) -> FailureGroups:
-    """Dead tasks whose work nobody has requeued, grouped by what went wrong: errors are alike if they differ
-    in numbers, ids, paths, addresses and times only. One look goes through 5,000 dead tasks, newest first.
+def failures(tx: Transaction, runtime: Runtime, caller: Caller, request: AskFailures) -> FailureGroups:
+    """Group dead tasks by error, excluding those that were requeued or dismissed.
+
+    Errors that differ only in numbers, ids, paths, addresses and times form one group. One call scans up to
+    5,000 dead tasks, newest first.
     """
-    meant = Meant(tx, caller, TaskFilter(queue=ask.queue, state="dead", unresolved=True))
+    scan = TaskScan(tx, caller, TaskFilter(queue=request.queue, state="dead", unresolved=True))
     groups: dict[str, FailureGroup] = {}
     queues: defaultdict[str, Counter[int]] = defaultdict(Counter)
-    for row in meant.after(_serial(tx, caller, ask.beyond)):
+    for row in scan.after(_serial(tx, caller, request.beyond)):
         cause, at = cause_of(row.last_error), rfc3339(row.updated_at)
         queues[cause][row.queue] += 1
         group = groups.get(cause)
@@ -100,7 +108,7 @@ def failures(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskFailures
             groups[cause] = replace(
                 group, count=group.count + 1, first_at=min(at, group.first_at), last_at=max(at, group.last_at)
             )
-        if meant.looked >= FAILURES_LOOKED_MAX:
+        if scan.scanned >= FAILURES_LOOKED_MAX:
             break
     names = {queue.queue: queue.name for queue in tx.all("all_queues")} if groups else {}
     found = [
@@ -108,19 +116,19 @@ def failures(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskFailures
         for cause, group in groups.items()
     ]
     found.sort(key=lambda group: (-group.count, group.error))
-    after = None if meant.ended or meant.last is None else meant.last.task_id
-    return FailureGroups(failures=found, as_of=rfc3339(tx.now), looked=meant.looked, next=after)
+    after = None if scan.ended or scan.last is None else scan.last.task_id
+    return FailureGroups(failures=found, as_of=rfc3339(tx.now), looked=scan.scanned, next=after)
 
 
 def titles(tx: Transaction, caller: Caller, rows: Sequence[TaskRow]) -> dict[int, str]:
-    """What some tasks are about, by serial. A workspace's keys are told nothing of a brief here."""
+    """Return the tasks' titles by serial. A workspace's API keys get none, since titles can reveal briefs."""
     if not rows or caller.workspace_id is not None:
         return {}
     return handover.titles_of(tx, [row.serial for row in rows])
 
 
-def told(tx: Transaction, rows: Sequence[TaskRow]) -> dict[int, OverviewRow]:
-    """What the holders of some tasks have told, by serial."""
+def overview_rows(tx: Transaction, rows: Sequence[TaskRow]) -> dict[int, OverviewRow]:
+    """Return the tasks' overview rows, which include their latest progress, by serial."""
     serials = json_text([row.serial for row in rows])
     return {row.serial: row for row in tx.all("overview_of", serials=serials)} if rows else {}
 
@@ -129,17 +137,17 @@ def _serial(tx: Transaction, caller: Caller, after: str | None) -> int | None:
     return None if not after else tasks.known(tx, caller, after).serial
 
 
-def _shown(tx: Transaction, caller: Caller, rows: Sequence[TaskRow]) -> list[FoundTask]:
+def _summaries(tx: Transaction, caller: Caller, rows: Sequence[TaskRow]) -> list[FoundTask]:
     if not rows:
         return []
-    about, by, goes_on = titles(tx, caller, rows), workers(tx, rows), successors(tx, rows)
+    title_of, worker_of, successor_of = titles(tx, caller, rows), workers(tx, rows), successors(tx, rows)
     held = {row.serial: row.fencing_token for row in rows if row.state == LEASED}
-    said = told(tx, [row for row in rows if row.serial in held])
-    current = {serial: one for serial, one in said.items() if one.fencing_token == held[serial]}
+    overview = overview_rows(tx, [row for row in rows if row.serial in held])
+    current = {serial: entry for serial, entry in overview.items() if entry.fencing_token == held[serial]}
     return [
         FoundTask(
             task_id=row.task_id,
-            title=about.get(row.serial, ""),
+            title=title_of.get(row.serial, ""),
             queue=tasks.queue_of(tx, row).name,
             kind=row.kind,
             effect_class=EFFECT_CLASSES[row.effect],
@@ -148,13 +156,13 @@ def _shown(tx: Transaction, caller: Caller, rows: Sequence[TaskRow]) -> list[Fou
             wait_reason=None if row.wait_reason is None else WAIT_REASONS[row.wait_reason],
             attempts=row.attempts,
             failures=row.failures,
-            worker=by.get(row.serial),
+            worker=worker_of.get(row.serial),
             expires_at=rfc3339_or_none(row.expires_at),
             created_at=rfc3339(row.created_at),
             updated_at=rfc3339(row.updated_at),
             last_error=None if row.last_error is None else error_excerpt(row.last_error),
             cause=None if row.last_error is None else cause_of(row.last_error),
-            requeued_as=goes_on.get(row.serial),
+            requeued_as=successor_of.get(row.serial),
             progress=current[row.serial].line if row.serial in current else None,
             fraction=current[row.serial].fraction if row.serial in current else None,
         )

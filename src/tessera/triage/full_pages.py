@@ -1,5 +1,7 @@
-"""Fill a page of search results. One `find_tasks` call scans a bounded number of tasks, so it may return a
-short or empty page although more tasks match.
+"""Fill a page of search results.
+
+One `find_tasks` call scans a bounded number of tasks, so it may return a short or empty page although more
+tasks match.
 """
 
 from __future__ import annotations
@@ -13,20 +15,20 @@ from tessera.triage.models import FoundTasks
 
 
 def full_page(
-    find_tasks: Callable[..., FoundTasks], limit: int, after: str | None = None, **which: Any
+    find_tasks: Callable[..., FoundTasks], limit: int, after: str | None = None, **filters: Any
 ) -> FoundTasks:
     """Call `find_tasks` until it has found `limit` tasks or scanned them all."""
-    page = find_tasks(limit=limit, after=after, **which)
+    page = find_tasks(limit=limit, after=after, **filters)
     while is_short(page, limit):
-        page = extended(page, find_tasks(limit=limit - len(page.tasks), after=page.next, **which))
+        page = extended(page, find_tasks(limit=limit - len(page.tasks), after=page.next, **filters))
     return page
 
 
 def is_short(page: FoundTasks, limit: int) -> bool:
-    """True if a page has room left and there are more tasks to scan."""
+    """Return True if a page has room left and there are more tasks to scan."""
     return page.next is not None and len(page.tasks) < limit
 
 
 def extended(page: FoundTasks, more: FoundTasks) -> FoundTasks:
-    """Append the following results to a page."""
+    """Return the page with the following results appended."""
     return replace(page, tasks=[*page.tasks, *more.tasks], looked=page.looked + more.looked, next=more.next)

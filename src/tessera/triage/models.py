@@ -1,4 +1,4 @@
-"""Finding tasks, changing many at once, and who works on what at which cost."""
+"""Models for task search, failure groups, bulk changes, workers and costs."""
 
 from __future__ import annotations
 
@@ -29,32 +29,33 @@ Words = Annotated[str, Meta(max_length=limits.FILTER_CHARS_MAX)]
 Instant = Annotated[str, Meta(max_length=40)]
 ChangeId = Annotated[str, Meta(pattern=names.CHANGE_PATTERN)]
 Sort = Literal["newest", "oldest", "changed", "priority"]
-Several = Annotated[list[KnownId], Meta(min_length=1, max_length=limits.TASKS_PER_CHANGE_MAX)]
+TaskIds = Annotated[list[KnownId], Meta(min_length=1, max_length=limits.TASKS_PER_CHANGE_MAX)]
 
 
 class TaskFilter(Model, frozen=True):
-    """Which tasks are meant. A field that is left out matches every task."""
+    """Conditions that select tasks. An omitted field matches every task."""
 
     queue: Name | None = None
     kind: Name | None = None
     state: State | None = None
     effect_class: EffectClass | None = None
-    worker: Words | None = None  # who holds the task, or handed in its last result
-    error: Words | None = None  # a part of the last error, in any case
-    text: Words | None = None  # words that brief, output, error, notes and ids hold between them, in any case
-    cause: Words | None = None  # of a failure, as `failures` names it
-    since: Instant | None = None  # when the task changed last; RFC 3339
+    worker: Words | None = None  # the lease holder, or the worker of the last result
+    error: Words | None = None  # a substring of the last error, ignoring case
+    text: Words | None = None  # each word must occur in the brief, output, error, notes or id
+    cause: Words | None = None  # a cause id from `failures`
+    since: Instant | None = None  # bounds the time of the last change; RFC 3339
     until: Instant | None = None
-    unresolved: bool = False  # without dead tasks whose work goes on, and dismissed ones
+    unresolved: bool = False  # exclude tasks that were requeued or dismissed
     min_priority: Priority | None = None
     max_priority: Priority | None = None
     id_prefix: KnownId | None = None  # matching tasks are listed in id order instead of by age
 
 
 class FindTasks(TaskFilter, frozen=True):
-    """A page of the tasks that a filter means; `after` is the `next` of the page before. They are sorted by
-    when they were made, by when they last changed (`changed`, the latest first) or by priority, the highest
-    first. Sorted by change or priority they are those that one look finds.
+    """A request for a page of matching tasks. Pass the previous page's `next` as `after`.
+
+    `sort` orders by creation time (`newest`, `oldest`), by last change (`changed`, latest first) or by
+    `priority` (highest first). The last two cover only one scan of the newest tasks.
     """
 
     sort: Sort = "newest"
@@ -63,13 +64,13 @@ class FindTasks(TaskFilter, frozen=True):
 
 
 class CountTasks(TaskFilter, frozen=True):
-    """How many tasks a filter means; `beyond` is the `next` of the count before."""
+    """A request to count matching tasks. Pass the previous response's `next` as `beyond`."""
 
     beyond: AfterId | None = None
 
 
 class FoundTask(Answer, frozen=True):
-    """A task in a few words: enough to see what it is about, how far its holder is and what became of it."""
+    """A summary of a task in search results, with its title, state, progress and last error."""
 
     task_id: str
     title: str
@@ -93,8 +94,10 @@ class FoundTask(Answer, frozen=True):
 
 
 class FoundTasks(Answer, frozen=True):
-    """A page of found tasks. `looked` says how many tasks were looked at for it. `next` is the cursor of the
-    page that follows, null at the end; a page may hold fewer tasks than asked for, or none, and have a next.
+    """A page of search results.
+
+    `looked` is the number of tasks scanned. `next` is the cursor of the next page, or null at the end. A page
+    can be short or empty and still have a next page.
     """
 
     tasks: list[FoundTask]
@@ -104,8 +107,9 @@ class FoundTasks(Answer, frozen=True):
 
 
 class TaskCount(Answer, frozen=True):
-    """How many tasks were found among those that were looked at. `next` is the cursor from which to count on,
-    null when none is left.
+    """The number of matches among the `looked` tasks that were scanned.
+
+    `next` is the cursor to continue counting from, or null at the end.
     """
 
     count: int
@@ -114,14 +118,17 @@ class TaskCount(Answer, frozen=True):
 
 
 class AskFailures(Model, frozen=True):
-    """Whose failures to group: those of one queue or of all; `beyond` is the `next` of the groups before."""
+    """A request for the failure groups of one queue or of all queues.
+
+    Pass the previous response's `next` as `beyond`.
+    """
 
     queue: Name | None = None
     beyond: AfterId | None = None
 
 
 class FailureGroup(Answer, frozen=True):
-    """Dead tasks that failed alike. `cause` names the group, `error` is the latest error's telling line."""
+    """Dead tasks with the same cause. `cause` is the group's id, and `error` summarizes its latest error."""
 
     cause: str
     error: str
@@ -133,8 +140,10 @@ class FailureGroup(Answer, frozen=True):
 
 
 class FailureGroups(Answer, frozen=True):
-    """Dead tasks whose work nobody has requeued, by what went wrong, the largest group first. `looked` says
-    how many dead tasks were looked at, newest first; `next` is where to go on, null at the end.
+    """Unresolved dead tasks grouped by cause, largest group first.
+
+    `looked` is the number of dead tasks scanned, newest first. `next` is the cursor to continue from, or null
+    at the end.
     """
 
     failures: list[FailureGroup]
@@ -144,9 +153,9 @@ class FailureGroups(Answer, frozen=True):
 
 
 class RequeueTasks(Model, frozen=True):
-    """Dead or cancelled tasks whose work is to be done after all. `change_id` joins them to a change."""
+    """A request to requeue dead or cancelled tasks. `change_id` adds them to an earlier change."""
 
-    task_ids: Several
+    task_ids: TaskIds
     change_id: ChangeId | None = None
     downstream: bool = False  # also requeue the tasks that died without their results
     from_scratch: bool = False  # drop the named tasks' children, resume inputs and checkpoints
@@ -154,42 +163,47 @@ class RequeueTasks(Model, frozen=True):
 
 
 class CancelTasks(Model, frozen=True):
-    """Tasks that are to be done no more. `change_id` joins them to a change."""
+    """A request to cancel tasks. `change_id` adds them to an earlier change."""
 
-    task_ids: Several
+    task_ids: TaskIds
     reason: Reason
     change_id: ChangeId | None = None
-    unstarted: bool = False  # pass over those that somebody has ever claimed
+    unstarted: bool = False  # skip tasks that have ever been claimed
 
 
 class DismissTasks(Model, frozen=True):
-    """Dead tasks that need nobody, or with `dismissed` false need somebody again. `change_id` joins them to a
-    change.
+    """A request to mark dead tasks as needing no attention.
+
+    Setting `dismissed` to false removes the mark. `change_id` adds the tasks to an earlier change.
     """
 
-    task_ids: Several
+    task_ids: TaskIds
     dismissed: bool = True
     change_id: ChangeId | None = None
 
 
 class EditTasks(Model, frozen=True):
-    """Tasks that wait for their turn, and what to change of them. `undo` names a change whose edits are to be
-    taken back instead. `change_id` joins them to a change.
+    """A request to edit ready or waiting tasks.
+
+    `undo` names a change whose edits to revert instead. `change_id` adds the tasks to an earlier change.
     """
 
-    task_ids: Several
+    task_ids: TaskIds
     brief: Document = NULL
     title: Title | None = None
     priority: Priority | None = None
     queue: Name | None = None
-    delay_seconds: Delay | None = None  # from now; 0: at once
-    cancel_after_seconds: Expiry | None = None  # from now; 0: never
+    delay_seconds: Delay | None = None  # from now; 0 removes the delay
+    cancel_after_seconds: Expiry | None = None  # from now; 0 means never
     undo: ChangeId | None = None
     change_id: ChangeId | None = None
 
 
 class Edited(Answer, frozen=True):
-    """The tasks that were edited, and why others were passed over. `change_id` undoes it."""
+    """The result of a bulk edit.
+
+    `passed_over` gives the reason for each skipped task. `change_id` can be used to undo the edit.
+    """
 
     change_id: str
     edited: list[str]
@@ -197,7 +211,10 @@ class Edited(Answer, frozen=True):
 
 
 class Requeued(Answer, frozen=True):
-    """The new tasks by the ids of the old ones, and why others were passed over. `change_id` undoes it."""
+    """The result of a bulk requeue. `requeued` maps each old task id to its successor's id.
+
+    `passed_over` gives the reason for each skipped task. `change_id` can be used to undo the requeue.
+    """
 
     change_id: str
     requeued: dict[str, str]
@@ -207,8 +224,9 @@ class Requeued(Answer, frozen=True):
 
 
 class CancelledTasks(Answer, frozen=True):
-    """The tasks that were cancelled, how many unfinished descendants went with them, and why others were
-    passed over. `change_id` undoes it.
+    """The result of a bulk cancel. `descendants` counts the unfinished descendants that were cancelled too.
+
+    `passed_over` gives the reason for each skipped task. `change_id` can be used to undo the cancel.
     """
 
     change_id: str
@@ -218,7 +236,10 @@ class CancelledTasks(Answer, frozen=True):
 
 
 class Dismissed(Answer, frozen=True):
-    """The dead tasks that were dismissed, and why others were passed over. `change_id` undoes it."""
+    """The result of dismissing dead tasks.
+
+    `passed_over` gives the reason for each skipped task. `change_id` can be used to undo the dismissal.
+    """
 
     change_id: str
     dismissed: list[str]
@@ -226,8 +247,11 @@ class Dismissed(Answer, frozen=True):
 
 
 class Undone(Answer, frozen=True):
-    """What came of undoing a change: new tasks that were cancelled, the work of cancelled ones as new tasks,
-    dead tasks that need somebody again, edited ones as they were before, and why others were passed over.
+    """The result of undoing a change.
+
+    `cancelled` lists the successors that were cancelled, and `requeued` maps cancelled tasks to their new
+    successors. `recalled` lists the tasks that are no longer dismissed, and `restored` those whose edits were
+    reverted. `passed_over` gives the reason for each skipped task.
     """
 
     cancelled: list[str]
@@ -239,16 +263,16 @@ class Undone(Answer, frozen=True):
 
 
 class AskChange(Model, frozen=True):
-    """Names a change; `beyond` is the `next` of the part before."""
+    """A request for the effects of a change. Pass the previous response's `next` as `beyond`."""
 
     change_id: ChangeId
     beyond: Annotated[int, Meta(ge=0, le=limits.INTEGER_MAX)] = 0
 
 
 class Change(Answer, frozen=True):
-    """What a change has done, as far as a stretch of the log tells: new tasks by the ids of those that were
-    requeued, cancelled tasks, dismissed and edited ones. `next` is where the next stretch begins, null at the
-    end.
+    """The tasks that a change requeued, cancelled, dismissed or edited, within one range of the event log.
+
+    `requeued` maps old task ids to new ones. `next` is the start of the next range, or null at the end.
     """
 
     change_id: str
@@ -260,15 +284,13 @@ class Change(Answer, frozen=True):
 
 
 class AskWorkers(Model, frozen=True):
-    """From where on to list workers; `beyond` is the `next` of the page before."""
+    """A request for a page of workers. Pass the previous page's `next` as `beyond`."""
 
     beyond: Words | None = None
 
 
 class HeldTask(Answer, frozen=True):
-    """A task that a worker holds, when the lease gave its last sign of life, and how far the worker has told
-    that it is.
-    """
+    """A leased task, with the time of its last heartbeat (`heard_at`) and its reported progress."""
 
     task_id: str
     title: str
@@ -281,12 +303,13 @@ class HeldTask(Answer, frozen=True):
     hard_expires_at: str
     progress: str | None
     fraction: float | None
-    alone: list[str] = []  # what no other task may use meanwhile
+    alone: list[str] = []  # resources that the task locks exclusively
 
 
 class WorkerView(Answer, frozen=True):
-    """A worker with the tasks that it holds. `lapsed_at` says when a lease of the worker lapsed last, if that
-    was within the last hour.
+    """A worker and its leased tasks.
+
+    `lapses` counts its leases that expired in the last hour, and `lapsed_at` is when the latest one did.
     """
 
     worker: str
@@ -296,8 +319,10 @@ class WorkerView(Answer, frozen=True):
 
 
 class Workers(Answer, frozen=True):
-    """A page of the workers, by name; `next` is the cursor of the page that follows, null at the end. `whole`
-    is false if there are more leases than were looked at.
+    """A page of workers, sorted by name.
+
+    `next` is the cursor of the next page, or null at the end. `whole` is false if there were too many leases
+    to scan.
     """
 
     workers: list[WorkerView]
@@ -306,7 +331,7 @@ class Workers(Answer, frozen=True):
 
 
 class AskCosts(Model, frozen=True):
-    """Of which model jobs to add up the costs: those of one queue or of all, registered since an instant."""
+    """A request for the costs of model jobs, optionally in one queue or registered within a period."""
 
     queue: Name | None = None
     since: Instant | None = None
@@ -314,7 +339,7 @@ class AskCosts(Model, frozen=True):
 
 
 class Cost(Answer, frozen=True):
-    """What model jobs have cost. `unpriced` of them have not said yet."""
+    """The total cost of a group of model jobs. `unpriced` counts the jobs that have not reported a cost."""
 
     name: str
     cost_usd: float
@@ -323,9 +348,10 @@ class Cost(Answer, frozen=True):
 
 
 class Costs(Answer, frozen=True):
-    """The costs of model jobs by queue, worker, model and day (UTC): the highest first, of days the latest.
-    `looked` says how many jobs were looked at, newest first; `whole` is false if there are more. `tokens` are
-    those of the jobs that say them, without tasks that retention has removed.
+    """The costs of model jobs by queue, worker and model (highest first) and by UTC day (latest first).
+
+    `looked` is the number of jobs included, newest first, and `whole` is false if there are more. `tokens`
+    adds up the reported usage, excluding tasks that retention has removed.
     """
 
     total_usd: float

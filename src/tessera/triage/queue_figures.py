@@ -1,4 +1,4 @@
-"""What pages tell of queues beside their counts: what was done lately, and which dead tasks need nobody."""
+"""Queue statistics for the web UI: recent throughput and resolved dead tasks."""
 
 from __future__ import annotations
 
@@ -20,34 +20,40 @@ HOUR_US: Final = 3_600 * SECOND_US
 
 
 class DoneLately(Struct, frozen=True):
-    """How many tasks each queue did in each minute, as a stretch of the log tells that ends at `place`."""
+    """Completed tasks per queue and minute, counted in the event log up to the sequence number `place`."""
 
     minutes: list[DoneInMinute]
     place: int
-    since: int | None  # from when on that is all there was, if that is not the whole hour
+    since: int | None  # the start of the counted period, if it is shorter than an hour
     now: int
 
 
-def done_lately(tx: Transaction, runtime: Runtime, caller: Caller, ask: int | None) -> DoneLately:
-    """What was done since a place in the log; without one in the last hour, or in the latest half a million
-    lines if that is less.
+def done_lately(tx: Transaction, runtime: Runtime, caller: Caller, request: int | None) -> DoneLately:
+    """Count the tasks completed after a sequence number in the event log.
+
+    Without a number, count those of the last hour, searching at most 500,000 events.
     """
     last = tx.one("last_seq").value or 0
-    place, since = ask, None
+    place, since = request, None
     if place is None:
         place = first_line_at(tx, tx.now - HOUR_US, last) - 1
         if place < last - EVENTS_SEARCHED_MAX:
             place = last - EVENTS_SEARCHED_MAX
             since = tx.one("event_from", seq=place + 1).at
     done = tx.all(
-        "done_by_minute", after=place, until=last, submitted=EVENT_NUMBER["submitted"], well='%"ok":true%'
+        "done_by_minute",
+        after=place,
+        until=last,
+        submitted=EVENT_NUMBER["submitted"],
+        succeeded='%"ok":true%',
     )
     return DoneLately(done, last, since, tx.now)
 
 
-def settled_dead(tx: Transaction, runtime: Runtime, caller: Caller, ask: None) -> dict[str, int]:
-    """How many dead tasks of each queue need nobody, because their work goes on or somebody has dismissed
-    them: of the newest 5,000 of each kind. Those further back count as if they needed somebody.
+def settled_dead(tx: Transaction, runtime: Runtime, caller: Caller, request: None) -> dict[str, int]:
+    """Count each queue's dead tasks that were requeued or dismissed.
+
+    Only the newest 5,000 dead tasks of each kind are checked. Older ones count as unresolved.
     """
     rows: list[HandledDead] = tx.all("settled_dead", limit=FAILURES_LOOKED_MAX)
     lineages = Lineages(tx, (row.serial for row in rows if row.cancel_reason is None))

@@ -1,4 +1,4 @@
-"""What statements about many tasks answer with."""
+"""Row types of the triage statements."""
 
 from __future__ import annotations
 
@@ -6,21 +6,21 @@ from tessera.core.rows import Row
 
 
 class TextOfTask(Row, frozen=True):
-    """A text of a task, as bytes: a damaged one may be no text."""
+    """A task's brief, output or note. It is bytes, because damaged data may not be valid UTF-8."""
 
     serial: int
     text: bytes | None
 
 
 class WorkerOfTask(Row, frozen=True):
-    """Who handed in a task's last result."""
+    """The worker that submitted a task's last result."""
 
     serial: int
     worker: str
 
 
 class DoneInMinute(Row, frozen=True):
-    """How many tasks of a queue were done in a minute, which is numbered since 1970."""
+    """The number of tasks that a queue completed in one minute. Minutes are numbered since 1970."""
 
     queue: str
     minute: int
@@ -28,7 +28,9 @@ class DoneInMinute(Row, frozen=True):
 
 
 class HandledDead(Row, frozen=True):
-    """A dead task that may be resolved, with its queue's name. A reason means that it was dismissed."""
+    """A dead task that may be resolved, with its queue's name. A `cancel_reason` means that it was
+    dismissed.
+    """
 
     name: str
     serial: int
@@ -36,8 +38,10 @@ class HandledDead(Row, frozen=True):
 
 
 class EditRow(Row, frozen=True):
-    """What a change has taken away from a task, with the brief and its title if it has changed these;
-    `edited_since` tells whether a later change has edited the task.
+    """A task's values before an edit.
+
+    `brief` and `title` are set only if the edit changed them. `edited_since` is nonzero if a later edit is
+    still in effect.
     """
 
     serial: int
@@ -52,15 +56,15 @@ class EditRow(Row, frozen=True):
     edited_since: int
 
 
-class Told(Row, frozen=True):
-    """Whether there are notes and questions about a task."""
+class HasHandover(Row, frozen=True):
+    """Flags for whether a task has notes and questions."""
 
     notes: int
     questions: int
 
 
 class JobCost(Row, frozen=True):
-    """What a model job has cost, and whose lease it was registered under, as far as that is known."""
+    """A model job's cost, with its queue and, if known, its worker."""
 
     job: int
     model: str
@@ -72,7 +76,7 @@ class JobCost(Row, frozen=True):
 
 
 class FamilyCosts(Row, frozen=True):
-    """What the model jobs of a task and of all under it have cost."""
+    """The cost of a task's model jobs including its descendants'. `under_usd` is the descendants' share."""
 
     jobs: int
     cost_usd: float
@@ -80,7 +84,10 @@ class FamilyCosts(Row, frozen=True):
 
 
 class RemovedJobs(Row, frozen=True):
-    """What the model jobs of removed tasks have cost on one day, since 1970; an empty worker is unknown."""
+    """One day's job costs of tasks that retention has removed.
+
+    Days are numbered since 1970. `worker` is empty if it is unknown.
+    """
 
     day: int
     queue: str

@@ -1,14 +1,14 @@
 -- name: latest_tasks
 -- row: TaskRow
--- The newest tasks before a serial.
+-- The newest tasks with a serial below `before`.
 select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
 from tasks t cross join lanes l on l.lane = t.lane left join leases h on h.serial = t.serial
 where t.serial < :before order by t.serial desc limit :limit;
 
 -- name: latest_tasks_of
 -- row: TaskRow
--- The newest tasks before a serial in some states, of one kind and effect class, in some queues; null matches all. Each
--- lane gives as many as the page has room for. `states` and `queues` are JSON arrays of numbers.
+-- The newest tasks before a serial, filtered by states, kind, effect class and queues (null matches all).
+-- Each lane contributes at most `limit` rows. `states` and `queues` are JSON arrays of numbers.
 select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
 from tasks t cross join lanes l on l.lane = t.lane left join leases h on h.serial = t.serial
 where t.serial in (
@@ -22,8 +22,8 @@ order by t.serial desc limit :limit;
 
 -- name: earliest_tasks_of
 -- row: TaskRow
--- The oldest tasks after a serial in some states, of one kind and effect class, in some queues; null matches all. Each
--- lane gives as many as the page has room for. `states` and `queues` are JSON arrays of numbers.
+-- The oldest tasks after a serial, filtered by states, kind, effect class and queues (null matches all). Each
+-- lane contributes at most `limit` rows. `states` and `queues` are JSON arrays of numbers.
 select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
 from tasks t cross join lanes l on l.lane = t.lane left join leases h on h.serial = t.serial
 where t.serial in (
@@ -49,7 +49,7 @@ order by t.task_id limit :limit;
 
 -- name: count_tasks_of
 -- row: Scalar
--- How many tasks there are in some states, of one kind and effect class, in some queues, counted in the index.
+-- Count tasks by states, kind, effect class and queues, using only the index.
 select count(*) as value
 from lanes a cross join json_each(:states) s cross join tasks t on t.lane = a.lane and t.state = s.value
 where (:kind is null or a.kind = :kind) and (:effect is null or a.effect = :effect)
@@ -57,34 +57,34 @@ where (:kind is null or a.kind = :kind) and (:effect is null or a.effect = :effe
 
 -- name: last_outputs
 -- row: TextOfTask
--- The last output that was handed in for each of some tasks: a JSON array of serials.
+-- The last submitted output of each task in the JSON array `serials`.
 select r.serial, cast(r.output as blob) as text
 from json_each(:serials) j
   cross join results r on r.result = (select max(result) from results where serial = j.value);
 
 -- name: last_workers
 -- row: WorkerOfTask
--- Who handed in the last result of each of some tasks: a JSON array of serials.
+-- The worker of the last result of each task in the JSON array `serials`.
 select r.serial, r.worker
 from json_each(:serials) j
   cross join results r on r.result = (select max(result) from results where serial = j.value);
 
 -- name: events_of_type
 -- row: EventRow
--- The latest lines of one type in a stretch of the log.
+-- The latest events of one type within a range of sequence numbers.
 select e.seq, e.at, e.type, q.name as queue, e.task_id, e.worker, e.fencing_token, e.key_id, e.data
 from events e left join queues q on q.queue = e.queue
 where e.seq >= :first and e.seq < :until and e.type = :type order by e.seq desc limit :limit;
 
 -- name: events_of_change
 -- row: EventRow
--- What a stretch of the log tells of a change, whose id the data of its lines holds.
+-- The events within a range of sequence numbers whose data contains a change id.
 select e.seq, e.at, e.type, q.name as queue, e.task_id, e.worker, e.fencing_token, e.key_id, e.data
 from events e left join queues q on q.queue = e.queue
 where e.seq >= :first and e.seq < :until and e.data like :pattern order by e.seq;
 
 -- name: keep_edit
--- What a change takes away from a task.
+-- Save a task's values before an edit.
 insert into task_edits (
   change_id, serial, key_id, edited_at, queue, priority, not_before, cancel_at, attempts, sha256, brief, title)
 select :change_id, b.serial, :key_id, :now, :queue, :priority, :not_before, :cancel_at, :attempts, b.sha256,
@@ -93,8 +93,9 @@ from briefs b where b.serial = :serial;
 
 -- name: edits_of_change
 -- row: EditRow
--- What a change has taken away from some tasks: a JSON array of serials. Later edits do not count if a task is again as
--- the first of them found it, and has the title that the first with a brief found. Start times count only since the last claim.
+-- The values that a change replaced, for the tasks in the JSON array `serials`. Later edits are ignored if
+-- the task is back to its state before the first of them, and its title to that before the first one that
+-- changed the brief. Changes of `not_before` count only since the last claim.
 select e.serial, e.queue, e.priority, e.not_before, e.cancel_at, e.sha256, e.brief, e.title, e.attempts,
   (select count(*) from task_edits l join tasks t on t.serial = l.serial join briefs b on b.serial = l.serial
    where l.serial = e.serial and (
@@ -111,26 +112,26 @@ select e.serial, e.queue, e.priority, e.not_before, e.cancel_at, e.sha256, e.bri
 from json_each(:serials) j cross join task_edits e on e.serial = j.value and e.change_id = :change_id;
 
 -- name: edit_brief
--- Another brief for a task.
+-- Replace a task's brief and title.
 update briefs set sha256 = :sha256, brief = :brief, title = :title where serial = :serial;
 
--- name: told_of_task
--- row: Told
--- Whether there are notes and questions about a task.
+-- name: has_handover
+-- row: HasHandover
+-- Check whether a task has notes and questions.
 select (select count(*) from (select 1 from notes where serial = :serial limit 1) n) as notes,
   (select count(*) from (select 1 from questions where serial = :serial limit 1) q) as questions;
 
 -- name: move_notes
--- The notes about a task go with it to another queue.
+-- Move a task's notes to another queue.
 update notes set queue = :queue where serial = :serial;
 
 -- name: move_questions
--- So do the questions.
+-- Move a task's questions to another queue.
 update questions set queue = :queue where serial = :serial;
 
 -- name: latest_job_costs
 -- row: JobCost
--- The newest model jobs before a number, with what they have cost and whose lease they belong to; null queues match all.
+-- The newest model jobs in a period, with their costs and workers. Null `queues` matches all.
 select j.job, j.model, j.usage, j.cost_usd, j.created_at, q.name as queue, coalesce(j.worker, h.worker, (
     select r.worker from results r where r.serial = j.serial and r.fencing_token = j.fencing_token limit 1)) as worker
 from jobs j cross join tasks t on t.serial = j.serial cross join queues q on q.queue = t.queue
@@ -141,7 +142,7 @@ order by j.job desc limit :limit;
 
 -- name: costs_of_removed
 -- row: RemovedJobs
--- What the model jobs of removed tasks have cost from a day on; null queues match all.
+-- The daily job costs of removed tasks, starting at day `since`. Null `queues` matches all.
 select c.day, q.name as queue, c.worker, c.model, c.jobs, c.unpriced, c.cost_usd
 from removed_costs c cross join queues q on q.queue = c.queue
 where c.day >= :since and (:queues is null or c.queue in (select value from json_each(:queues)))
@@ -149,7 +150,7 @@ order by c.day desc, c.queue, c.worker, c.model;
 
 -- name: costs_of_family
 -- row: FamilyCosts
--- What the model jobs of a task and of the first 10,000 under it have cost.
+-- The job costs of a task and its descendants, up to 10,000 tasks.
 with recursive family (serial) as (
   select cast(:serial as bigint) union all select t.serial from family f cross join tasks t on t.parent = f.serial
 )
@@ -159,22 +160,22 @@ from (select serial from family limit 10000) f cross join jobs j on j.serial = f
 
 -- name: alerted_with_cause
 -- row: Scalar
--- Those of some tasks (a JSON array of serials) that belong to the open alert about a cause.
+-- The tasks in the JSON array `serials` that belong to the open alert about a cause.
 select m.serial as value from alerts a cross join alert_tasks m on m.alert_id = a.alert_id
 where a.subject = 'dead ' || :cause and a.closed_at is null and m.serial in (select value from json_each(:serials));
 
 -- name: notes_of_tasks
 -- row: TextOfTask
--- The notes about some tasks: a JSON array of serials.
+-- The notes on the tasks in the JSON array `serials`.
 select n.serial, cast(n.text as blob) as text from json_each(:serials) j cross join notes n on n.serial = j.value;
 
 -- name: done_by_minute
 -- row: DoneInMinute
--- How many tasks each queue did in each minute, in a stretch of the log.
+-- Count successful submits per queue and minute within a range of sequence numbers.
 select q.name as queue, e.at / 60000000 as minute, count(*) as number
 from events e join queues q on q.queue = e.queue
 where e.seq > :after and e.seq <= :until and e.type = :submitted
-  and e.data like :well group by q.name, e.at / 60000000;
+  and e.data like :succeeded group by q.name, e.at / 60000000;
 
 -- name: settled_dead
 -- row: HandledDead

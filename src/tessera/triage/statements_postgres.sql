@@ -1,7 +1,7 @@
 -- name: latest_tasks_of
 -- row: TaskRow
--- The newest tasks before a serial in some states, of one kind and effect class, in some queues; null matches all. Each
--- lane gives as many as the page has room for. `states` and `queues` are JSON arrays of numbers.
+-- The newest tasks before a serial, filtered by states, kind, effect class and queues (null matches all).
+-- Each lane contributes at most `limit` rows. `states` and `queues` are JSON arrays of numbers.
 select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
 from (
   select i.serial from lanes a join json_array_elements_text(cast(:states as json)) s (value) on true
@@ -17,8 +17,8 @@ order by t.serial desc;
 
 -- name: earliest_tasks_of
 -- row: TaskRow
--- The oldest tasks after a serial in some states, of one kind and effect class, in some queues; null matches all. Each
--- lane gives as many as the page has room for. `states` and `queues` are JSON arrays of numbers.
+-- The oldest tasks after a serial, filtered by states, kind, effect class and queues (null matches all). Each
+-- lane contributes at most `limit` rows. `states` and `queues` are JSON arrays of numbers.
 select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
 from (
   select i.serial from lanes a join json_array_elements_text(cast(:states as json)) s (value) on true
@@ -48,7 +48,7 @@ order by t.task_id limit :limit;
 
 -- name: count_tasks_of
 -- row: Scalar
--- How many tasks there are in some states, of one kind and effect class, in some queues, counted in the index.
+-- Count tasks by states, kind, effect class and queues, using only the index.
 select count(*) as value
 from lanes a join json_array_elements_text(cast(:states as json)) s (value) on true
   join tasks t on t.lane = a.lane and t.state = s.value::bigint
@@ -58,22 +58,23 @@ where (cast(:kind as text) is null or a.kind = :kind) and (cast(:effect as bigin
 
 -- name: last_outputs
 -- row: TextOfTask
--- The last output that was handed in for each of some tasks: a JSON array of serials.
+-- The last submitted output of each task in the JSON array `serials`.
 select r.serial, convert_to(r.output, 'UTF8') as text
 from json_array_elements_text(cast(:serials as json)) j (value)
   join results r on r.result = (select max(result) from results where serial = j.value::bigint);
 
 -- name: last_workers
 -- row: WorkerOfTask
--- Who handed in the last result of each of some tasks: a JSON array of serials.
+-- The worker of the last result of each task in the JSON array `serials`.
 select r.serial, r.worker
 from json_array_elements_text(cast(:serials as json)) j (value)
   join results r on r.result = (select max(result) from results where serial = j.value::bigint);
 
 -- name: edits_of_change
 -- row: EditRow
--- What a change has taken away from some tasks: a JSON array of serials. Later edits do not count if a task is again as
--- the first of them found it, and has the title that the first with a brief found. Start times count only since the last claim.
+-- The values that a change replaced, for the tasks in the JSON array `serials`. Later edits are ignored if
+-- the task is back to its state before the first of them, and its title to that before the first one that
+-- changed the brief. Changes of `not_before` count only since the last claim.
 select e.serial, e.queue, e.priority, e.not_before, e.cancel_at, e.sha256, e.brief, e.title, e.attempts,
   (select count(*) from task_edits l join tasks t on t.serial = l.serial join briefs b on b.serial = l.serial
    where l.serial = e.serial and (
@@ -92,7 +93,7 @@ from json_array_elements_text(cast(:serials as json)) j (value)
 
 -- name: latest_job_costs
 -- row: JobCost
--- The newest model jobs before a number, with what they have cost and whose lease they belong to; null queues match all.
+-- The newest model jobs in a period, with their costs and workers. Null `queues` matches all.
 select j.job, j.model, j.usage, j.cost_usd, j.created_at, q.name as queue, coalesce(j.worker, h.worker, (
     select r.worker from results r where r.serial = j.serial and r.fencing_token = j.fencing_token limit 1)) as worker
 from jobs j join lateral (select queue from tasks where serial = j.serial limit 1) t on true
@@ -104,14 +105,14 @@ order by j.job desc limit :limit;
 
 -- name: alerted_with_cause
 -- row: Scalar
--- Those of some tasks (a JSON array of serials) that belong to the open alert about a cause.
+-- The tasks in the JSON array `serials` that belong to the open alert about a cause.
 select m.serial as value from alerts a join alert_tasks m on m.alert_id = a.alert_id
 where a.subject = 'dead ' || :cause and a.closed_at is null
   and m.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
 
 -- name: notes_of_tasks
 -- row: TextOfTask
--- The notes about some tasks: a JSON array of serials.
+-- The notes on the tasks in the JSON array `serials`.
 select n.serial, convert_to(n.text, 'UTF8') as text
 from json_array_elements_text(cast(:serials as json)) j (value) join notes n on n.serial = j.value::bigint;
 
@@ -127,7 +128,7 @@ where t.cancel_reason is not null or t.requeued_from is not null
 
 -- name: costs_of_removed
 -- row: RemovedJobs
--- What the model jobs of removed tasks have cost from a day on; null queues match all.
+-- The daily job costs of removed tasks, starting at day `since`. Null `queues` matches all.
 select c.day, q.name as queue, c.worker, c.model, c.jobs, c.unpriced, c.cost_usd
 from removed_costs c join queues q on q.queue = c.queue
 where c.day >= :since and (cast(:queues as text) is null

@@ -1,4 +1,4 @@
-"""workers: who holds which tasks, since when, and who fell silent."""
+"""List the workers that hold leases or recently lost one."""
 
 from __future__ import annotations
 
@@ -25,13 +25,14 @@ from tessera.queue import tasks
 from tessera.queue.dashboard_queries import first_line_at
 from tessera.queue.rows import EventRow, TaskRow
 from tessera.storage.port import Transaction
-from tessera.triage.finding import titles, told
+from tessera.triage.finding import overview_rows, titles
 from tessera.triage.models import AskWorkers, HeldTask, Workers, WorkerView
 
 
-def workers(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskWorkers) -> Workers:
-    """The workers that hold tasks of the queues that the caller covers, and those whose lease has lapsed
-    within the last hour, by name.
+def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorkers) -> Workers:
+    """List workers by name, with their leased tasks in the queues that the caller can read.
+
+    Workers whose lease expired in the last hour are included.
     """
     queues = tasks.all_covered(tx, caller)
     rows: list[TaskRow] = tx.all(
@@ -47,18 +48,19 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskWorkers) 
         if row.worker is not None:
             held.setdefault(row.worker, []).append(row)
     lapses = _lapses(tx, caller)
-    times = Counter(line.worker for line in lapses)
-    lapsed_at = {line.worker: line.at for line in reversed(lapses)}
-    names = sorted(name for name in {*held, *lapsed_at} if name is not None and name > (ask.beyond or ""))
+    times = Counter(event.worker for event in lapses)
+    lapsed_at = {event.worker: event.at for event in reversed(lapses)}
+    names = sorted(name for name in {*held, *lapsed_at} if name is not None and name > (request.beyond or ""))
     page = names[:PAGE_MAX]
     shown = [row for name in page for row in held.get(name, [])]
-    about, said = titles(tx, caller, shown), told(tx, shown)
+    title_of, overview = titles(tx, caller, shown), overview_rows(tx, shown)
     return Workers(
         workers=[
             WorkerView(
                 worker=name,
                 tasks=[
-                    _held(tx, row, about.get(row.serial, ""), said[row.serial]) for row in held.get(name, [])
+                    _held(tx, row, title_of.get(row.serial, ""), overview[row.serial])
+                    for row in held.get(name, [])
                 ],
                 lapsed_at=rfc3339(lapsed_at[name]) if name in lapsed_at else None,
                 lapses=times[name],
@@ -71,11 +73,11 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, ask: AskWorkers) 
 
 
 def _lapses(tx: Transaction, caller: Caller) -> Sequence[EventRow]:
-    """The leases that have lapsed within the last hour, the latest first."""
+    """Return the events of leases that expired in the last hour, latest first."""
     last = tx.one("last_seq").value or 0
     hour_ago = tx.now - LAPSES_SHOWN_SECONDS * SECOND_US
     first = max(first_line_at(tx, hour_ago, last), last - LAPSES_SEARCHED_MAX)
-    lines: list[EventRow] = tx.all(
+    events: list[EventRow] = tx.all(
         "events_of_type",
         first=first,
         until=last + 1,
@@ -83,16 +85,18 @@ def _lapses(tx: Transaction, caller: Caller) -> Sequence[EventRow]:
         limit=LEASES_LOOKED_MAX,
     )
     in_sight = {queue.name for queue in tasks.queues_in_sight(tx, caller)}
-    return [line for line in lines if line.queue in in_sight and grants.sees_queue(caller, line.queue or "")]
+    return [
+        event for event in events if event.queue in in_sight and grants.sees_queue(caller, event.queue or "")
+    ]
 
 
-def _held(tx: Transaction, row: TaskRow, title: str, told: OverviewRow) -> HeldTask:
-    """A lease with its last sign of life, which is known by the deadline that it set."""
+def _held(tx: Transaction, row: TaskRow, title: str, overview: OverviewRow) -> HeldTask:
+    """Describe a leased task. The time of its last heartbeat is derived from the lease's expiry time."""
     assert row.claimed_at is not None
     assert row.expires_at is not None
     assert row.hard_expires_at is not None
     queue = tasks.queue_of(tx, row)
-    current = told.fencing_token == row.fencing_token
+    current = overview.fencing_token == row.fencing_token
     heard_at = row.expires_at - queue.heartbeat_seconds * queue.miss_limit * SECOND_US
     return HeldTask(
         task_id=row.task_id,
@@ -104,7 +108,7 @@ def _held(tx: Transaction, row: TaskRow, title: str, told: OverviewRow) -> HeldT
         heard_at=rfc3339(min(tx.now, max(row.claimed_at, heard_at))),
         expires_at=rfc3339(row.expires_at),
         hard_expires_at=rfc3339(row.hard_expires_at),
-        progress=told.line if current else None,
-        fraction=told.fraction if current else None,
+        progress=overview.line if current else None,
+        fraction=overview.fraction if current else None,
         alone=resources.named(row.uses, resources.ALONE),
     )

@@ -1,4 +1,4 @@
-"""Changing an agent's file at the user's word: what it becomes is shown, and asked for."""
+"""Edit an agent's configuration file after showing a diff and asking for confirmation."""
 
 from __future__ import annotations
 
@@ -11,12 +11,13 @@ import click
 from tessera.core import agent_files
 from tessera.core.errors import InvalidRequest
 
-_NOTHING: Final = ("", "{}\n")  # what is left of a file that we have made
+_NOTHING: Final = ("", "{}\n")  # all that remains of a file that held only Tessera's entries
 
 
 def change(path: Path, after: str, *, yes: bool, say: Any, note: str = "") -> None:
-    """Show what the file would become, ask unless `yes`, write it, and say so, followed by `note`. A file of
-    which nothing is left is removed.
+    """Show the diff to the new content `after`, ask for confirmation unless `yes`, and write the file.
+
+    `note` is appended to the success message. A file that would be empty is removed.
     """
     difference = agent_files.difference(path, after)
     if not difference:
@@ -27,15 +28,16 @@ def change(path: Path, after: str, *, yes: bool, say: Any, note: str = "") -> No
         _confirm(f"Write this to {path}?")
     if after in _NOTHING and not path.is_symlink():
         path.unlink()
-        say({"path": str(path), "changed": True}, f"{path}: removed, for nothing else was in it")
+        say({"path": str(path), "changed": True}, f"{path}: removed, because nothing else was in it")
         return
     agent_files.write(path, after)
     say({"path": str(path), "changed": True}, f"{path}: written{note}")
 
 
 def remove_file(path: Path, below: Path, *, yes: bool, say: Any) -> None:
-    """Show a file that is ours alone, ask unless `yes`, and remove it. The folders between it and `below` go
-    with it if they are empty then.
+    """Remove a file that Tessera created, asking for confirmation unless `yes`.
+
+    Empty parent directories are removed too, up to `below`.
     """
     if not path.exists():
         say({"path": str(path), "changed": False}, f"{path}: nothing to change")

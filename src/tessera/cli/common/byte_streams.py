@@ -1,4 +1,4 @@
-"""Bytes in and out of commands: a file or standard input, a file or standard output, and how far it is."""
+"""Binary input and output for commands: files, standard streams and progress bars."""
 
 from __future__ import annotations
 
@@ -30,26 +30,26 @@ target = click.option(
     default=STANDARD,
     metavar="FILE",
     type=click.Path(dir_okay=False),
-    help="Where the bytes go. Left out, or -: standard output.",
+    help="Write to this file. Default: standard output.",
 )
 
 
 class Slice(click.ParamType[tuple[int | None, int | None]]):
-    """Some bytes of a file: `A-B`, both included, `A-` to the end, `-N` the last."""
+    """A byte range: `A-B` (inclusive), `A-` (to the end) or `-N` (the last N bytes)."""
 
     name = "range"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        """The slice as Python counts: start, and the place after the last byte."""
+        """Return the range as the start and stop of a Python slice."""
         first, dash, last = value.partition("-")
         if not dash or not all(_DIGITS.fullmatch(number) for number in (first, last)):
-            self.fail("not A-B, A- or -N", param, ctx)
+            self.fail("expected A-B, A- or -N", param, ctx)
         if not first and not last.strip("0"):
-            self.fail("the last 0 bytes are none", param, ctx)
+            self.fail("-N must select at least one byte", param, ctx)
         if not first:
             return -int(last), None
         if last and int(last) < int(first):
-            self.fail("it ends before it begins", param, ctx)
+            self.fail("the range ends before it starts", param, ctx)
         return int(first), int(last) + 1 if last else None
 
 
@@ -58,15 +58,15 @@ part = click.option(
 )
 
 
-class Counted:
-    """A file that tells how much of it was read."""
+class ProgressReader:
+    """A file wrapper that advances a progress bar as the file is read."""
 
     def __init__(self, file: BinaryIO, bar: Any) -> None:
         self._file = file
         self._bar = bar
 
     def read(self, size: int) -> bytes:
-        """The next bytes."""
+        """Read up to `size` bytes."""
         piece = self._file.read(size)
         self._bar.update(len(piece))
         return piece
@@ -74,25 +74,27 @@ class Counted:
 
 @contextmanager
 def counted(file: BinaryIO, label: str) -> Iterator[Any]:
-    """The file to read; on a terminal a bar on stderr shows how far it is, where that is known."""
+    """Yield the file, with a progress bar if stderr is a terminal and the file's size is known."""
     size = size_of(file) if sys.stderr.isatty() else None
     if size is None:
         yield file
         return
     bar: Any = click.progressbar(length=size, label=label, file=sys.stderr)
     with bar:
-        yield Counted(file, bar)
+        yield ProgressReader(file, bar)
 
 
 def refuse_mixing(target: str) -> None:
-    """Bytes and JSON do not go to one place."""
+    """Raise `UsageError` if both the content and `--json` would go to standard output."""
     ctx = click.get_current_context()
     if target == STANDARD and ctx.params["as_json"]:
-        raise click.UsageError("--json describes the bytes: name a file for them with --output", ctx)
+        raise click.UsageError(
+            "--json prints only metadata: specify a file for the content with --output", ctx
+        )
 
 
 def write(content: models.Content, target: str, say: Any) -> None:
-    """Put verified bytes where they belong, and tell of the file that they have made."""
+    """Write verified content to `target`. If that is a file, print the content's metadata."""
     with opened(target) as file:
         for piece in content.pieces:
             file.write(piece)
@@ -103,8 +105,9 @@ def write(content: models.Content, target: str, say: Any) -> None:
 
 @contextmanager
 def opened(target: str) -> Iterator[BinaryIO]:
-    """Where to write: standard output, or a file that appears whole at the end of the block. If the block
-    fails, a file that was there before stays as it was.
+    """Open standard output or a file for writing.
+
+    A regular file is replaced atomically at the end of the block, and is left unchanged if the block raises.
     """
     if target == STANDARD:
         yield cast(BinaryIO, click.open_file(STANDARD, "wb"))
@@ -121,9 +124,9 @@ def opened(target: str) -> Iterator[BinaryIO]:
 
 
 def size_of(file: BinaryIO) -> int | None:
-    """How many bytes a regular file has; nobody knows of a pipe."""
+    """Return the size of a regular file in bytes, or None for a pipe or device."""
     try:
-        about = os.fstat(file.fileno())
+        status = os.fstat(file.fileno())
     except OSError:
         return None
-    return about.st_size if stat.S_ISREG(about.st_mode) else None
+    return status.st_size if stat.S_ISREG(status.st_mode) else None

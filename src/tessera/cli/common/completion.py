@@ -1,4 +1,4 @@
-"""Names of queues and tasks, for a shell that completes what somebody types."""
+"""Shell completion for queue names and task ids."""
 
 from __future__ import annotations
 
@@ -17,47 +17,51 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
 
 
-def queues(ctx: click.Context, begun: str) -> list[CompletionItem]:
-    """The queues whose names begin so."""
-    return _found(ctx, begun, _queues)
+def queues(ctx: click.Context, prefix: str) -> list[CompletionItem]:
+    """Suggest the queue names that start with `prefix`."""
+    return _suggestions(ctx, prefix, _queues)
 
 
-def tasks(ctx: click.Context, begun: str) -> list[CompletionItem]:
-    """The newest tasks whose ids begin so, with what they are about."""
-    return _found(ctx, begun, _tasks)
+def tasks(ctx: click.Context, prefix: str) -> list[CompletionItem]:
+    """Suggest recent task ids that start with `prefix`, with each task's state and title."""
+    return _suggestions(ctx, prefix, _tasks)
 
 
-def _queues(store: Tessera, _begun: str) -> Iterable[tuple[str, str | None]]:
-    return [(one.name, None) for one in store.queues_page(limit=PAGE_MAX).queues]
+def _queues(store: Tessera, _prefix: str) -> Iterable[tuple[str, str | None]]:
+    return [(queue.name, None) for queue in store.queues_page(limit=PAGE_MAX).queues]
 
 
-def _tasks(store: Tessera, begun: str) -> Iterable[tuple[str, str | None]]:
-    """The newest page of tasks that has one whose id begins so."""
+def _tasks(store: Tessera, prefix: str) -> Iterable[tuple[str, str | None]]:
+    """Return the newest page of tasks that contains an id starting with `prefix`."""
     page = store.find_tasks(limit=PAGE_MAX)
     for _ in range(TASKS_LOOKED_MAX // PAGE_MAX - 1):
-        if page.next is None or any(one.task_id.startswith(begun) for one in page.tasks):
+        if page.next is None or any(task.task_id.startswith(prefix) for task in page.tasks):
             break
         page = store.find_tasks(limit=PAGE_MAX, after=page.next)
-    return [(one.task_id, f"{one.state}: {one.title}") for one in page.tasks]
+    return [(task.task_id, f"{task.state}: {task.title}") for task in page.tasks]
 
 
-def _found(
-    ctx: click.Context, begun: str, names: Callable[[Tessera, str], Iterable[tuple[str, str | None]]]
+def _suggestions(
+    ctx: click.Context, prefix: str, names: Callable[[Tessera, str], Iterable[tuple[str, str | None]]]
 ) -> list[CompletionItem]:
-    """None at all if the store does not answer: nobody wants to read a refusal while typing."""
+    """Return the matching suggestions. Errors yield none, since a message would interrupt the user's
+    typing.
+    """
     from tessera.cli.common.options import key_in, opened
 
     key_file = ctx.params.get("key_file")
     with suppress(TesseraError, OSError, click.ClickException):
         key = key_file and key_in(key_file)
         with opened(_url(ctx), key, makes=False) as store:
-            found = names(store, begun)
-        return [CompletionItem(name, help=about) for name, about in found if name.startswith(begun)]
+            found = names(store, prefix)
+        return [
+            CompletionItem(name, help=description) for name, description in found if name.startswith(prefix)
+        ]
     return []
 
 
 def _url(ctx: click.Context) -> str:
-    """The store that the command would use."""
+    """Return the URL of the store that the command would use."""
     from tessera.cli.common.options import of_swarm
 
     source, url = ctx.get_parameter_source("url"), ctx.params["url"]

@@ -1,4 +1,4 @@
-"""The variables that begin with TESSERA_, as commands find them: cleaned, and the misspelt ones named."""
+"""Clean up `TESSERA_*` environment variables and detect misspelled names."""
 
 from __future__ import annotations
 
@@ -9,55 +9,56 @@ from typing import Final
 from tessera.core.text_decoding import setting
 
 PREFIX: Final = "TESSERA_"
-# Beside the settings, without the prefix: options of commands, and what `tessera work` and `tessera wake`
-# tell the programs that they start.
+# Variables other than settings, without the prefix: command options, and those that `tessera work` and
+# `tessera wake` pass to child processes.
 OTHERS: Final = frozenset(
     (
         "KEY", "KEY_FILE", "D1_SECRET", "AGENT", "CATALOG", "EVAL_REQUESTER",
         "WAKE_HOME", "WAKE_FIND", "WAKE_STATE", "WAKE_SOCKET", "WAKE_GITA_DIR", "WAKE_ENDPOINT",
         "TASK_ID", "FENCING_TOKEN", "QUEUE", "KIND", "WORKER", "ATTEMPT", "LEASE_FILE", "CRASH_AT",
         "WORKTREE", "WORKTREE_OWNER",
-        "LONG",  # of Tessera's own tests, and one letter from LOG
+        "LONG",  # used by Tessera's test suite, and one letter away from LOG
     )
 )  # fmt: skip
 _NUMBER: Final = re.compile(r"_?\d+$")
-_SHORT: Final = 4  # letters: in such a name one wrong letter is a misspelling, in a longer one two are
+_SHORT: Final = 4  # names up to this long may have one wrong letter, longer ones two
 
 
 def clean(environ: MutableMapping[str, str]) -> None:
-    """Take from each value what an `.env` file has left around it."""
-    for name, value in _ours(environ):
+    """Strip the quotes and whitespace that an `.env` file may have left around each value."""
+    for name, value in _tessera_variables(environ):
         if (cleaned := setting(value)) != value:
             environ[name] = cleaned
 
 
 def misspelt(environ: MutableMapping[str, str]) -> Iterable[tuple[str, str]]:
-    """Each variable that no part of Tessera reads and that is nearly spelt like one that is read; and that
-    one. A number at the end is no misspelling: `TESSERA_KEY_2` is the user's own.
+    """Yield each unknown variable that resembles a known one, paired with the known name.
+
+    A numeric suffix is not a misspelling: `TESSERA_KEY_2` is the user's own variable.
     """
-    names = [name.removeprefix(PREFIX) for name, _ in _ours(environ)]
-    odd = [name for name in names if name not in OTHERS and name != "STORE"]
-    if not odd:
+    names = [name.removeprefix(PREFIX) for name, _ in _tessera_variables(environ)]
+    unrecognized = [name for name in names if name not in OTHERS and name != "STORE"]
+    if not unrecognized:
         return
     known = every_name()
-    for spelt in odd:
-        if spelt in known or _NUMBER.sub("", spelt) in known:
+    for candidate in unrecognized:
+        if candidate in known or _NUMBER.sub("", candidate) in known:
             continue
-        from rapidfuzz import process  # here, for most environments never need it
+        from rapidfuzz import process  # deferred: rarely needed
         from rapidfuzz.distance import OSA
 
-        wrong_max = 1 if len(spelt) <= _SHORT else 2
-        if near := process.extractOne(spelt, sorted(known), scorer=OSA.distance, score_cutoff=wrong_max):
-            yield PREFIX + spelt, PREFIX + near[0]
+        wrong_max = 1 if len(candidate) <= _SHORT else 2
+        if near := process.extractOne(candidate, sorted(known), scorer=OSA.distance, score_cutoff=wrong_max):
+            yield PREFIX + candidate, PREFIX + near[0]
 
 
 def every_name() -> frozenset[str]:
-    """Every variable that is read, without the prefix."""
+    """Return the names of all variables that Tessera reads, without the prefix."""
     from tessera.core.settings import LogSettings, Settings
 
     fields = (*Settings.__struct_fields__, *LogSettings.__struct_fields__)
     return OTHERS | {name.upper() for name in fields}
 
 
-def _ours(environ: MutableMapping[str, str]) -> list[tuple[str, str]]:
+def _tessera_variables(environ: MutableMapping[str, str]) -> list[tuple[str, str]]:
     return [(name, value) for name, value in environ.items() if name.startswith(PREFIX)]

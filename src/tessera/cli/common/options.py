@@ -1,4 +1,4 @@
-"""What the commands share: the store, the two ways to print an answer, and the kinds of argument."""
+"""Options, arguments and parameter types that commands share."""
 
 from __future__ import annotations
 
@@ -30,26 +30,28 @@ Body = Callable[..., None]
 
 
 def takes_store(body: Body) -> Body:
-    """Add `--store` and `--key-file`; the command gets the open store as its first argument and need not
-    close it. A file that is not there is refused: a mistyped name would look like an empty store.
+    """Add `--store` and `--key-file`, and pass the open store as the command's first argument.
+
+    The store is closed afterwards. A missing file is an error, because a mistyped path would otherwise look
+    like an empty store.
     """
     return _with_store(body, makes=False)
 
 
 def makes_store(body: Body) -> Body:
-    """The same for what may be the first thing ever done with a store: it is made if it is not there."""
+    """Add the options of `takes_store`, but create the store if it does not exist."""
     return _with_store(body, makes=True)
 
 
 def looks_at_store(body: Body) -> Body:
-    """The same as `takes_store` for a command that looks again and again: it learns soon that a service does
-    not answer.
+    """Add the options of `takes_store` for a polling command, which retries an unreachable service only
+    once.
     """
     return _with_store(body, makes=False, retries=1)
 
 
 def takes_store_of_agents(body: Body) -> Body:
-    """The same as `takes_store` for a command that is of use only after agents were started."""
+    """Add the options of `takes_store`, and suggest `tessera up` if the store does not exist."""
     return _with_store(body, makes=False, of_agents=True)
 
 
@@ -59,7 +61,7 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
         envvar="TESSERA_KEY_FILE",
         metavar="FILE",
         type=click.Path(exists=True, dir_okay=False),
-        help="Act under the key that this file holds.",
+        help="Use the API key in this file.",
     )
     @takes_url
     @functools.wraps(body)
@@ -84,8 +86,9 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
 def opened(
     url: str, key: str | None, *, makes: bool, retries: int | None = None, of_agents: bool = False
 ) -> Tessera:
-    """The store. Each kind loads what it needs: a service no engine, a file no client. `retries` is how often
-    a service is asked again, by default as often as the client does it.
+    """Open a store, importing only the HTTP client or only the storage engine.
+
+    `retries` overrides the client's number of retries for a service.
     """
     from tessera.core.store_urls import is_service
 
@@ -101,46 +104,46 @@ def opened(
 
 
 def _require_store(url: str, *, of_agents: bool) -> None:
-    """Refuse a file that is not there. That of a swarm is for `tessera up` to make, with its queues."""
+    """Raise `NotFound` if the store's file is missing. For a swarm's store, suggest `tessera up`."""
     from tessera.app import existing
     from tessera.core.store_urls import file_of
 
     try:
         existing(url)
-    except NotFound as refusal:
+    except NotFound as error:
         path = file_of(url)
-        folder, name = os.path.split(path)
-        is_beside_swarm = name == "tessera.db" and os.path.exists(os.path.join(folder, "swarm.toml"))
+        directory, name = os.path.split(path)
+        is_beside_swarm = name == "tessera.db" and os.path.exists(os.path.join(directory, "swarm.toml"))
         if not (is_beside_swarm or of_agents):
             raise
         how = "tessera up" if is_beside_swarm else "tessera init, then tessera up"
-        raise NotFound(f"there is no store at {path}: name another, or start the agents ({how})") from refusal
+        raise NotFound(f"there is no store at {path}: check --store, or start the agents ({how})") from error
 
 
 def key_in(name: str) -> str:
-    """The key that a file holds. Refuses as wrong usage what is no text."""
+    """Read an API key from a file. Raise `BadParameter` if the file is not text."""
     try:
         return _content(name, KEY_FILE_BYTES_MAX).strip()
     except NotText as error:
         raise click.BadParameter(f"{name}: {error}", param_hint="'--key-file'") from error
 
 
-def complete_queues(ctx: click.Context, _param: click.Parameter, begun: str) -> list[Any]:
-    """What a shell offers where a queue is named."""
+def complete_queues(ctx: click.Context, _param: click.Parameter, prefix: str) -> list[Any]:
+    """Return shell completions for a queue name."""
     from tessera.cli.common import completion
 
-    return completion.queues(ctx, begun)
+    return completion.queues(ctx, prefix)
 
 
-def complete_tasks(ctx: click.Context, _param: click.Parameter, begun: str) -> list[Any]:
-    """What a shell offers where a task is named."""
+def complete_tasks(ctx: click.Context, _param: click.Parameter, prefix: str) -> list[Any]:
+    """Return shell completions for a task id."""
     from tessera.cli.common import completion
 
-    return completion.tasks(ctx, begun)
+    return completion.tasks(ctx, prefix)
 
 
 def takes_url(body: Body) -> Body:
-    """Add `--store`; the command gets its URL as its first argument, and opens nothing."""
+    """Add `--store`, and pass its URL as the command's first argument without opening the store."""
 
     @click.option(
         "--store",
@@ -150,7 +153,7 @@ def takes_url(body: Body) -> Body:
         metavar="URL",
         show_default=True,
         show_envvar=True,
-        help="The store: a path, a database (postgresql://…, d1://…), or a service (key: TESSERA_KEY).",
+        help="A file, a database (postgresql://…, d1://…) or a service (API key in TESSERA_KEY).",
     )
     @functools.wraps(body)
     def command(*args: Any, url: str, **options: Any) -> None:
@@ -163,19 +166,21 @@ def takes_url(body: Body) -> Body:
 
 
 def of_swarm(path: str) -> str:
-    """In any folder of a repository with a `swarm.toml`, the usual store is the one beside that file."""
-    here = folder = os.getcwd()
-    while not os.path.exists(path) and folder != os.path.dirname(folder):
-        if all(os.path.exists(os.path.join(folder, name)) for name in ("swarm.toml", ".git")):
-            return path if folder == here else os.path.normpath(os.path.join(folder, path))
-        folder = os.path.dirname(folder)
+    """Resolve the default store path. Inside a repository with a `swarm.toml`, the store is next to that
+    file.
+    """
+    here = directory = os.getcwd()
+    while not os.path.exists(path) and directory != os.path.dirname(directory):
+        if all(os.path.exists(os.path.join(directory, name)) for name in ("swarm.toml", ".git")):
+            return path if directory == here else os.path.normpath(os.path.join(directory, path))
+        directory = os.path.dirname(directory)
     return path
 
 
 def prints(body: Body) -> Body:
-    """Add `--json`; the command gets `say`, which prints an answer the way that was asked for."""
+    """Add `--json`, and pass the command a function that prints a result as JSON or for people."""
 
-    @click.option("--json", "as_json", is_flag=True, help="Print JSON, as it travels on the wire.")
+    @click.option("--json", "as_json", is_flag=True, help="Output JSON.")
     @functools.wraps(body)
     def command(*args: Any, as_json: bool, **options: Any) -> None:
         body(*args, say=_say_json if as_json else _say, **options)
@@ -194,25 +199,25 @@ def hint(text: str) -> None:
         click.echo(text, err=True)
 
 
-def _say_json(answer: object, wire: object = None) -> None:
+def _say_json(result: object, wire: object = None) -> None:
     import msgspec
 
-    click.echo(msgspec.json.encode(answer if wire is None else wire))
+    click.echo(msgspec.json.encode(result if wire is None else wire))
 
 
-def _say(answer: object, wire: object = None) -> None:
+def _say(result: object, wire: object = None) -> None:
     from tessera.cli.common.show_answer import show
 
-    show(answer)
+    show(result)
 
 
 class Document(click.ParamType[Any]):
-    """JSON given in place, as `@file`, or as `-` for standard input."""
+    """A JSON document, given inline, as `@file`, or as `-` for standard input."""
 
     name = "json"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        """The document as a Python value; anything but one JSON document is wrong usage."""
+        """Parse the document. Anything other than exactly one JSON document is a usage error."""
         try:
             return self._read(value)
         except OSError as error:
@@ -220,13 +225,13 @@ class Document(click.ParamType[Any]):
         except NotText as error:
             self.fail(str(error), param, ctx)
         except RecursionError:
-            self.fail("not JSON: nested too deeply", param, ctx)
+            self.fail("invalid JSON: nested too deeply", param, ctx)
         except ValueError as error:
-            hint = """; a text needs quotes of its own, as in '"yes"'""" if value[:1].isalpha() else ""
-            self.fail(f"not JSON: {error}{hint}", param, ctx)
+            hint = """; a string needs its own quotes, as in '"yes"'""" if value[:1].isalpha() else ""
+            self.fail(f"invalid JSON: {error}{hint}", param, ctx)
 
     def _read(self, value: str) -> Any:
-        from tessera.core.exact_json import document  # here, for a claim is given none
+        from tessera.core.exact_json import document  # deferred: `claim` never needs it
 
         if value != "-" and not value.startswith("@"):
             return document(value)
@@ -234,29 +239,30 @@ class Document(click.ParamType[Any]):
 
 
 class Documents(Document):
-    """The file (or `@file`, or `-`, standard input) that holds several JSON documents: one after another, or
-    in an array. One more than the `most` that a store takes is read, and no further: the store refuses them.
+    """A file (`file`, `@file` or `-`) with a sequence or an array of JSON documents.
+
+    Reading stops after `limit + 1` documents, which is enough for the store to reject the batch as too large.
     """
 
     name = "file"
 
-    def __init__(self, most: int) -> None:
-        self._most = most
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
 
     def _read(self, value: str) -> Any:
         from tessera.cli.common.json_documents import documents
 
         with cast(BinaryIO, click.open_file(value.removeprefix("@"), "rb")) as file:
-            return [one for _, one in islice(documents(TextReader(file).read), self._most + 1)]
+            return [document for _, document in islice(documents(TextReader(file).read), self._limit + 1)]
 
 
 class TextArgument(click.ParamType[str]):
-    """A text given in place, as `@file`, or as `-` for standard input."""
+    """Text given inline, as `@file`, or as `-` for standard input."""
 
     name = "text"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        """The text, without the line ends at its end."""
+        """Return the text. Trailing newlines are stripped from a file's content."""
         if value != "-" and not value.startswith("@"):
             return str(value)
         try:
@@ -273,7 +279,7 @@ def _content(name: str, bytes_max: int) -> str:
 
 
 class Amount(click.FloatRange):
-    """A number of something. Infinity and NaN pass every comparison, so they are refused by name."""
+    """A finite number. Infinity and NaN are rejected explicitly, because they can pass range checks."""
 
     unit = "things"
 
@@ -281,7 +287,7 @@ class Amount(click.FloatRange):
         return "" if self.min is self.max is None else super()._describe_range()
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        """A finite number within the range."""
+        """Parse a finite number within the range."""
         amount = float(super().convert(value, param, ctx))
         if not math.isfinite(amount):
             self.fail(f"not a finite number of {self.unit}", param, ctx)
@@ -289,12 +295,12 @@ class Amount(click.FloatRange):
 
 
 class Seconds(Amount):
-    """A duration: seconds, or as people type it (`5m`, `1h30m`)."""
+    """A duration in seconds or with units, such as `5m` or `1h30m`."""
 
     name = unit = "seconds"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        """Its seconds, within the range."""
+        """Return the duration in seconds, checked against the range."""
         if isinstance(value, str):
             from tessera.core.typed_times import seconds
 
@@ -306,13 +312,13 @@ class Seconds(Amount):
 
 
 class WholeSeconds(Seconds):
-    """The same where only whole seconds count."""
+    """A duration that must be a whole number of seconds."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        """Its seconds, within the range."""
+        """Return the duration as an integer."""
         found = super().convert(value, param, ctx)
         if found != int(found):
-            self.fail(f"{value!r} is no whole number of seconds", param, ctx)
+            self.fail(f"{value!r} is not a whole number of seconds", param, ctx)
         return int(found)
 
 
@@ -325,7 +331,7 @@ class Instant(click.ParamType[int]):
         self._any_integer = any_integer
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        """The instant that a text names."""
+        """Parse a date, a time, a duration before now or a Unix time."""
         from tessera.core.clock_and_chance import real_runtime
         from tessera.core.typed_times import milliseconds_since_1970
 
@@ -349,7 +355,7 @@ class Timestamp(click.ParamType[str]):
 
 
 class Dollars(Amount):
-    """A cost."""
+    """An amount in US dollars."""
 
     name = unit = "dollars"
 
@@ -405,44 +411,47 @@ task_filters = combined(
 )
 
 
-def _present_token(ctx: click.Context, param: click.Parameter, given: int) -> int:
-    """The token of a lease. A command of `tessera work` may name the one that it was started with: its lease
-    file has the present one, should the worker have gone on under a new lease.
+def _current_token(ctx: click.Context, param: click.Parameter, given: int) -> int:
+    """Return the current fencing token in place of the one that `tessera work` started this process with.
+
+    The worker may have renewed the lease since. Its lease file has the current token.
     """
     known = (os.environ.get("TESSERA_TASK_ID"), os.environ.get("TESSERA_FENCING_TOKEN"))
     path = os.environ.get("TESSERA_LEASE_FILE")
     if path is None or known != (ctx.params.get("task_id"), str(given)):
         return given
-    import json  # here, for only such a command has a lease file
+    import json  # deferred: only child processes of `tessera work` get here
     from pathlib import Path
 
     try:
         lease = json.loads(Path(path).read_bytes())
-    except (OSError, ValueError):  # the worker has ended
+    except (OSError, ValueError):  # the worker has exited
         return given
     return int(lease["fencing_token"]) if lease.get("task_id") == known[0] else given
 
 
-token = click.argument("fencing_token", metavar="TOKEN", type=int, callback=_present_token)
-worker = click.option("--worker", required=True, metavar="NAME", help="Who works, as the log will show it.")
+token = click.argument("fencing_token", metavar="TOKEN", type=int, callback=_current_token)
+worker = click.option(
+    "--worker", required=True, metavar="NAME", help="The worker's name, as shown in the event log."
+)
 kinds = click.option(
-    "--kind", "kinds", multiple=True, metavar="KIND", help="Take only this kind; may be repeated."
+    "--kind", "kinds", multiple=True, metavar="KIND", help="Claim only this kind of task. Repeatable."
 )
 
 
 def paged(of: str, cursor: str, most: int = PAGE_MAX) -> Callable[[Body], Body]:
-    """Add `--limit` and `--after`, as every command has them that lists a page. The cursor N is a number."""
+    """Return a decorator that adds `--limit` and `--after`. A `cursor` of "N" makes `--after` an integer."""
     number: dict[str, Any] = {"type": int, "default": 0} if cursor == "N" else {}
 
     def add(body: Body) -> Body:
-        after = click.option("--after", metavar=cursor, help=f"The page after this {of}.", **number)
+        after = click.option("--after", metavar=cursor, help=f"Start after this {of}.", **number)
         limit = click.option(
             "--limit",
             type=int,
             metavar="N",
             default=PAGE_DEFAULT,
             show_default=True,
-            help=f"How many, at most {most}.",
+            help=f"Page size, at most {most}.",
         )
         return limit(after(body))
 
@@ -456,39 +465,39 @@ grant = combined(
         "queues",
         multiple=True,
         metavar="QUEUE",
-        help="A queue it covers; may be repeated. Left out: all.",
+        help="Allow this queue. Repeatable. Default: all.",
     ),
     click.option(
         "--kind",
         "kinds",
         multiple=True,
         metavar="KIND",
-        help="A kind it covers; may be repeated. Left out: all.",
+        help="Allow this kind of task. Repeatable. Default: all.",
     ),
     click.option(
         "--effect",
         "effect_classes",
         multiple=True,
         type=EFFECT,
-        help="An effect class it holds; may be repeated. Left out: read.",
+        help="Allow this effect class (what a task may change). Repeatable. Default: read.",
     ),
     click.option(
         "--scope",
         "scopes",
         multiple=True,
         type=click.Choice(SCOPES),
-        help="A right beyond tasks; may be repeated.",
+        help="Grant a permission beyond working on tasks. Repeatable.",
     ),
     click.option(
         "--workspace",
         "workspace_id",
         metavar="WS",
-        help="The workspace of an agent's key, one with the scope agent:runtime.",
+        help="The workspace, for a key with the agent:runtime scope.",
     ),
-    click.option("--days", type=int, help="How many days it lives, 1 to 14. Left out: 14."),
+    click.option("--days", type=int, help="Days until the key expires, 1 to 14. Default: 14."),
 )
 
 
 def given(**fields: Any) -> dict[str, Any]:
-    """The fields that somebody gave; what was left out gets the model's own default."""
+    """Return the fields that the user specified, so that the others get the model's defaults."""
     return {name: value for name, value in fields.items() if value is not None and value != ()}

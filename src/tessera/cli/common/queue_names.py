@@ -1,4 +1,4 @@
-"""The queue that was likely meant, where a command names one that does not exist."""
+"""Suggest a queue name when a command names a queue that does not exist."""
 
 from __future__ import annotations
 
@@ -18,21 +18,21 @@ _UNKNOWN: Final = re.compile(r"no queue (\S+): define it first")
 
 @contextmanager
 def suggesting_queues(store: Tessera) -> Iterator[None]:
-    """Add the nearest name to a refusal that says that there is no such queue."""
+    """Add the closest existing name to a `NotFound` error about a queue."""
     try:
         yield
-    except NotFound as refusal:
-        unknown = _UNKNOWN.search(refusal.detail)
-        meant = unknown and _nearest(store, unknown[1])
-        if not unknown or not meant:
+    except NotFound as error:
+        unknown = _UNKNOWN.search(error.detail)
+        closest = unknown and _nearest(store, unknown[1])
+        if not unknown or not closest:
             raise
-        said = f"no queue {unknown[1]}: did you mean {meant}?"
-        raise NotFound(refusal.detail.replace(unknown[0], said), **refusal.extra) from refusal
+        message = f"no queue {unknown[1]}: did you mean {closest}?"
+        raise NotFound(error.detail.replace(unknown[0], message), **error.extra) from error
 
 
 def _nearest(store: Tessera, name: str) -> str | None:
     from tessera.core.decoding_errors import nearest
 
-    with suppress(TesseraError):  # the first refusal says enough
+    with suppress(TesseraError):  # the original error is enough
         return nearest(name, [queue.name for queue in store.queues_page(limit=PAGE_MAX).queues])
     return None

@@ -1,4 +1,4 @@
-"""Answers for people: one view for each model. The module of its feature has it, and no other is loaded."""
+"""Print results for people. Each model has a view, and view modules are imported on demand."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _VIEW_MODULES: Final = {
     "triage": "tasks.search_views",
     "upkeep": "maintenance.views",
 }
-# What is told page by page, and what is read piece by piece.
+# Models that are paginated with `--after`, and those that are read in chunks with `--first`.
 _PAGES: Final = frozenset(
     (
         "Queues", "Keys", "Tasks", "TitledTasks", "Jobs", "Stores", "Records", "History", "Feeds", "Buckets",
@@ -34,30 +34,28 @@ _PAGES: Final = frozenset(
         "Alerts", "Schedules", "Limits",
     )
 )  # fmt: skip
-_PIECES: Final = frozenset(("NounText", "LeaseText"))
+_CHUNKED: Final = frozenset(("NounText", "LeaseText"))
 
 
-def show(answer: object) -> None:
-    """Write an answer to standard output for a person to read; how to go on from a page of a list is told on
-    standard error, for it is none of the list.
-    """
-    text_layout.write(view(answer))
-    name, beyond = type(answer).__name__, getattr(answer, "next", None)
-    if name in _PAGES and beyond is not None:
-        click.echo(f"More: --after {beyond}", err=True)
-    if name in _PIECES and beyond is not None:
-        click.echo(f"More: --first {beyond}", err=True)
+def show(result: object) -> None:
+    """Print a result on standard output. The cursor for the next page goes to standard error."""
+    text_layout.write(view(result))
+    name, cursor = type(result).__name__, getattr(result, "next", None)
+    if name in _PAGES and cursor is not None:
+        click.echo(f"More: --after {cursor}", err=True)
+    if name in _CHUNKED and cursor is not None:
+        click.echo(f"More: --first {cursor}", err=True)
 
 
-def view(answer: object) -> Shown:
-    """How an answer looks."""
-    for kind in type(answer).__mro__:
+def view(result: object) -> Shown:
+    """Render a result with the view for its type. Raise `TypeError` if there is none."""
+    for kind in type(result).__mro__:
         package, _, module = kind.__module__.partition(".")
         if package != "tessera":
             continue
         feature, _, rest = module.partition(".")
         for views in (rest if feature == "cli" else _VIEW_MODULES[feature]).split():
             if found := import_module(f"tessera.cli.{views}").VIEWS.get(kind):
-                shown: Shown = found(answer)
+                shown: Shown = found(result)
                 return shown
-    raise TypeError(f"no view for {type(answer).__name__}")
+    raise TypeError(f"no view for {type(result).__name__}")

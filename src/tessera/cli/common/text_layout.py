@@ -1,8 +1,8 @@
-"""What the views are made of: a text, a table, facts under a title, a document as text.
+"""Building blocks for output: text, tables, labelled fields and formatted values.
 
-Everything from a task goes through `visible`: a brief cannot drive somebody's terminal. Colour never says
-what a word does not. On a terminal rich draws them. Into a pipe goes plain text, for which rich is not
-loaded: it takes as long as the rest of a command, and agents read pipes.
+All task data passes through `visible`, so that a brief cannot inject terminal escape sequences. Colour is
+never the only carrier of information. Terminals are drawn with rich. Pipes, which agents read, get plain text
+without importing rich, because that import takes as long as the rest of a command.
 """
 
 from __future__ import annotations
@@ -27,32 +27,32 @@ STYLES: Final = {
 }  # fmt: skip
 NATURAL_WIDTH: Final = 10_000
 _UNITS: Final = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
-LONG_TEXT: Final = 60  # characters of a document in a table's cell
-_FOR_TERMINALS: Final = (
+LONG_TEXT: Final = 60  # characters of a document shown in a table cell
+_FORCE_TERMINAL: Final = (
     "FORCE_COLOR",
     "TTY_COMPATIBLE",
-)  # variables that make rich take a pipe for a terminal
+)  # variables that make rich treat a pipe as a terminal
 
 
 class Shown(Protocol):
-    """Something that can be written."""
+    """Content that can be rendered as plain text or with rich."""
 
     def plain(self) -> str:
-        """Its lines as a pipe gets them, each with its end."""
+        """Return the content as plain text that ends in a newline."""
 
     def drawn(self) -> RenderableType:
-        """The same for rich."""
+        """Return the content as a rich renderable."""
 
 
 class Text:
-    """A text; each part may have a style."""
+    """Text with optional styles."""
 
     def __init__(self, text: str = "", style: str = "") -> None:
         self._parts: tuple[tuple[str, str], ...] = ((text, style),)
 
     @classmethod
     def assemble(cls, *parts: tuple[str, str]) -> Text:
-        """A text of parts, each with its style."""
+        """Build a text from `(text, style)` pairs."""
         text = cls()
         text._parts = parts
         return text
@@ -67,7 +67,7 @@ class Text:
 
 
 class Group:
-    """Several things, one below the other."""
+    """Several pieces of content, stacked vertically."""
 
     def __init__(self, *parts: Shown) -> None:
         self._parts = parts
@@ -82,7 +82,7 @@ class Group:
 
 
 class Table:
-    """Columns without lines. None is an empty cell, and a word such as `done` has its colour."""
+    """A borderless table. None is an empty cell, and states such as `done` are coloured."""
 
     def __init__(self, columns: Sequence[str], rows: Iterable[Iterable[object]]) -> None:
         self._columns = columns
@@ -90,7 +90,7 @@ class Table:
 
     def plain(self) -> str:
         rows = [[cell.split("\n") for cell in row] for row in ([*self._columns], *self.rows)]
-        widths = [max(_width(line) for row in rows for line in row[place]) for place in range(len(rows[0]))]
+        widths = [max(_width(line) for row in rows for line in row[column]) for column in range(len(rows[0]))]
         return "".join(
             "  ".join(
                 _padded(cell[line] if line < len(cell) else "", width)
@@ -112,8 +112,8 @@ class Table:
 
 
 class Facts:
-    """Named facts under a title, those without a value left out: on a terminal in a frame that fits it, in a
-    pipe as lines.
+    """Labelled fields under a title: a panel in a terminal, plain lines in a pipe. Empty fields are
+    omitted.
     """
 
     def __init__(self, title: str, facts: dict[str, str | None], state: str) -> None:
@@ -155,10 +155,12 @@ class Facts:
 
 
 def write(content: Shown) -> None:
-    """Put it on standard output. Facts fit a terminal. A table keeps its natural width, there and in a pipe:
-    an id stays in one piece, to be copied.
+    """Write content to standard output.
+
+    Panels are fitted to the terminal. Tables keep their natural width, so that ids are never wrapped and can
+    be copied.
     """
-    if not sys.stdout.isatty() and not any(name in os.environ for name in _FOR_TERMINALS):
+    if not sys.stdout.isatty() and not any(name in os.environ for name in _FORCE_TERMINAL):
         text = content.plain()
         if is_simple(text):
             sys.stdout.write(text)
@@ -173,13 +175,11 @@ def write(content: Shown) -> None:
 
 
 def is_simple(text: str) -> bool:
-    """Whether rich would write this very text: it wraps what is far too long, and leaves out what drives a
-    terminal.
-    """
+    """Return True if rich would write the text unchanged: it has no very long lines or control characters."""
     lines = text.split("\n")
     return (
         "".join(lines).isprintable() and max(map(len, lines)) <= NATURAL_WIDTH // 2
-    )  # a character takes up to 2
+    )  # a character is up to two cells wide
 
 
 def table(columns: str, rows: Iterable[Iterable[object]], none: str) -> Shown:
@@ -207,22 +207,22 @@ def _padded(line: str, width: int) -> str:
 
 
 def pretty(document: Any) -> str:
-    """A document over several lines."""
+    """Format a document as indented JSON."""
     return msgspec.json.format(msgspec.json.encode(document), indent=2).decode()
 
 
 def short(document: Any) -> str:
-    """A document on one line, cut where it is long."""
+    """Format a document as one line of JSON, truncated if it is long."""
     return shortened(msgspec.json.encode(document).decode(), LONG_TEXT)
 
 
 def short_or_none(document: Any) -> str | None:
-    """The same, and nothing for null."""
+    """Format a document as one truncated line of JSON, or return None for null."""
     return None if document is None else short(document)
 
 
 def moment(time: str) -> str:
-    """A time to the second, still in UTC."""
+    """Format an RFC 3339 time in UTC with whole seconds."""
     return f"{time[:19]}Z".replace("T", " ")
 
 
@@ -233,5 +233,5 @@ def duration(seconds: float) -> str:
 
 
 def counted(**counts: int) -> str:
-    """How many there are of each: "1 attempt, 0 failures"."""
+    """Format counts with plural nouns, as in "1 attempt, 0 failures"."""
     return ", ".join(f"{count} {word}{'' if count == 1 else 's'}" for word, count in counts.items())

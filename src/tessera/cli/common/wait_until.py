@@ -1,4 +1,4 @@
-"""Asking again until there is an answer or the time is up."""
+"""Poll until a condition holds or a timeout passes."""
 
 from __future__ import annotations
 
@@ -8,24 +8,25 @@ from typing import Final, TypeVar
 from tessera.core.clock_and_chance import real_runtime
 from tessera.core.limits import SECOND_US
 
-POLL_SECONDS: Final = 1.0  # the longest pause, so that news of another process is noticed soon
-Answer = TypeVar("Answer")
+POLL_SECONDS: Final = 1.0  # the longest sleep, so that changes by other processes are noticed quickly
+Result = TypeVar("Result")
 
 
 def ask_until(
-    ask: Callable[[], Answer], pause: Callable[[Answer], float | None], within: float | None
-) -> Answer:
-    """Ask until `pause` says None (enough) or `within` seconds have passed; the last answer.
+    poll: Callable[[], Result], pause: Callable[[Result], float | None], within: float | None
+) -> Result:
+    """Poll until `pause` returns None or `within` seconds have passed, and return the last result.
 
-    `pause` tells how many seconds to let pass before asking again. Without `within` there is no end.
+    `pause` gets each result and returns the seconds to sleep before the next call. If `within` is None, there
+    is no timeout.
     """
     runtime = real_runtime()
     start_us = runtime.elapsed_us()
     while True:
-        answer = ask()
-        seconds = pause(answer)
+        result = poll()
+        seconds = pause(result)
         spent = (runtime.elapsed_us() - start_us) / SECOND_US
         if seconds is None or (within is not None and spent >= within):
-            return answer
+            return result
         left = POLL_SECONDS if within is None else within - spent
         runtime.sleep(min(seconds, POLL_SECONDS, left))

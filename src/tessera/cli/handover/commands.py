@@ -1,4 +1,4 @@
-"""`tessera notes`, `questions` and `instructions`: what workers and people tell each other."""
+"""The `notes`, `questions` and `instructions` commands, which pass information between workers and users."""
 
 from __future__ import annotations
 
@@ -18,19 +18,19 @@ _OF_TASK = click.option(
     "task_id",
     metavar="TASK",
     type=options.TASK_ID,
-    help="The task that it is about.",
+    help="Attach the note to this task.",
 )
 _OF_QUEUE = click.option(
     "--queue",
     metavar="QUEUE",
     shell_complete=options.complete_queues,
-    help="The queue that it is about, as a whole.",
+    help="Attach the note to this whole queue.",
 )
 
 
 @click.group()
 def notes() -> None:
-    """Leave notes on tasks and queues, and read them.
+    """Add and read notes on tasks and queues.
 
     \b
     Example:
@@ -42,19 +42,20 @@ def notes() -> None:
 @_TEXT
 @_OF_TASK
 @_OF_QUEUE
-@click.option("--worker", metavar="NAME", help="Who leaves it. A lease's holder need not say.")
+@click.option("--worker", metavar="NAME", help="The author's name. Optional for the lease holder.")
 @options.prints
 @options.takes_store
-def add(store: Tessera, say: Any, text: str, **about: Any) -> None:
-    """Leave a note on a task or on a queue. TEXT may be @FILE or - for standard input.
+def add(store: Tessera, say: Any, text: str, **target: Any) -> None:
+    """Add a note to a task or a queue.
 
-    It comes with the next lease of the task, or of every task of the queue.
+    TEXT may be @FILE, or - for standard input. Workers receive the note when they claim the task, or any task
+    of the queue.
 
     \b
     Example:
       tessera notes add "Skip the vendored files." --queue review --worker ann
     """
-    say(store.note(text, **about))
+    say(store.note(text, **target))
 
 
 @notes.command("list")
@@ -63,24 +64,24 @@ def add(store: Tessera, say: Any, text: str, **about: Any) -> None:
     "--queue",
     metavar="QUEUE",
     shell_complete=options.complete_queues,
-    help="Only this queue, with its tasks.",
+    help="Only notes on this queue and its tasks.",
 )
 @options.paged("note", "ID")
 @options.prints
 @options.takes_store
-def list_notes(store: Tessera, say: Any, **which: Any) -> None:
-    """List a page of notes, oldest first.
+def list_notes(store: Tessera, say: Any, **filters: Any) -> None:
+    """List notes, oldest first.
 
     \b
     Example:
       tessera notes list --task t_0198c2
     """
-    say(store.notes(**which))
+    say(store.notes(**filters))
 
 
 @click.group()
 def questions() -> None:
-    """Ask about a task while you work on it; list questions and answer them.
+    """Ask, list and answer questions about tasks.
 
     \b
     Example:
@@ -100,24 +101,28 @@ def questions() -> None:
 )
 @options.prints
 @options.takes_store
-def ask(store: Tessera, say: Any, task_id: str, fencing_token: int, question: str, **terms: Any) -> None:
-    """Ask something about a task that you hold, and go on working.
+def ask(store: Tessera, say: Any, task_id: str, fencing_token: int, question: str, **fields: Any) -> None:
+    """Ask a question about a leased task and keep working.
 
     \b
     Example:
       tessera questions ask t_0198c2 1 "Which licence?"
     """
-    say(store.ask(task_id, fencing_token, question, **terms))
+    say(store.ask(task_id, fencing_token, question, **fields))
 
 
 @questions.command()
 @_QUESTION
 @click.argument("answer", type=options.DOCUMENT)
-@click.option("--worker", metavar="NAME", help="Who answers. Left out: the key's name.")
+@click.option(
+    "--worker", metavar="NAME", help="The name to record with the answer. Default: the API key's name."
+)
 @options.prints
 @options.takes_store
 def answer(store: Tessera, say: Any, question_id: str, answer: Any, worker: str | None) -> None:
-    """Answer a question. ANSWER is JSON, @FILE, or - for standard input. A task parked on it goes on.
+    """Answer a question.
+
+    ANSWER is JSON, @FILE, or - for standard input. A task that is parked on the question resumes.
 
     \b
     Example:
@@ -143,23 +148,23 @@ def show(store: Tessera, say: Any, question_id: str) -> None:
 @questions.command("list")
 @click.option("--task", "task_id", metavar="TASK", type=options.TASK_ID, help="Only this task.")
 @options.queue_filter
-@click.option("--open", "open", is_flag=True, help="Only those that wait for an answer.")
+@click.option("--open", "open", is_flag=True, help="Only unanswered questions.")
 @options.paged("question", "ID")
 @options.prints
 @options.takes_store
-def list_questions(store: Tessera, say: Any, **which: Any) -> None:
-    """List a page of questions with their answers.
+def list_questions(store: Tessera, say: Any, **filters: Any) -> None:
+    """List questions and their answers.
 
     \b
     Example:
       tessera questions list --queue review --open
     """
-    say(store.questions(**which))
+    say(store.questions(**filters))
 
 
 @click.group()
 def instructions() -> None:
-    """Say what whoever works on a queue has to know.
+    """Set and show instructions for the workers of a queue.
 
     \b
     Example:
@@ -170,13 +175,14 @@ def instructions() -> None:
 @instructions.command("set")
 @options.queue
 @_TEXT
-@click.option("--kind", metavar="KIND", help="Only for this kind of its tasks.")
+@click.option("--kind", metavar="KIND", help="Apply only to this kind of task.")
 @options.prints
 @options.takes_store
 def set_(store: Tessera, say: Any, queue: str, text: str, kind: str | None) -> None:
-    """Set a queue's instructions. TEXT may be @FILE or - for standard input; an empty one takes them back.
+    """Set a queue's instructions.
 
-    Each worker is shown the text once, with a lease.
+    TEXT may be @FILE, or - for standard input. Empty text removes the instructions. Each worker receives the
+    text once, with a lease.
 
     \b
     Example:
@@ -190,7 +196,7 @@ def set_(store: Tessera, say: Any, queue: str, text: str, kind: str | None) -> N
 @options.prints
 @options.takes_store
 def show_instructions(store: Tessera, say: Any, queue: str) -> None:
-    """Show a queue's instructions: those for every kind first.
+    """Show a queue's instructions, general ones first.
 
     \b
     Example:

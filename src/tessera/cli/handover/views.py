@@ -1,4 +1,4 @@
-"""Views of what workers and people tell each other."""
+"""Views of notes, questions, instructions and task overviews."""
 
 from __future__ import annotations
 
@@ -20,21 +20,21 @@ def _note(answer: models.Note) -> Shown:
 
 def _notes(answer: models.Notes) -> Shown:
     rows = (
-        (one.note_id, text_layout.moment(one.created_at), one.worker or one.key_id, one.text)
-        for one in answer.notes
+        (note.note_id, text_layout.moment(note.created_at), note.worker or note.key_id, note.text)
+        for note in answer.notes
     )
-    return text_layout.table("note, left, by, text", rows, none="No notes.")
+    return text_layout.table("note, created, by, text", rows, none="No notes.")
 
 
 def _question(answer: models.Question) -> Shown:
-    waits = "nobody has answered" + (", and the park's time is up" if answer.timed_out else "")
+    waits = "not answered yet" + ("; the park has timed out" if answer.timed_out else "")
     facts = {
         "question": answer.question,
         "answer": text_layout.pretty(answer.answer) if answer.answered_at else waits,
         "answered": _by(answer.answered_by, answer.answered_at),
         "asked": _by(answer.asked_by, answer.asked_at),
         "task": answer.task_id,
-        "must fit": None if answer.answer_schema is None else text_layout.pretty(answer.answer_schema),
+        "schema": None if answer.answer_schema is None else text_layout.pretty(answer.answer_schema),
         "next": None if answer.answered_at else answer_command(answer),
     }
     return text_layout.Facts(answer.question_id, facts, "")
@@ -53,15 +53,15 @@ def _by(who: str | None, at: str | None) -> str | None:
 def _questions(answer: models.Questions) -> Shown:
     rows = (
         (
-            one.question_id,
-            one.task_id,
-            text_layout.moment(one.asked_at),
-            one.asked_by or one.asked_key,
-            one.question,
-            text_layout.short(one.answer) if one.answered_at else "open",
-            one.answered_by,
+            question.question_id,
+            question.task_id,
+            text_layout.moment(question.asked_at),
+            question.asked_by or question.asked_key,
+            question.question,
+            text_layout.short(question.answer) if question.answered_at else "open",
+            question.answered_by,
         )
-        for one in answer.questions
+        for question in answer.questions
     )
     return text_layout.table(
         "question, task, asked, by, text, answer, answered by", rows, none="No questions."
@@ -70,7 +70,7 @@ def _questions(answer: models.Questions) -> Shown:
 
 def _instructions(answer: models.Instructions) -> Shown:
     title = f"{answer.queue}, {answer.kind or 'every kind'}, version {answer.version}"
-    return Group(Text(title, "bold"), Text(visible(answer.text or "(taken back)")))
+    return Group(Text(title, "bold"), Text(visible(answer.text or "(removed)")))
 
 
 def _queue_instructions(answer: models.QueueInstructions) -> Shown:
@@ -80,22 +80,24 @@ def _queue_instructions(answer: models.QueueInstructions) -> Shown:
 
 
 def facts(answer: models.Handover) -> dict[str, str | None]:
-    """What others pass on, as facts about a task."""
-    at = answer.progress
+    """Return the fields of a handover: instructions, notes, questions, progress and checkpoint."""
+    progress = answer.progress
     return {
         "instructions": "\n".join(
-            f"{one.kind or 'every kind'}, version {one.version}: {one.text or 'shown before'}"
-            for one in answer.instructions
+            f"{entry.kind or 'every kind'}, version {entry.version}: {entry.text or 'shown before'}"
+            for entry in answer.instructions
         ),
         "notes": "\n".join(
-            f"{text_layout.moment(one.created_at)} {one.worker or one.key_id or 'the owner'}: {one.text}"
-            for one in answer.notes
+            f"{text_layout.moment(note.created_at)} {note.worker or note.key_id or 'the owner'}: {note.text}"
+            for note in answer.notes
         ),
         "questions": "\n".join(
-            f"{one.question} -> {text_layout.short(one.answer) if one.answered_at else 'not answered'}"
-            for one in answer.questions
+            f"{entry.question} -> {text_layout.short(entry.answer) if entry.answered_at else 'not answered'}"
+            for entry in answer.questions
         ),
-        "last attempt": None if at is None else f"{progress_text(at)}, at {text_layout.moment(at.told_at)}",
+        "last attempt": None
+        if progress is None
+        else f"{progress_text(progress)}, at {text_layout.moment(progress.told_at)}",
         "checkpoint": None if answer.checkpoint is None else text_layout.pretty(answer.checkpoint),
     }
 
@@ -108,25 +110,25 @@ def _handover(answer: models.Handover) -> Shown:
 def _overview(answer: models.Overview) -> Shown:
     rows = (
         (
-            one.task_id,
-            one.title,
-            f"waits: {one.wait_reason}" if one.wait_reason else one.state,
-            one.worker,
-            text_layout.moment(one.since),
-            one.progress and progress_text(one.progress),
-            _last_word(one),
+            task.task_id,
+            task.title,
+            f"waits: {task.wait_reason}" if task.wait_reason else task.state,
+            task.worker,
+            text_layout.moment(task.since),
+            task.progress and progress_text(task.progress),
+            _latest(task),
         )
-        for one in answer.tasks
+        for task in answer.tasks
     )
     return text_layout.table(
-        "task, title, state, worker, since, progress, last word", rows, none="No such tasks."
+        "task, title, state, worker, since, progress, latest", rows, none="No matching tasks."
     )
 
 
-def _last_word(one: models.TaskLine) -> str | None:
-    if one.requeued_as:
-        return f"requeued as {one.requeued_as}"
-    return one.last_error if one.state == "dead" else one.open_question or one.last_note
+def _latest(task: models.TaskLine) -> str | None:
+    if task.requeued_as:
+        return f"requeued as {task.requeued_as}"
+    return task.last_error if task.state == "dead" else task.open_question or task.last_note
 
 
 def progress_text(progress: models.Progress) -> str:

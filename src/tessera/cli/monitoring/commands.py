@@ -1,4 +1,4 @@
-"""Looking at the store as a whole: counts, health, the log, and the reaper."""
+"""Commands about the whole store: counts, health, events, overdue work, workers and costs."""
 
 from __future__ import annotations
 
@@ -13,30 +13,32 @@ if TYPE_CHECKING:
     from tessera import models
     from tessera.library import Tessera
 
-LOOK_SECONDS: Final = 0.2  # between two looks of `events --follow`
+POLL_SECONDS: Final = 0.2  # between polls of `events --follow`
 
 
 @click.command()
-@click.option("--recount", is_flag=True, help="Count the tasks themselves too; exit 1 when the two disagree.")
+@click.option(
+    "--recount", is_flag=True, help="Also recount the tasks, and exit 1 if the stored counts differ."
+)
 @options.prints
 @options.takes_store
 def counts(store: Tessera, say: Any, recount: bool) -> None:
-    """Show how many tasks are in each state.
+    """Count each queue's tasks by state.
 
     \b
     Example:
       tessera counts --recount
     """
-    answer = store.counts(recount)
-    say(answer)
+    result = store.counts(recount)
+    say(result)
     if not options.wants_json():
-        _tell_delayed(store)
-    if recount and answer.agree is not True:
+        _mention_delayed(store)
+    if recount and result.agree is not True:
         raise click.exceptions.Exit(1)
 
 
-def _tell_delayed(store: Tessera) -> None:
-    """Say which queues have ready tasks and give none of them away now."""
+def _mention_delayed(store: Tessera) -> None:
+    """Point out queues whose ready tasks cannot be claimed yet."""
     for name, queue in store.health().queues.items():
         if queue.ready and queue.oldest_ready_age_seconds is None:
             why = "each waits for a retry, a delay or a limit"
@@ -47,25 +49,27 @@ def _tell_delayed(store: Tessera) -> None:
 @options.prints
 @options.takes_store
 def health(store: Tessera, say: Any) -> None:
-    """Show whether the store answers, and what is late in it. Exits 1 when the database is not well.
+    """Check the database and show overdue work.
+
+    Exits 1 if the database is unhealthy.
 
     \b
     Example:
       tessera health --json
     """
-    answer = store.health()
-    say(answer)
-    if not answer.db_ok:
+    result = store.health()
+    say(result)
+    if not result.db_ok:
         raise click.exceptions.Exit(1)
 
 
 @click.command()
 @options.paged("seq", "N", EVENTS_PAGE_MAX)
-@click.option("--follow", "-f", is_flag=True, help="Go on with what happens, until Ctrl-C.")
+@click.option("--follow", "-f", is_flag=True, help="Keep printing new events until Ctrl-C.")
 @options.prints
 @options.takes_store
 def events(store: Tessera, say: Any, after: int, limit: int, follow: bool) -> None:
-    """Read the log, or follow it: a page of it, or one line an event without end.
+    """Print a page of the event log, or follow it with one line per event.
 
     \b
     Example:
@@ -89,20 +93,20 @@ def _follow(store: Tessera, say: Any, after: int, limit: int) -> None:
 
     def page() -> list[models.Event]:
         nonlocal last
-        lines = store.events(last, limit)
-        for line in lines:
-            say(line)
-            last = line.seq
-        return lines
+        batch = store.events(last, limit)
+        for event in batch:
+            say(event)
+            last = event.seq
+        return batch
 
-    ask_until(page, lambda lines: 0 if lines else LOOK_SECONDS, within=None)
+    ask_until(page, lambda batch: 0 if batch else POLL_SECONDS, within=None)
 
 
 @click.command()
 @options.prints
 @options.takes_store
 def reap(store: Tessera, say: Any) -> None:
-    """Settle everything that has fallen due: lapsed leases, retries, parks whose time is up.
+    """Process overdue work now: expired leases, due retries and parks that have timed out.
 
     \b
     Example:

@@ -1,4 +1,4 @@
-"""Keys of a terminal, one at a time, without Enter."""
+"""Read single key presses from a terminal."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ _NAMES: Final = {
     "\x1b[5~": "page up", "\x1b[6~": "page down", " ": "page down", "\r": "enter", "\n": "enter",
     "\x1b": "back", "\x7f": "back", "\x1b[D": "back", "\x1bOD": "back",
 }  # fmt: skip
-_PASTED: Final = 4  # so many different characters at once were pasted: they are no commands
+_PASTED: Final = 4  # this many distinct characters in one read are pasted text, and are ignored
 _READ_BYTES: Final = 4_096
 
 
 class Keys:
-    """What somebody presses while this context lasts. It is not echoed, and Ctrl-C still interrupts."""
+    """A context in which key presses are read without echo or Enter. Ctrl-C still interrupts."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
@@ -30,7 +30,7 @@ class Keys:
     def __enter__(self) -> Keys:
         tty.setcbreak(self._descriptor)
         mode = termios.tcgetattr(self._descriptor)
-        mode[6][termios.VSUSP] = b"\0"  # Ctrl-Z would leave the shell with this terminal's settings
+        mode[6][termios.VSUSP] = b"\0"  # Ctrl-Z would leave the shell in this terminal mode
         termios.tcsetattr(self._descriptor, termios.TCSANOW, mode)
         return self
 
@@ -39,15 +39,15 @@ class Keys:
 
     @property
     def has_more(self) -> bool:
-        """Whether keys that came together with the last one are still to be taken."""
+        """True if more keys from the last read are buffered."""
         return bool(self._pressed)
 
     def press(self, seconds: float) -> str:
-        """The next key: its name, such as `up`, or its character. Empty if none comes within the time."""
+        """Return the next key's character or name, such as `up`, or an empty string after `seconds`."""
         if not self._pressed and select.select([self._descriptor], [], [], seconds)[0]:
             data = os.read(self._descriptor, _READ_BYTES)
             if not data:
-                raise EOFError("the terminal is gone")
+                raise EOFError("the terminal was closed")
             found = _KEY.findall(data.decode(errors="replace"))
             self._pressed = [] if len(set(found)) >= _PASTED else found
         key = self._pressed.pop(0) if self._pressed else ""

@@ -1,4 +1,4 @@
-"""`tessera top`: who works on what and what waits for a person, live in a terminal."""
+"""`tessera top`: a live dashboard in the terminal."""
 
 from __future__ import annotations
 
@@ -18,10 +18,11 @@ if TYPE_CHECKING:
 @click.command()
 @options.looks_at_store
 def top(store: Tessera) -> None:
-    """Watch who works on what and what waits for you, and act on it.
+    """Watch workers, queues and failures live.
 
-    The keys at the bottom answer a question, requeue a dead task, pause a queue and show a task. In the
-    agents' repository they also open a session. Into a pipe it prints one dashboard and ends.
+    Use the keys shown at the bottom to answer a question, requeue dead tasks, pause a queue or show a task.
+    In a repository with agents, you can also open a session. If the output is not a terminal, it prints one
+    snapshot and exits.
 
     \b
     Example:

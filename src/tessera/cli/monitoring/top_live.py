@@ -1,4 +1,4 @@
-"""`tessera top` in a terminal: it looks again and again, and does what the keys say."""
+"""The interactive loop of `tessera top`: refresh the dashboard and handle keys."""
 
 from __future__ import annotations
 
@@ -29,44 +29,46 @@ from tessera.swarm import agent_limits
 from tessera.swarm.open_session import sit_down
 from tessera.triage.full_pages import full_page
 
-REFRESH_US: Final = 2 * SECOND_US  # between two looks at the store
-BACKOFF_FACTOR: Final = 5  # a look that took long is followed by a pause of so many times that
-KEY_SECONDS: Final = 0.25  # after this time at most, a terminal of another size is noticed
+REFRESH_US: Final = 2 * SECOND_US  # between refreshes
+BACKOFF_FACTOR: Final = 5  # after a slow refresh, wait this many times its duration
+KEY_SECONDS: Final = 0.25  # the longest time until a resize is noticed
 _ANSWER_SHOWN: Final = 60
 _YES_NO: Final = {"y": True, "yes": True, "n": False, "no": False}
-_NOTHING: Final = Row("", ())
+_NO_ROW: Final = Row("", ())
 
 
 class LiveView:
-    """The last dashboard, the chosen line, and the details of a task while they are open."""
+    """The state of `tessera top`: the latest dashboard, the selected row and any open task details."""
 
     def __init__(self, store: Tessera, first: Dashboard, root: Path | None) -> None:
         self._store, self._dashboard, self._root = store, first, root
-        for size in ("COLUMNS", "LINES"):  # as a shell may have exported them: the terminal's size may change
+        for size in ("COLUMNS", "LINES"):  # exported sizes would hide a resize
             os.environ.pop(size, None)
         self._console = Console(highlight=False, emoji=False, markup=False)
         self._window = Window()
         self._elapsed_us = real_runtime().elapsed_us
         self._due_us = self._elapsed_us() + REFRESH_US
         self._index = 0
-        self._row = first.rows[0] if first.rows else _NOTHING
-        self._user_selected = False  # by a person's key, since the last answer
+        self._row = first.rows[0] if first.rows else _NO_ROW
+        self._user_selected = False  # whether the user moved the selection since the last answer
         self._details: Shown | None = None
         self._message = self._connection_error = ""
 
     def run(self) -> None:
-        """Show it until somebody quits. A question is answered on the terminal's usual screen, where text can
-        be edited and pasted. A signal that ends the program gives the terminal back, as Ctrl-C does.
+        """Run until the user quits.
+
+        Questions are answered on the terminal's main screen, where text can be edited and pasted. SIGTERM
+        restores the terminal, as Ctrl-C does.
         """
         signal.signal(signal.SIGTERM, signal.default_int_handler)
-        while act := self._watch():
-            self._attempt(act)
+        while action := self._watch():
+            self._attempt(action)
             self._due_us = 0
 
     def _watch(self) -> Callable[[], None] | None:
-        """Look and act until somebody quits, or wants what needs the usual screen: that is returned."""
+        """Refresh and handle keys. Return None on quit, or an action that needs the main screen."""
         with self._console.screen(), Keys(sys.stdin.fileno()) as keys:
-            size: ConsoleDimensions | None = None  # that the screen was drawn for
+            size: ConsoleDimensions | None = None  # the size that was last drawn
             while True:
                 if self._elapsed_us() >= self._due_us:
                     self._refresh()
@@ -83,18 +85,20 @@ class LiveView:
                     return partial(sit_down, self._store, self._root, self._session)
                 if key:
                     self._message = ""
-                    self._act(key)
+                    self._handle_key(key)
                     size = None
 
     @property
     def _session(self) -> str:
-        """The live session or the task whose agent can be opened on the chosen line."""
+        """The live session or task id that `o` opens for the selected row, or an empty string."""
         return "" if self._root is None else self._row.session or self._row.task_id
 
     @property
     def _may_pause(self) -> bool:
-        """Whether the chosen line has a queue to pause or resume. A pause of the queue for the agents' limits
-        would stop no agent, only the questions selected_id budgets.
+        """True if the selected row has a queue that can be paused or resumed.
+
+        The queue for agent limits is excluded: pausing it would stop only the budget questions, not the
+        agents.
         """
         queue = self._row.queue
         return queue in self._dashboard.paused or queue not in ("", agent_limits.QUEUE)
@@ -106,7 +110,7 @@ class LiveView:
             if self._details is not None:
                 self._open()
         except TesseraError as error:
-            self._connection_error = f"No answer since {self._dashboard.time}, trying again: {error.detail}"
+            self._connection_error = f"No response since {self._dashboard.time}, retrying: {error.detail}"
         else:
             self._connection_error = ""
             self._keep_selection()
@@ -119,39 +123,39 @@ class LiveView:
         If the row is gone, select the one in its place, unless its details are open. A new question takes the
         selection if the user has not moved it.
         """
-        lines, old = self._dashboard.rows, self._row
-        places = [place for place, line in enumerate(lines) if line.id == old.id]
-        if self._details is not None and not places:
+        rows, old = self._dashboard.rows, self._row
+        indexes = [index for index, row in enumerate(rows) if row.id == old.id]
+        if self._details is not None and not indexes:
             self._row = Row(old.id, (), old.queue, old.task_id)
             return
         if not (self._user_selected or old.question_id or old.dead) and self._details is None:
-            places = [place for place, line in enumerate(lines) if line.question_id] or places
-        self._index = places[0] if places else max(min(self._index, len(lines) - 1), 0)
-        self._row = lines[self._index] if lines else _NOTHING
+            indexes = [index for index, row in enumerate(rows) if row.question_id] or indexes
+        self._index = indexes[0] if indexes else max(min(self._index, len(rows) - 1), 0)
+        self._row = rows[self._index] if rows else _NO_ROW
 
-    def _act(self, key: str) -> None:
+    def _handle_key(self, key: str) -> None:
         step = {"up": -1, "down": 1, "page up": -self._window.room, "page down": self._window.room}.get(key)
-        line = self._row
+        row = self._row
         if step is not None and self._details is not None:
             self._window.first += step
         elif step is not None:
             self._user_selected = True
             self._index = max(min(self._index + step, len(self._dashboard.rows) - 1), 0)
-            self._row = self._dashboard.rows[self._index] if self._dashboard.rows else _NOTHING
+            self._row = self._dashboard.rows[self._index] if self._dashboard.rows else _NO_ROW
         elif self._details is not None and key in ("back", "enter"):
             self._details = None
             self._keep_selection()
-        elif key == "enter" and line.task_id:
+        elif key == "enter" and row.task_id:
             self._window.first = 0
             self._attempt(self._open)
-        elif key == "r" and line.dead:
+        elif key == "r" and row.dead:
             self._attempt(self._requeue)
         elif key == "p" and self._may_pause:
             self._attempt(self._pause)
 
-    def _attempt(self, act: Callable[[], None]) -> None:
+    def _attempt(self, action: Callable[[], None]) -> None:
         try:
-            act()
+            action()
         except TesseraError as error:
             self._message = f"{error.code}: {error.detail}"
 
@@ -181,10 +185,10 @@ class LiveView:
         queue = self._row.queue
         if queue in self._dashboard.paused:
             self._store.resume_queue(queue)
-            self._message = f"{queue} gives tasks away again."
+            self._message = f"{queue} is resumed."
         else:
             self._store.pause_queue(queue)
-            self._message = f"{queue} is paused: its running tasks go on, no other starts."
+            self._message = f"{queue} is paused: running tasks continue, but no new ones start."
         self._refresh()
 
     def _answer(self) -> None:
@@ -224,19 +228,19 @@ class LiveView:
         self._console.update_screen(window)
 
     def _keys(self) -> str:
-        """The keys that do something now."""
-        line = self._row
-        pauses = "resume" if line.queue in self._dashboard.paused else "pause"
+        """Return the footer, which lists the keys that currently have an effect."""
+        row = self._row
+        pauses = "resume" if row.queue in self._dashboard.paused else "pause"
         keys = (
             ("Up/Down", "choose" if self._details is None else "scroll"),
-            ("Enter", ("details" if line.task_id else "") if self._details is None else "back"),
-            ("a", "answer" if line.question_id else ""),
+            ("Enter", ("details" if row.task_id else "") if self._details is None else "back"),
+            ("a", "answer" if row.question_id else ""),
             ("o", "open session" if self._session else ""),
             (
                 "r",
-                ("requeue all" if line.cause and self._details is None else "requeue") if line.dead else "",
+                ("requeue all" if row.cause and self._details is None else "requeue") if row.dead else "",
             ),
-            ("p", f"{pauses} {line.queue}" if self._may_pause else ""),
+            ("p", f"{pauses} {row.queue}" if self._may_pause else ""),
             ("q", "quit"),
         )
-        return "   ".join(f"{key} {does}" for key, does in keys if does)
+        return "   ".join(f"{key} {label}" for key, label in keys if label)

@@ -1,4 +1,4 @@
-"""How `tessera top` fills a terminal: a head, as many lines as fit, and the keys."""
+"""The screen layout of `tessera top`: a header, a scrolling body and a footer."""
 
 from __future__ import annotations
 
@@ -18,21 +18,21 @@ if TYPE_CHECKING:
 
     from tessera.cli.monitoring.dashboard import Dashboard, Section
 
-_ABOVE: Final = 3  # lines of a part before its first one: an empty one, the title, the columns
-_COLUMN: Final = 10  # characters of a terminal's width for each column, or the last ones are left out
-_CELL: Final = 24  # characters of a cell at most, but for the one that takes what is left
+_HEADING_LINES: Final = 3  # lines above a section's first row: a blank line, the title and the column names
+_COLUMN_WIDTH: Final = 10  # terminal width needed per column; columns that do not fit are dropped
+_CELL_WIDTH_MAX: Final = 24  # maximum cell width, except in the column that fills the remaining space
 _COLOURS: Final = {**STYLES, "asks": "yellow", "stalled": "yellow"}
 
 
 class Window:
-    """The part of a long text that a terminal has room for."""
+    """A scrolling viewport between a header and a footer."""
 
     def __init__(self) -> None:
-        self.first = 0  # the line at its top
-        self.room = 1  # how many lines fit
+        self.first = 0  # the first visible line
+        self.room = 1  # the number of visible lines
         self.head = self.foot = Text()
         self.body: RenderableType = ""
-        self.chosen: int | None = None  # a line that must be seen
+        self.chosen: int | None = None  # a line to keep in view
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         free = options.update(height=None)
@@ -40,7 +40,7 @@ class Window:
         height = options.height or console.height
         self.room = max(height - len(head) - len(foot), 1)
         if self.chosen is not None:
-            self.first = max(min(self.first, self.chosen - _ABOVE), self.chosen - self.room + 1)
+            self.first = max(min(self.first, self.chosen - _HEADING_LINES), self.chosen - self.room + 1)
         self.first = max(min(self.first, len(body) - self.room), 0)
         seen = body[self.first : self.first + self.room]
         empty = [Segment(" " * options.max_width)]
@@ -52,29 +52,29 @@ class Window:
 
 
 def body(dashboard: Dashboard, selected_id: str, width: int) -> tuple[RenderableType, int | None]:
-    """The dashboard's parts, with the line selected_id this one marked, and where that line is."""
-    heights = [_ABOVE + len(part.rows) for part in dashboard.sections]
+    """Render the sections with the selected row highlighted, and return that row's line number too."""
+    heights = [_HEADING_LINES + len(section.rows) for section in dashboard.sections]
     chosen = None
-    for part, start in zip(dashboard.sections, accumulate(heights, initial=0), strict=False):
-        for number, line in enumerate(part.rows):
-            if line.id == selected_id:
-                chosen = start + _ABOVE + number
-    return Group(*(_section(part, selected_id, width) for part in dashboard.sections)), chosen
+    for section, start in zip(dashboard.sections, accumulate(heights, initial=0), strict=False):
+        for number, row in enumerate(section.rows):
+            if row.id == selected_id:
+                chosen = start + _HEADING_LINES + number
+    return Group(*(_section(section, selected_id, width) for section in dashboard.sections)), chosen
 
 
-def _section(part: Section, selected_id: str, width: int) -> RenderableType:
-    title = Text(f"\n{part.title}", "bold")
-    if not part.rows:
-        return Group(title, Text(f"  {part.empty}", no_wrap=True, overflow="ellipsis"))
-    table = Table(box=None, pad_edge=False, expand="what" in part.columns, header_style="dim")
-    first, *others = part.columns[: max(width // _COLUMN, 2)]
+def _section(section: Section, selected_id: str, width: int) -> RenderableType:
+    title = Text(f"\n{section.title}", "bold")
+    if not section.rows:
+        return Group(title, Text(f"  {section.empty}", no_wrap=True, overflow="ellipsis"))
+    table = Table(box=None, pad_edge=False, expand="what" in section.columns, header_style="dim")
+    first, *others = section.columns[: max(width // _COLUMN_WIDTH, 2)]
     for name in (f"  {first}", *others):
-        ratio, most = (1, None) if name == "what" else (None, min(_CELL, width // 4))
-        table.add_column(name, no_wrap=True, overflow="ellipsis", ratio=ratio, max_width=most)
-    for line in part.rows:
-        mark, style = ("> ", "reverse") if line.id == selected_id else ("  ", "")
+        ratio, max_width = (1, None) if name == "what" else (None, min(_CELL_WIDTH_MAX, width // 4))
+        table.add_column(name, no_wrap=True, overflow="ellipsis", ratio=ratio, max_width=max_width)
+    for row in section.rows:
+        mark, style = ("> ", "reverse") if row.id == selected_id else ("  ", "")
         label, *cells = (
-            Text(shortened(cell, width), _COLOURS.get(cell, "")) for cell in line.cells[: len(others) + 1]
+            Text(shortened(cell, width), _COLOURS.get(cell, "")) for cell in row.cells[: len(others) + 1]
         )
         table.add_row(Text(mark) + label, *cells, style=style)
     return Group(title, table)

@@ -16,7 +16,7 @@ STATES: Final = ", ".join(models.QueueCounts.__struct_fields__)
 
 
 def _reaped(answer: models.Reaped) -> Shown:
-    return Text(f"{answer.reaped} settled.")
+    return Text(f"{answer.reaped} processed.")
 
 
 def _counts(answer: models.Counts) -> Shown:
@@ -48,7 +48,7 @@ def _health(answer: models.Health) -> Shown:
         )
         for name, queue in sorted(answer.queues.items())
     )
-    verdict = _verdict(answer.db_ok, "The store answers.", "The database is NOT well.")
+    verdict = _verdict(answer.db_ok, "The store is healthy.", "The database is NOT healthy.")
     reaped = text_layout.moment(answer.reaper_last_run) if answer.reaper_last_run else "never"
     facts = Text(f"version {answer.version}, {text_layout.moment(answer.time)}, last reaped {reaped}")
     table = text_layout.table(f"queue, {STATES}, oldest ready, expired leases", rows, none="No queues yet.")
@@ -58,20 +58,20 @@ def _health(answer: models.Health) -> Shown:
 def _events(answer: models.Events) -> Shown:
     rows = (
         (
-            e.seq,
-            text_layout.moment(e.at),
-            e.type,
-            e.queue,
-            e.task_id,
-            e.worker,
-            e.fencing_token,
-            e.key_id,
-            text_layout.short_or_none(e.data),
+            event.seq,
+            text_layout.moment(event.at),
+            event.type,
+            event.queue,
+            event.task_id,
+            event.worker,
+            event.fencing_token,
+            event.key_id,
+            text_layout.short_or_none(event.data),
         )
-        for e in answer.events
+        for event in answer.events
     )
     columns = "seq, at, type, queue, task, worker, token, key, data"
-    return text_layout.table(columns, rows, none="Nothing has happened since.")
+    return text_layout.table(columns, rows, none="No new events.")
 
 
 def _event(answer: models.Event) -> Shown:

@@ -1,4 +1,4 @@
-"""`tessera queues`: the named lists of tasks and their settings."""
+"""`tessera queues`: create, inspect, pause and resume queues."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
 
 SETTINGS: Final = {
-    "heartbeat_seconds": "Expected interval between heartbeats, 1 to 600. New queues: 60.",
-    "miss_limit": "Missed heartbeats before the lease lapses, 1 to 10. New queues: 3.",
-    "lease_seconds": "Hard cap on one lease, heartbeats or not, 1 to 3600. New queues: 600.",
-    "max_attempts": "Failures before dead letter, 1 to 20. New queues: 3.",
-    "backoff_base_seconds": "First retry delay ceiling, 0 to 2592000 (30 days). New queues: 30.",
-    "backoff_cap_seconds": "Largest retry delay ceiling, 0 to 2592000. New queues: 900.",
-    "weight": "Share of a worker that serves several queues, 1 to 1000. New queues: 1.",
+    "heartbeat_seconds": "Expected interval between heartbeats, 1 to 600. Default: 60.",
+    "miss_limit": "Missed heartbeats before the lease expires, 1 to 10. Default: 3.",
+    "lease_seconds": "Maximum length of a lease, even with heartbeats, 1 to 3600. Default: 600.",
+    "max_attempts": "Failed attempts before a task is dead, 1 to 20. Default: 3.",
+    "backoff_base_seconds": "Maximum delay before the first retry, 0 to 2592000 (30 days). Default: 30.",
+    "backoff_cap_seconds": "Maximum delay before any retry, 0 to 2592000. Default: 900.",
+    "weight": "Relative share of a worker that serves several queues, 1 to 1000. Default: 1.",
 }
 
 
@@ -36,7 +36,7 @@ settings = options.combined(
 
 @click.group()
 def queues() -> None:
-    """Define, list, pause and resume queues.
+    """Create, list, pause and resume queues.
 
     \b
     Example:
@@ -47,11 +47,13 @@ def queues() -> None:
 @queues.command()
 @click.argument("name", shell_complete=options.complete_queues)
 @settings
-@click.option("--paused/--no-paused", default=None, help="Give no leases, or give them again.")
+@click.option("--paused/--no-paused", default=None, help="Pause or resume the queue.")
 @options.prints
 @options.makes_store
 def define(store: Tessera, say: Any, name: str, **given: Any) -> None:
-    """Make a queue, or change the settings that are given.
+    """Create a queue or change its settings.
+
+    An existing queue keeps the settings that you omit.
 
     \b
     Example:
@@ -65,7 +67,7 @@ def define(store: Tessera, say: Any, name: str, **given: Any) -> None:
 @options.prints
 @options.takes_store
 def list_(store: Tessera, say: Any, **page: Any) -> None:
-    """List a page of the queues with their settings, by name.
+    """List queues and their settings.
 
     \b
     Example:
@@ -79,7 +81,7 @@ def list_(store: Tessera, say: Any, **page: Any) -> None:
 @options.prints
 @options.takes_store
 def backlog(store: Tessera, say: Any, name: str) -> None:
-    """Show what is left to do in a queue.
+    """Count a queue's unfinished tasks.
 
     \b
     Example:
@@ -93,7 +95,9 @@ def backlog(store: Tessera, say: Any, name: str) -> None:
 @options.prints
 @options.takes_store
 def pause(store: Tessera, say: Any, name: str) -> None:
-    """Give no more leases from a queue; all else goes on.
+    """Pause a queue, so that no new tasks start.
+
+    Running tasks continue, and you can still enqueue tasks. Undo with `tessera unpause`.
 
     \b
     Example:
@@ -109,7 +113,7 @@ def pause(store: Tessera, say: Any, name: str) -> None:
 @options.prints
 @options.takes_store
 def resume(store: Tessera, say: Any, name: str) -> None:
-    """Give leases from a paused queue again.
+    """Resume a paused queue.
 
     \b
     Example:

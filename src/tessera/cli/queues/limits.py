@@ -1,4 +1,4 @@
-"""`tessera limits`: how many tasks of a queue may run at once, and how many may start in a minute."""
+"""`tessera limits`: concurrency limits, rate limits and temporary pauses."""
 
 from __future__ import annotations
 
@@ -11,15 +11,13 @@ from tessera.cli.common import options
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
-kind = click.option("--kind", metavar="KIND", help="Only for tasks of this kind, together.")
-resource = click.option("--resource", metavar="NAME", help="Only for tasks that use this.")
+kind = click.option("--kind", metavar="KIND", help="Apply to all tasks of this kind together.")
+resource = click.option("--resource", metavar="NAME", help="Apply to tasks that use this resource.")
 
 
 @click.group()
 def limits() -> None:
-    """Say how many tasks may run at once, and pause what must wait.
-
-    A limit may also say how many start in a minute.
+    """Set concurrency limits and rate limits, or pause tasks for a while.
 
     \b
     Example:
@@ -38,7 +36,7 @@ def limits() -> None:
     "at_once",
     type=int,
     metavar="N",
-    help="At most so many are leased. Left out: any number.",
+    help="Maximum number of running tasks. Default: unlimited.",
 )
 @click.option(
     "--per-minute",
@@ -46,16 +44,16 @@ def limits() -> None:
     "per_minute",
     type=int,
     metavar="N",
-    help="At most so many start in a minute. Left out: any number.",
+    help="Maximum number of tasks started per minute. Default: unlimited.",
 )
 @options.prints
 @options.takes_store
 def define(store: Tessera, say: Any, queue: str, **limit: Any) -> None:
-    """Limit a queue, a kind of its tasks or a resource.
+    """Limit a queue, a kind of task or a resource.
 
-    Give both numbers if both shall count: one that is left out counts no more.
+    Each call replaces both limits, so a limit that you omit is removed.
 
-    A resource that ends in `*` stands for each one whose name begins so.
+    A resource name that ends in `*` applies to each resource with that prefix.
 
     \b
     Example:
@@ -72,9 +70,9 @@ def define(store: Tessera, say: Any, queue: str, **limit: Any) -> None:
 @options.prints
 @options.takes_store
 def show(store: Tessera, say: Any, queue: str, **page: Any) -> None:
-    """Show a queue's limits and what is in use.
+    """Show a queue's limits and their current usage.
 
-    It also tells how many tasks wait for that.
+    Also shows how many ready tasks the limits are holding back.
 
     \b
     Example:
@@ -88,17 +86,17 @@ def show(store: Tessera, say: Any, queue: str, **page: Any) -> None:
 @click.argument("seconds", type=options.SECONDS, metavar="DURATION")
 @kind
 @resource
-@click.option("--reason", metavar="TEXT", help="Why, for whoever looks.")
+@click.option("--reason", metavar="TEXT", help="The reason, shown by `limits show`.")
 @options.prints
 @options.takes_store
-def pause(store: Tessera, say: Any, queue: str, seconds: float, **what: Any) -> None:
-    """Let nothing start for some time.
+def pause(store: Tessera, say: Any, queue: str, seconds: float, **fields: Any) -> None:
+    """Stop tasks from starting for a while.
 
-    That helps when a provider has said "too many requests". 0 ends a pause.
+    Use this when a provider responds with "too many requests". A DURATION of 0 ends the pause.
 
     \b
     Example:
       tessera limits pause builds 90s --resource account:acme
       tessera limits pause builds 0 --resource account:acme
     """
-    say(store.pause_starts(queue, seconds, **what))
+    say(store.pause_starts(queue, seconds, **fields))

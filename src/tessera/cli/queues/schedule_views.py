@@ -12,27 +12,34 @@ from tessera.schedules.slots import described
 
 
 def schedule(answer: models.Schedule) -> Shown:
-    """One schedule as a list of one."""
+    """Render one schedule as a table."""
     return schedules(models.Schedules([answer], next=None))
 
 
 def schedules(answer: models.Schedules) -> Shown:
-    """A line for each schedule."""
+    """Render a row for each schedule."""
     rows = (
-        (one.name, described(one), one.task["queue"], one.task["kind"], _next(one), one.last_task_id)
-        for one in answer.schedules
+        (
+            entry.name,
+            described(entry),
+            entry.task["queue"],
+            entry.task["kind"],
+            _next(entry),
+            entry.last_task_id,
+        )
+        for entry in answer.schedules
     )
     columns = "schedule, when, queue, kind, next (UTC), latest task"
     return text_layout.table(
-        columns, rows, none="Nothing here. Make a schedule: tessera schedules define --help"
+        columns, rows, none="No schedules yet. Create one: tessera schedules define --help"
     )
 
 
-def _next(one: models.Schedule) -> str:
-    """When the next task is due. A schedule that was removed makes none."""
-    if one.paused:
+def _next(entry: models.Schedule) -> str:
+    """Describe when the next task is due. A removed schedule is never due."""
+    if entry.paused:
         return "paused"
-    return "never" if one.next_at is None else text_layout.moment(one.next_at)
+    return "never" if entry.next_at is None else text_layout.moment(entry.next_at)
 
 
 VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {

@@ -1,4 +1,4 @@
-"""`tessera schedules`: tasks that are due again and again."""
+"""`tessera schedules`: recurring tasks."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ TASK_FIELDS: Final = (
 
 @click.group()
 def schedules() -> None:
-    """Enqueue tasks by the clock: define, list, pause, run and remove schedules.
+    """Schedule recurring tasks by cron expression or interval.
 
     \b
     Example:
@@ -29,43 +29,66 @@ def schedules() -> None:
 
 @schedules.command()
 @click.argument("name")
-@click.option("--cron", help='Minute, hour, day of the month, month, day of the week, such as "0 3 * * 1".')
-@click.option("--timezone", metavar="ZONE", help="By whose clocks, such as Europe/Berlin. New: UTC.")
+@click.option("--cron", help='A cron expression (minute hour day month weekday), such as "0 3 * * 1".')
 @click.option(
-    "--every", "every_seconds", type=options.WHOLE_SECONDS, metavar="SECONDS", help="Or every so often: 15m."
+    "--timezone", metavar="ZONE", help="The time zone of --cron, such as Europe/Berlin. Default: UTC."
 )
-@click.option("--queue", shell_complete=options.complete_queues, help="The queue of the tasks.")
-@click.option("--kind", help="Their kind.")
-@click.option("--brief", type=options.DOCUMENT, help="Their brief: JSON, @FILE or -.")
-@click.option("--effect", "effect_class", type=options.EFFECT, help="What they may change. New: read.")
-@click.option("--priority", type=int, help="High goes first, -1000 to 1000. New: 0.")
-@click.option("--title", help="What lists call them.")
-@click.option("--uses", multiple=True, metavar="NAME", help="What limits may be about; may be repeated.")
-@click.option("--alone", multiple=True, metavar="NAME", help="What no other task may use meanwhile.")
+@click.option(
+    "--every",
+    "every_seconds",
+    type=options.WHOLE_SECONDS,
+    metavar="SECONDS",
+    help="An interval instead of --cron: 15m.",
+)
+@click.option("--queue", shell_complete=options.complete_queues, help="The queue to add the tasks to.")
+@click.option("--kind", help="The tasks' kind.")
+@click.option("--brief", type=options.DOCUMENT, help="The tasks' brief (input): JSON, @FILE or -.")
+@click.option(
+    "--effect", "effect_class", type=options.EFFECT, help="What the tasks may change. Default: read."
+)
+@click.option("--priority", type=int, help="-1000 to 1000; higher runs first. Default: 0.")
+@click.option("--title", help="The tasks' title in lists.")
+@click.option(
+    "--uses",
+    "--resource",
+    "uses",
+    multiple=True,
+    metavar="NAME",
+    help="A resource that limits apply to. Repeatable.",
+)
+@click.option(
+    "--alone",
+    "--lock",
+    "alone",
+    multiple=True,
+    metavar="NAME",
+    help="A resource to lock exclusively. Repeatable.",
+)
 @click.option(
     "--cancel-after",
     "cancel_after_seconds",
     type=options.SECONDS,
     metavar="SECONDS",
-    help="Cancel a task that has not ended by then.",
+    help="Cancel a task that has not finished after this long.",
 )
 @click.option(
     "--missed",
     type=click.Choice(["none", "last", "all"]),
-    help="Slots that get a task late, if nothing ran when they came. New: last.",
+    help="Which missed runs to catch up on after downtime. Default: last.",
 )
 @click.option(
     "--overlap",
     type=click.Choice(["wait", "skip", "cancel", "allow"]),
-    help="If the task before has not ended: wait for its end, skip the slot, cancel that task, or allow "
-    "both. New: wait.",
+    help="If the previous task is unfinished: wait for it, skip this run, cancel that task, or allow "
+    "both. Default: wait.",
 )
 @options.prints
 @options.makes_store
 def define(store: Tessera, say: Any, name: str, **given: Any) -> None:
-    """Enqueue a task again and again, or change what is given.
+    """Create a schedule or change its settings.
 
-    A service, `tessera work` or `tessera reap` must run for the tasks to be made.
+    An existing schedule keeps the settings that you omit. Tasks are created only while `tessera serve` or
+    `tessera work` is running, or when you run `tessera reap`.
 
     \b
     Example:
@@ -81,17 +104,19 @@ def define(store: Tessera, say: Any, name: str, **given: Any) -> None:
     defined = store.define_schedule(name, **given)
     say(defined)
     if defined.every_seconds is not None and "timezone" in given:
-        click.echo("warning: --every counts in UTC. For a time of day in that zone, use --cron.", err=True)
+        click.echo(
+            "warning: --every uses UTC, not --timezone. For a time of day in that zone, use --cron.", err=True
+        )
     if not _is_reaped(store):
         click.echo(
-            "Nothing runs that makes the tasks: start tessera serve or a worker, or run tessera reap every "
-            "minute.",
+            "No process is creating scheduled tasks: start tessera serve or a worker, or run tessera reap "
+            "every minute.",
             err=True,
         )
 
 
 def _is_reaped(store: Tessera) -> bool:
-    """Whether somebody has lately settled what was due."""
+    """Return True if overdue work was processed recently."""
     from tessera.core.limits import REAP_SECONDS_MAX, SECOND_US
     from tessera.core.timestamps import instant_us
 
@@ -105,7 +130,7 @@ def _is_reaped(store: Tessera) -> bool:
 @options.prints
 @options.takes_store
 def list_(store: Tessera, say: Any, **page: Any) -> None:
-    """List a page of the schedules, with their next slot and latest task.
+    """List schedules with their next run and latest task.
 
     \b
     Example:
@@ -119,7 +144,7 @@ def list_(store: Tessera, say: Any, **page: Any) -> None:
 @options.prints
 @options.takes_store
 def pause(store: Tessera, say: Any, name: str) -> None:
-    """Make no tasks until the schedule is resumed.
+    """Stop creating tasks until the schedule is resumed.
 
     \b
     Example:
@@ -133,7 +158,7 @@ def pause(store: Tessera, say: Any, name: str) -> None:
 @options.prints
 @options.takes_store
 def resume(store: Tessera, say: Any, name: str) -> None:
-    """Go on with the next slot.
+    """Resume a schedule from its next run.
 
     \b
     Example:
@@ -147,9 +172,10 @@ def resume(store: Tessera, say: Any, name: str) -> None:
 @options.prints
 @options.takes_store
 def run(store: Tessera, say: Any, name: str) -> None:
-    """Make the task now, beside the slots, and print its id.
+    """Create a task now and print its id.
 
-    With `--overlap skip` none is made while the one before is unfinished: then the id is that one's.
+    The regular runs are not affected. With `--overlap skip`, if the previous task is unfinished, no task is
+    created and that task's id is printed.
 
     \b
     Example:
@@ -165,7 +191,7 @@ def run(store: Tessera, say: Any, name: str) -> None:
 @options.prints
 @options.takes_store
 def remove(store: Tessera, say: Any, name: str) -> None:
-    """Make no more tasks by a schedule; those that were made stay.
+    """Remove a schedule and keep its existing tasks.
 
     \b
     Example:

@@ -22,19 +22,19 @@ def _backlog(answer: models.Backlog) -> Shown:
 def _queues(answer: models.Queues) -> Shown:
     rows = (
         (
-            q.name,
-            "paused" if q.paused else "open",
-            f"{q.heartbeat_seconds} s",
-            q.miss_limit,
-            f"{q.lease_seconds} s",
-            q.max_attempts,
-            f"{q.backoff_base_seconds} to {q.backoff_cap_seconds} s",
-            q.weight,
+            queue.name,
+            "paused" if queue.paused else "open",
+            f"{queue.heartbeat_seconds} s",
+            queue.miss_limit,
+            f"{queue.lease_seconds} s",
+            queue.max_attempts,
+            f"{queue.backoff_base_seconds} to {queue.backoff_cap_seconds} s",
+            queue.weight,
         )
-        for q in answer.queues
+        for queue in answer.queues
     )
     columns = "queue, state, heartbeat, misses, lease, attempts, backoff, weight"
-    return text_layout.table(columns, rows, none="Nothing here. Make a queue: tessera queues define NAME")
+    return text_layout.table(columns, rows, none="No queues yet. Create one: tessera queues define NAME")
 
 
 VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {

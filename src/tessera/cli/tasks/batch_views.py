@@ -1,4 +1,4 @@
-"""Views of what comes in numbers: batches and model jobs."""
+"""Views of batch operations and model jobs."""
 
 from __future__ import annotations
 
@@ -15,44 +15,44 @@ from tessera.core.errors import TesseraError
 REFUSED: Final = "refused"
 
 
-class HandedIn(Struct, frozen=True):
-    """What came of each submit of a batch, beside the task that it named."""
+class SubmittedBatch(Struct, frozen=True):
+    """The results of a batch submit, with the task id of each."""
 
     task_ids: list[str]
     results: list[models.Receipt | TesseraError]
 
 
 def enqueued(answer: models.EnqueuedBatch) -> Shown:
-    """The bare ids, ready for a shell loop."""
+    """Render one id per line, for use in shell loops."""
     return Text("\n".join(answer.task_ids))
 
 
 def leases(answer: models.Leases) -> Shown:
-    """A line for each lease, with what its holder needs to act on it."""
+    """Render a row for each lease, including its fencing token."""
     rows = (
         (
-            one.task_id,
-            one.fencing_token,
-            one.queue,
-            one.kind,
-            one.priority,
-            one.attempts,
-            text_layout.moment(one.expires_at),
-            text_layout.short(one.brief),
+            lease.task_id,
+            lease.fencing_token,
+            lease.queue,
+            lease.kind,
+            lease.priority,
+            lease.attempts,
+            text_layout.moment(lease.expires_at),
+            text_layout.short(lease.brief),
         )
-        for one in answer.leases
+        for lease in answer.leases
     )
-    return text_layout.table("task, token, queue, kind, priority, attempt, lapses, brief", rows, none="")
+    return text_layout.table("task, token, queue, kind, priority, attempt, expires, brief", rows, none="")
 
 
-def handed_in(answer: HandedIn) -> Shown:
-    """A line for each submit."""
+def submitted(answer: SubmittedBatch) -> Shown:
+    """Render a row for each submitted result."""
     pairs = zip(answer.task_ids, answer.results, strict=True)
-    rows = ((task_id, *_fate(result)) for task_id, result in pairs)
+    rows = ((task_id, *_outcome_cells(result)) for task_id, result in pairs)
     return text_layout.table("task, outcome, task is now, receipt or reason", rows, none="")
 
 
-def _fate(result: models.Receipt | TesseraError) -> tuple[str, str | None, str]:
+def _outcome_cells(result: models.Receipt | TesseraError) -> tuple[str, str | None, str]:
     if isinstance(result, TesseraError):
         return REFUSED, None, f"{result.code}: {result.detail}"
     outcome = "ok" if result.ok else "failed"
@@ -60,39 +60,39 @@ def _fate(result: models.Receipt | TesseraError) -> tuple[str, str | None, str]:
 
 
 def job(answer: models.Job) -> Shown:
-    """A table of one."""
+    """Render one job as a table."""
     return jobs(models.Jobs([answer], next=None))
 
 
 def _dollars(cost: float | None) -> float | None:
-    """A cost to a millionth, so that no rounding of a computer's shows."""
+    """Round a cost to six decimals, to hide floating-point noise."""
     return None if cost is None else round(cost, 6)
 
 
 def jobs(answer: models.Jobs) -> Shown:
-    """A line for each job."""
+    """Render a row for each job."""
     rows = (
         (
-            j.job_id,
-            j.task_id,
-            j.fencing_token,
-            j.model,
-            j.status,
-            _dollars(j.cost_usd),
-            text_layout.short(j.usage),
-            text_layout.moment(j.updated_at),
+            entry.job_id,
+            entry.task_id,
+            entry.fencing_token,
+            entry.model,
+            entry.status,
+            _dollars(entry.cost_usd),
+            text_layout.short(entry.usage),
+            text_layout.moment(entry.updated_at),
         )
-        for j in answer.jobs
+        for entry in answer.jobs
     )
     return text_layout.table(
-        "job, task, token, model, status, cost (USD), usage, updated", rows, "No such jobs."
+        "job, task, token, model, status, cost (USD), usage, updated", rows, "No matching jobs."
     )
 
 
 VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {
     models.EnqueuedBatch: enqueued,
     models.Leases: leases,
-    HandedIn: handed_in,
+    SubmittedBatch: submitted,
     models.Job: job,
     models.Jobs: jobs,
 }

@@ -1,4 +1,4 @@
-"""Tasks from outside a lease: enqueue, look, wait, cancel, requeue."""
+"""Commands that enqueue, inspect, wait for, cancel and requeue individual tasks."""
 
 from __future__ import annotations
 
@@ -18,9 +18,7 @@ if TYPE_CHECKING:
     from tessera import models
     from tessera.library import Tessera
 
-_follow = click.option(
-    "--follow", is_flag=True, help="If the task was requeued, use the task that continues its work."
-)
+_follow = click.option("--follow", is_flag=True, help="If the task was requeued, use its latest successor.")
 
 
 @click.command()
@@ -28,40 +26,46 @@ _follow = click.option(
 @click.argument("kind")
 @click.argument("brief", type=options.DOCUMENT)
 @click.option(
-    "--effect", "effect_class", type=options.EFFECT, help="What the task may change. Left out: read."
+    "--effect", "effect_class", type=options.EFFECT, help="What the task may change. Default: read."
 )
-@click.option("--priority", type=int, help="High goes first, -1000 to 1000. Left out: 0.")
+@click.option("--priority", type=int, help="-1000 to 1000; higher runs first. Default: 0.")
 @click.option(
     "--depends-on",
     multiple=True,
     metavar="ID",
     type=options.TASK_ID,
-    help="Wait for this task; may be repeated.",
+    help="Start only after this task has finished. Repeatable.",
 )
 @click.option(
     "--task-id",
     "--id",
     "task_id",
     metavar="ID",
-    help="The task's id; one that the queue has already changes nothing.",
+    help="A custom task id. If the queue already has this task, nothing changes.",
 )
-@click.option("--delay", "delay_seconds", type=options.SECONDS, metavar="SECONDS", help="Not before.")
+@click.option(
+    "--delay",
+    "delay_seconds",
+    type=options.SECONDS,
+    metavar="SECONDS",
+    help="Wait this long before starting.",
+)
 @click.option(
     "--cancel-after",
     "--expires-in",
     "cancel_after_seconds",
     type=options.SECONDS,
     metavar="SECONDS",
-    help="Cancel it then, if it has not ended.",
+    help="Cancel the task if it has not finished after this long.",
 )
-@click.option("--title", help="What lists call it. Left out: what the brief calls it.")
+@click.option("--title", help="The task's title in lists. Default: taken from the brief.")
 @click.option(
     "--uses",
     "--resource",
     "uses",
     multiple=True,
     metavar="NAME",
-    help="What limits may be about, as account:acme; may be repeated.",
+    help="A resource that limits apply to, such as account:acme. Repeatable.",
 )
 @click.option(
     "--alone",
@@ -69,30 +73,35 @@ _follow = click.option(
     "alone",
     multiple=True,
     metavar="NAME",
-    help="What no other task may use meanwhile, as path:src; may be repeated.",
+    help="A resource to lock exclusively while running, such as path:src. Repeatable.",
 )
-@click.option("--traceparent", help="W3C trace context to carry along.")
+@click.option("--traceparent", help="W3C trace context to propagate to the worker.")
 @click.option(
     "--unique-key",
     "--dedupe-key",
     "unique_key",
     metavar="KEY",
-    help="Make no second task with this key while the queue has one.",
+    help="Deduplicate: add no task if the queue already has one with this key.",
 )
 @click.option(
-    "--unique-until", type=click.Choice(["claimed", "ended"]), help="When the key is free. Left out: ended."
+    "--unique-until",
+    type=click.Choice(["claimed", "ended"]),
+    help="When the unique key is released. Default: ended.",
 )
 @click.option(
     "--unique-for",
     "unique_seconds",
     type=options.SECONDS,
     metavar="SECONDS",
-    help="Keep the key so much longer after success.",
+    help="Keep the unique key for this long after success.",
 )
 @options.prints
 @options.takes_store
 def enqueue(store: Tessera, say: Any, **spec: Any) -> None:
-    """Put a task on a queue and print its id. BRIEF is a JSON object, @FILE, or - for standard input.
+    """Add a task to a queue and print its id.
+
+    KIND is a label of your choice that workers can filter by. BRIEF is the task's input: a JSON object,
+    @FILE, or - for standard input. Create the queue first with `tessera queues define`.
 
     \b
     Example:
@@ -103,10 +112,10 @@ def enqueue(store: Tessera, say: Any, **spec: Any) -> None:
     from tessera import models
     from tessera.core.canonical_json import strict_json
 
-    answer = store.door.call("enqueue", strict_json(options.given(**spec)))
-    say(models.Enqueued(answer.task_id))
-    if isinstance(answer, models.EnqueuedElsewise):
-        click.echo(f"warning: {answer.task_id} is there already and keeps its own brief", err=True)
+    result = store.door.call("enqueue", strict_json(options.given(**spec)))
+    say(models.Enqueued(result.task_id))
+    if isinstance(result, models.EnqueuedElsewise):
+        click.echo(f"warning: {result.task_id} already exists and keeps its original brief", err=True)
 
 
 class _TaskCommands(click.Group):
@@ -120,7 +129,7 @@ class _TaskCommands(click.Group):
 
 @click.group(cls=_TaskCommands)
 def tasks() -> None:
-    """List and find tasks, show one, requeue or cancel many.
+    """List, show, edit and cancel tasks.
 
     \b
     Example:
@@ -133,20 +142,20 @@ def tasks() -> None:
 @options.paged("task", "ID")
 @options.prints
 @options.takes_store
-def list_(store: Tessera, say: Any, **which: Any) -> None:
-    """List a page of tasks, oldest first.
+def list_(store: Tessera, say: Any, **filters: Any) -> None:
+    """List tasks, oldest first.
 
     \b
     Example:
       tessera tasks list --queue builds --state dead --json
     """
-    page = store.tasks(**which)
+    page = store.tasks(**filters)
     if options.wants_json():
         say(page)
         return
     from tessera.cli.tasks.views import TitledTasks
 
-    titles = {task.task_id: task.title for task in store.overview(**which).tasks}
+    titles = {task.task_id: task.title for task in store.overview(**filters).tasks}
     say(TitledTasks(page.tasks, page.next, titles))
 
 
@@ -155,14 +164,14 @@ def list_(store: Tessera, say: Any, **which: Any) -> None:
 @options.paged("task", "ID")
 @options.prints
 @options.takes_store
-def overview(store: Tessera, say: Any, **which: Any) -> None:
-    """List in short who works on what, and how far it is.
+def overview(store: Tessera, say: Any, **filters: Any) -> None:
+    """List tasks with their workers and progress.
 
     \b
     Example:
       tessera tasks overview --queue builds --state leased
     """
-    say(store.overview(**which))
+    say(store.overview(**filters))
 
 
 @tasks.command()
@@ -170,7 +179,7 @@ def overview(store: Tessera, say: Any, **which: Any) -> None:
 @options.prints
 @options.takes_store
 def handover(store: Tessera, say: Any, task_id: str) -> None:
-    """Show what others pass on: notes, answers, a checkpoint.
+    """Show a task's notes, answers and checkpoint.
 
     \b
     Example:
@@ -185,7 +194,7 @@ def handover(store: Tessera, say: Any, task_id: str) -> None:
 @options.prints
 @options.takes_store
 def show_(store: Tessera, say: Any, task_id: str, follow: bool) -> None:
-    """Show one task: its state, lease, brief, and what to do next.
+    """Show a task's state, lease, brief and next steps.
 
     \b
     Example:
@@ -202,7 +211,7 @@ def show_(store: Tessera, say: Any, task_id: str, follow: bool) -> None:
 @options.prints
 @options.takes_store
 def results(store: Tessera, say: Any, task_id: str, follow: bool) -> None:
-    """List every submit of a task, oldest first.
+    """List the results of a task's attempts, oldest first.
 
     \b
     Example:
@@ -215,12 +224,16 @@ def results(store: Tessera, say: Any, task_id: str, follow: bool) -> None:
 
 @tasks.command()
 @click.argument("task_ids", metavar="TASK...", nargs=-1, required=True, type=options.TASK_ID)
-@click.option("--timeout", type=options.SECONDS, metavar="SECONDS", help="Wait no longer. Left out: no end.")
+@click.option(
+    "--timeout", type=options.SECONDS, metavar="SECONDS", help="The longest time to wait. Default: unlimited."
+)
 @_follow
 @options.prints
 @options.takes_store
 def wait(store: Tessera, say: Any, task_ids: tuple[str, ...], timeout: float | None, follow: bool) -> None:
-    """Wait until each task is done, dead or cancelled. Exits 0 if all are done; 1 if not, or not in time.
+    """Wait until tasks are done, dead or cancelled.
+
+    Exits 0 if all are done, and 1 otherwise or on timeout.
 
     \b
     Example:
@@ -252,7 +265,7 @@ def _mention_successor(store: Tessera, task: models.TaskView) -> None:
 
 
 def _time_left(timeout: float | None) -> Callable[[], float]:
-    """How many seconds of so many are left, whenever asked."""
+    """Return a function that reports the seconds left of `timeout`."""
     from tessera.core.clock_and_chance import real_runtime
 
     elapsed_us = real_runtime().elapsed_us
@@ -263,7 +276,7 @@ def _time_left(timeout: float | None) -> Callable[[], float]:
 
 
 def _ended(store: Tessera, task_id: str, left: Callable[[], float], follow: bool) -> models.TaskView:
-    """The task once it has ended, or as it is when no time is left."""
+    """Wait for a task to end and return it. On timeout, return its current state."""
     while True:
         seconds = min(WAIT_SECONDS_MAX, left())
         task = store.task(task_id, wait_seconds=seconds, follow=follow)
@@ -277,7 +290,7 @@ def _ended(store: Tessera, task_id: str, left: Callable[[], float], follow: bool
 @options.prints
 @options.takes_store
 def cancel(store: Tessera, say: Any, task_id: str, reason: str) -> None:
-    """End a task and its unfinished descendants.
+    """Cancel a task and its unfinished descendants.
 
     \b
     Example:

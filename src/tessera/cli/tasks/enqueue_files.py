@@ -1,4 +1,4 @@
-"""Storing the tasks of a file: up to 1,000 all or none, more of them batch by batch."""
+"""Enqueue the tasks of a file: atomically up to 1,000, and in resumable batches above that."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
-from tessera.cli.tasks.task_files import Written
+from tessera.cli.tasks.task_files import FileTask
 from tessera.core.errors import TesseraError
 from tessera.core.limits import BATCH_BYTES_MAX, TASKS_PER_BATCH_MAX
 
@@ -21,117 +21,119 @@ _RUN: Final = re.compile("(t_[0-9a-f]{1,64})(?::([0-9]{1,15}))?", re.ASCII)
 
 
 class Mark(click.ParamType[tuple[str, int]]):
-    """Where a run that was cut off goes on: the beginning of its ids, and how many tasks it had stored."""
+    """The resume point of an interrupted run: its task id prefix and the number of tasks stored."""
 
     name = "mark"
 
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> tuple[str, int]:
-        """Both parts."""
+        """Parse `PREFIX` or `PREFIX:COUNT`."""
         found = _RUN.fullmatch(str(value))
         if found is None:
-            self.fail(f"{value!r} is not what a run that was cut off has printed", param, ctx)
+            self.fail(f"{value!r} is not a mark printed by an interrupted run", param, ctx)
         return found[1], int(found[2] or 0)
 
 
-class Ready(NamedTuple):
-    """A task as JSON, and its place in the file."""
+class EncodedTask(NamedTuple):
+    """A task encoded as JSON, with its line or row in the file."""
 
     place: str
     body: bytes
 
 
-def ready(tasks: list[Written]) -> list[Ready]:
-    """Tasks that go together, whose faults are named by their places among them."""
+def encode_all(tasks: list[FileTask]) -> list[EncodedTask]:
+    """Encode one batch of tasks. Errors identify a task by its index in the batch."""
     from tessera.core.canonical_json import strict_json
 
-    return [Ready(one.place, strict_json(one.task, f"tasks[{index}]")) for index, one in enumerate(tasks)]
+    return [
+        EncodedTask(entry.place, strict_json(entry.task, f"tasks[{index}]"))
+        for index, entry in enumerate(tasks)
+    ]
 
 
 class Sender:
-    """Puts tasks of a file on their queues. Its refusals and warnings name lines or rows of the file."""
+    """Enqueues batches, adding the file's line or row numbers to errors and warnings."""
 
     def __init__(self, store: Tessera) -> None:
         self._store = store
         self._warnings = 0
 
-    def send(self, batch: list[Ready]) -> list[str]:
-        """Store up to 1,000 tasks, all or none; their ids. Warns of each that is there with another brief."""
+    def send(self, batch: list[EncodedTask]) -> list[str]:
+        """Store up to 1,000 tasks atomically and return their ids. Warn about existing tasks with another
+        brief.
+        """
         from tessera.queue.models import EnqueuedBatchElsewise
 
-        body = b'{"tasks":[%s]}' % b",".join([one.body for one in batch])
+        body = b'{"tasks":[%s]}' % b",".join([entry.body for entry in batch])
         try:
-            answer = self._store.door.call("enqueue_batch", body)
-        except TesseraError as refusal:
-            raise type(refusal)(_with_places(refusal.detail, batch), **refusal.extra) from refusal
-        if isinstance(answer, EnqueuedBatchElsewise):
-            for index in answer.other_briefs:
-                self._warn(f"{answer.task_ids[index]} ({batch[index].place}) is there already")
-        return list(answer.task_ids)
+            response = self._store.door.call("enqueue_batch", body)
+        except TesseraError as error:
+            raise type(error)(_with_places(error.detail, batch), **error.extra) from error
+        if isinstance(response, EnqueuedBatchElsewise):
+            for index in response.other_briefs:
+                self._warn(f"{response.task_ids[index]} ({batch[index].place}) already exists")
+        return list(response.task_ids)
 
-    def _warn(self, said: str) -> None:
+    def _warn(self, message: str) -> None:
         self._warnings += 1
         if self._warnings <= WARNINGS_MAX:
-            click.echo(f"warning: {said} and keeps its own brief", err=True)
+            click.echo(f"warning: {message} and keeps its original brief", err=True)
         elif self._warnings == WARNINGS_MAX + 1:
-            click.echo("warning: so do more tasks", err=True)
+            click.echo("warning: more tasks already exist and keep their original briefs", err=True)
 
 
-def store_all(sender: Sender, tasks: Iterable[Written], run: str, stored: int) -> Generator[list[str]]:
-    """Store any number of tasks, from the one after those that are `stored`; the ids of each batch. Whatever
-    ends this early, the user is told how to go on.
+def store_all(sender: Sender, tasks: Iterable[FileTask], run: str, stored: int) -> Generator[list[str]]:
+    """Store tasks in batches, skipping the first `stored`, and yield each batch's ids.
 
-    A task without an id gets one, made of the run's name and the task's number in the file. So a batch makes
-    no task twice when it is sent again, after a cut or because its answer was lost.
+    If this is interrupted, it prints how to resume. A task without an id gets one from `run` and its position
+    in the file, so resending a batch after an interruption or a lost response creates no duplicates.
     """
     place = ""
     try:
-        for batch in _batches(_named(tasks, run, stored)):
+        for batch in _batches(_with_ids(tasks, run, stored)):
             task_ids = sender.send(batch)
             stored += len(batch)
-            place = f", the last of them in {batch[-1].place}"
+            place = f", up to {batch[-1].place}"
             yield task_ids
     except BaseException:
-        said = (
-            f"{stored:,} tasks are stored{place}. To go on, give the same command --continue {run}:{stored}"
-        )
-        click.echo(said, err=True)
+        resume = f"To resume, run the same command with --continue {run}:{stored}"
+        click.echo(f"{stored:,} tasks are stored{place}. {resume}", err=True)
         raise
 
 
-def _named(tasks: Iterable[Written], run: str, skipped: int) -> Iterator[Ready]:
-    """The tasks after those that are skipped, each with an id."""
+def _with_ids(tasks: Iterable[FileTask], run: str, skipped: int) -> Iterator[EncodedTask]:
+    """Skip the first `skipped` tasks and encode the others, assigning ids where they are missing."""
     from tessera.core.canonical_json import strict_json
 
-    for number, written in enumerate(tasks):
+    for number, entry in enumerate(tasks):
         if number < skipped:
             continue
-        task = written.task
+        task = entry.task
         if isinstance(task, dict) and task.get("task_id") is None:
             task = {**task, "task_id": f"{run}_{number:09}"}
-        yield Ready(written.place, strict_json(task, written.place))
+        yield EncodedTask(entry.place, strict_json(task, entry.place))
 
 
-def _batches(tasks: Iterable[Ready]) -> Iterator[list[Ready]]:
-    """Batches that a service takes in one request."""
-    batch: list[Ready] = []
+def _batches(tasks: Iterable[EncodedTask]) -> Iterator[list[EncodedTask]]:
+    """Group tasks into batches that fit one request."""
+    batch: list[EncodedTask] = []
     size = 0
-    for one in tasks:
-        if batch and size + len(one.body) > BATCH_BYTES_MAX:
+    for entry in tasks:
+        if batch and size + len(entry.body) > BATCH_BYTES_MAX:
             yield batch
             batch, size = [], 0
-        batch.append(one)
-        size += len(one.body)
-        if len(batch) == TASKS_PER_BATCH_MAX:  # before the next line is read, which may be broken
+        batch.append(entry)
+        size += len(entry.body)
+        if len(batch) == TASKS_PER_BATCH_MAX:  # yield before reading the next line, which may be invalid
             yield batch
             batch, size = [], 0
     if batch:
         yield batch
 
 
-def _with_places(detail: str, batch: list[Ready]) -> str:
-    """A refusal with the lines or rows of the tasks that it names by their places in the batch."""
+def _with_places(detail: str, batch: list[EncodedTask]) -> str:
+    """Add line or row numbers to an error that mentions `tasks[N]`."""
     indexes = dict.fromkeys(int(index) for index in _PLACE.findall(detail))
     places = [f"tasks[{index}] is in {batch[index].place}" for index in indexes if index < len(batch)]
     return f"{detail} ({', '.join(places)})" if places else detail

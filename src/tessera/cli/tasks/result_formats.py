@@ -1,4 +1,4 @@
-"""The results of a queue as a table, as CSV and as lines of JSON. Each is written as the results come."""
+"""Streaming writers for a queue's results: a table, CSV and JSON Lines."""
 
 from __future__ import annotations
 
@@ -17,22 +17,23 @@ from tessera.library.queue_results import TaskResult
 
 Writer = Callable[[Iterator[TaskResult], StreamWriter], None]
 COLUMNS: Final = ("task_id", "title", "kind", "state", "requeued_as", "worker", "error", "output", "brief")
-FIELDS_MAX: Final = 500  # columns for the fields of outputs, and for those of briefs: some are long maps
-ROWS_AT_ONCE: Final = 200  # of a table, whose columns are as wide as what stands in them
-ERROR_CHARS: Final = 80  # in a table
+# columns for output fields, and again for brief fields, since some documents are large maps
+FIELDS_MAX: Final = 500
+ROWS_PER_CHUNK: Final = 200  # rows that are buffered to compute a table's column widths
+ERROR_CHARS: Final = 80  # in a table cell
 TITLE_CHARS: Final = 50
 
 
 def lines(results: Iterator[TaskResult], file: StreamWriter) -> None:
-    """A line of JSON for each task."""
-    for one in results:
-        file.write(msgspec.json.encode(one).decode() + "\n")
+    """Write one line of JSON per task."""
+    for result in results:
+        file.write(msgspec.json.encode(result).decode() + "\n")
 
 
 def table(results: Iterator[TaskResult], file: StreamWriter) -> None:
-    """A table for people, with long outputs and errors cut."""
+    """Write a table for people, truncating long outputs and errors."""
     widths: list[int] = []
-    rows = [_shown(one) for one in islice(results, ROWS_AT_ONCE)]
+    rows = [_table_row(result) for result in islice(results, ROWS_PER_CHUNK)]
     if not rows:
         file.write("No results yet.\n")
         return
@@ -42,19 +43,25 @@ def table(results: Iterator[TaskResult], file: StreamWriter) -> None:
         widths = [max(pair) for pair in zip(widths or widest, widest, strict=True)]
         for row in rows:
             file.write("  ".join(map(str.ljust, row, widths)).rstrip() + "\n")
-        rows = [_shown(one) for one in islice(results, ROWS_AT_ONCE)]
+        rows = [_table_row(result) for result in islice(results, ROWS_PER_CHUNK)]
 
 
-def _shown(one: TaskResult) -> list[str]:
-    output = "" if one.output is None else text_layout.short(one.output)
-    error = f"requeued as {one.requeued_as}" if one.requeued_as else shortened(one.error or "", ERROR_CHARS)
-    title, worker = shortened(one.title, TITLE_CHARS), shortened(one.worker or "", ERROR_CHARS)
-    return [one.task_id, title, one.kind, one.state, worker, output, error]
+def _table_row(result: TaskResult) -> list[str]:
+    output = "" if result.output is None else text_layout.short(result.output)
+    error = (
+        f"requeued as {result.requeued_as}"
+        if result.requeued_as
+        else shortened(result.error or "", ERROR_CHARS)
+    )
+    title, worker = shortened(result.title, TITLE_CHARS), shortened(result.worker or "", ERROR_CHARS)
+    return [result.task_id, title, result.kind, result.state, worker, output, error]
 
 
-def table_with_fields(results: Iterator[TaskResult], file: StreamWriter, *, raw: bool = False) -> None:
-    """CSV. Its header names the fields of all outputs and briefs, so the results wait in a temporary file
-    until the last is known. Cells are escaped for spreadsheets unless `raw` is set.
+def csv(results: Iterator[TaskResult], file: StreamWriter, *, raw: bool = False) -> None:
+    """Write CSV with a column for each output field and brief field.
+
+    The header needs all field names, so the results are spooled to a temporary file first. Cells are escaped
+    for spreadsheets unless `raw` is set.
     """
     is_terminal = file.isatty()
 
@@ -62,20 +69,20 @@ def table_with_fields(results: Iterator[TaskResult], file: StreamWriter, *, raw:
         cells = cells if raw else map(csv_cells.escape, cells)
         file.write(
             csv_cells.line(map(visible, cells) if is_terminal else cells)
-        )  # no output drives a terminal
+        )  # an output must not inject escape sequences
 
     outputs: dict[str, None] = {}
     briefs: dict[str, None] = {}
-    with tempfile.TemporaryFile() as waiting:
-        for one in results:
-            waiting.write(msgspec.json.encode(one) + b"\n")
-            _add_fields(outputs, one.output)
-            _add_fields(briefs, one.brief)
-        waiting.seek(0)
+    with tempfile.TemporaryFile() as spool:
+        for result in results:
+            spool.write(msgspec.json.encode(result) + b"\n")
+            _add_fields(outputs, result.output)
+            _add_fields(briefs, result.brief)
+        spool.seek(0)
         taken = {*COLUMNS, *(f"brief.{name}" for name in briefs)}
         named = [f"output.{name}" if name in taken else name for name in outputs]
         write([*COLUMNS, *named, *(f"brief.{name}" for name in briefs)])
-        for line in waiting:
+        for line in spool:
             write(_cells(msgspec.json.decode(line, type=TaskResult), outputs, briefs))
 
 
@@ -84,17 +91,26 @@ def _add_fields(fields: dict[str, None], document: Any) -> None:
         fields.update(dict.fromkeys(islice(document, FIELDS_MAX - len(fields))))
 
 
-def _cells(one: TaskResult, outputs: dict[str, None], briefs: dict[str, None]) -> list[str]:
-    """A row."""
-    known = [one.task_id, one.title, one.kind, one.state, one.requeued_as, one.worker, one.error]
-    output, of_output = _spread(one.output, outputs)
-    brief, of_brief = _spread(one.brief, briefs)
+def _cells(result: TaskResult, outputs: dict[str, None], briefs: dict[str, None]) -> list[str]:
+    """Return the CSV cells of one task."""
+    known = [
+        result.task_id,
+        result.title,
+        result.kind,
+        result.state,
+        result.requeued_as,
+        result.worker,
+        result.error,
+    ]
+    output, of_output = _spread(result.output, outputs)
+    brief, of_brief = _spread(result.brief, briefs)
     return [*(cell or "" for cell in known), output, brief, *of_output, *of_brief]
 
 
 def _spread(document: Any, fields: dict[str, None]) -> tuple[str, list[str]]:
-    """A document in a cell for each field. One without a column for each of its fields is whole in a cell of
-    its own.
+    """Return a document as `(whole, cells)`.
+
+    An object whose fields all have columns is spread over `cells`. Any other document goes into `whole`.
     """
     if isinstance(document, dict) and document.keys() <= fields.keys():
         return "", [_cell(document.get(name)) for name in fields]
@@ -102,15 +118,15 @@ def _spread(document: Any, fields: dict[str, None]) -> tuple[str, list[str]]:
 
 
 def _cell(value: Any) -> str:
-    """Text as it is, everything else as JSON; nothing for null."""
+    """Format a value for CSV: strings as they are, null as empty, anything else as JSON."""
     if value is None:
         return ""
     return value if isinstance(value, str) else msgspec.json.encode(value).decode()
 
 
 WRITERS: Final[dict[str, Writer]] = {
-    "csv": table_with_fields,
-    "raw csv": partial(table_with_fields, raw=True),
+    "csv": csv,
+    "raw csv": partial(csv, raw=True),
     "json": lines,
     "table": table,
 }

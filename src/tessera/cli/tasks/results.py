@@ -1,4 +1,4 @@
-"""`tessera results`: what became of all tasks of a queue, as a table, CSV or lines of JSON."""
+"""`tessera results`: export the results of a queue as a table, CSV or JSON Lines."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from tessera.library.queue_results import TaskResult
     from tessera.queue.models import Result, TaskView
 
-RESULTS_AT_ONCE: Final = 8
-FORMATS: Final = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json"}  # by a file's name
+CONCURRENT_REQUESTS: Final = 8
+FORMATS: Final = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json"}  # by file extension
 
 
 @click.command()
@@ -33,14 +33,14 @@ FORMATS: Final = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "
     "states",
     type=options.STATE,
     multiple=True,
-    help="Only this state; may be repeated. Left out: done, dead and cancelled.",
+    help="Only this state. Repeatable. Default: done, dead and cancelled.",
 )
 @click.option("--kind", help="Only this kind.")
-@click.option("--csv", "form", flag_value="csv", help="Print CSV: the fields of the outputs are columns.")
+@click.option("--csv", "form", flag_value="csv", help="Output CSV with a column per output field.")
 @click.option(
     "--raw", is_flag=True, help="Print CSV for programs: do not escape cells that look like formulas."
 )
-@click.option("--json", "form", flag_value="json", help="Print a line of JSON for each task.")
+@click.option("--json", "form", flag_value="json", help="Output one line of JSON per task.")
 @click.option(
     "--output",
     "-o",
@@ -48,7 +48,7 @@ FORMATS: Final = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "
     default=files.STANDARD,
     metavar="FILE",
     type=click.Path(dir_okay=False),
-    help="Write to this file. Its name (.csv, .jsonl) chooses the form.",
+    help="Write to this file. Its extension (.csv, .jsonl) selects the format.",
 )
 @options.takes_store
 def results(
@@ -60,12 +60,11 @@ def results(
     raw: bool,
     target: str,
 ) -> None:
-    """List or export what became of all tasks of a queue: worker, output and error.
+    """List or export the worker, output and error of every task in a queue.
 
-    There is a row for each task, however many there are; of a task with several attempts it shows the last.
-    In CSV each field of an output or a brief has a column of its own, those of briefs as brief.NAME. An
-    output that is no JSON object is in the column "output". A dead task whose work was requeued names the
-    task that goes on with it.
+    There is one row per task, with its last attempt. In CSV, each output field has its own column, and each
+    brief field has a column named brief.NAME. An output that is not a JSON object goes into the column
+    "output". A requeued task shows the id of its successor.
 
     CSV is safe to open in a spreadsheet: text that starts with =, +, - or @ gets a leading apostrophe.
 
@@ -80,40 +79,41 @@ def results(
     form = form or FORMATS.get(Path(target).suffix.lower(), "csv" if raw else "table")
     if raw and form == "csv":
         form = "raw csv"
-    found = _all(store, queue, states or sorted(ENDED_STATES, key=STATES.index), kind)
+    found = _results(store, queue, states or sorted(ENDED_STATES, key=STATES.index), kind)
     with files.opened(target) as file:
         result_forms.WRITERS[form](found, codecs.getwriter("utf-8")(file))
 
 
-def _all(
+def _results(
     store: Tessera, queue: str, states: tuple[str, ...] | list[str], kind: str | None
 ) -> Iterator[TaskResult]:
-    """The tasks, state by state and oldest first, with no more than a page of them in memory. A service is
-    asked for several results at once, for each is a request of its own.
+    """Yield the results by state, oldest first, keeping at most one page in memory.
+
+    Each task's results need a separate request, so several are fetched concurrently.
     """
     from tessera.library.queue_results import result_of
 
-    waiting: deque[tuple[TaskView, TaskLine | None, Future[list[Result]]]] = deque()
-    with ThreadPoolExecutor(RESULTS_AT_ONCE) as threads:
+    pending: deque[tuple[TaskView, TaskLine | None, Future[list[Result]]]] = deque()
+    with ThreadPoolExecutor(CONCURRENT_REQUESTS) as threads:
         for task, line in _tasks(store, queue, states, kind):
-            waiting.append((task, line, threads.submit(store.results, task.task_id)))
-            if len(waiting) > RESULTS_AT_ONCE:
-                first, its_line, submits = waiting.popleft()
-                yield result_of(first, its_line, submits.result())
-        for first, its_line, submits in waiting:
-            yield result_of(first, its_line, submits.result())
+            pending.append((task, line, threads.submit(store.results, task.task_id)))
+            if len(pending) > CONCURRENT_REQUESTS:
+                first, first_line, submits = pending.popleft()
+                yield result_of(first, first_line, submits.result())
+        for first, first_line, submits in pending:
+            yield result_of(first, first_line, submits.result())
 
 
 def _tasks(
     store: Tessera, queue: str, states: tuple[str, ...] | list[str], kind: str | None
 ) -> Iterator[tuple[TaskView, TaskLine | None]]:
-    """The tasks, each with its line in the short list, which has the same pages."""
+    """Yield each task with its overview entry. Both listings have the same pages."""
     for state in states:
         after: str | None = None
         while True:
             page = store.tasks(queue, state, kind, limit=PAGE_MAX, after=after)
-            short = store.overview(queue, state, kind, limit=PAGE_MAX, after=after)
-            lines = {line.task_id: line for line in short.tasks}
+            overview = store.overview(queue, state, kind, limit=PAGE_MAX, after=after)
+            lines = {line.task_id: line for line in overview.tasks}
             yield from ((task, lines.get(task.task_id)) for task in page.tasks)
             if (after := page.next) is None:
                 break

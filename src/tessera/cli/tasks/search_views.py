@@ -1,4 +1,4 @@
-"""Views of many tasks at once: found ones, failures, changes, workers, costs."""
+"""Views of search results, failures, bulk changes, workers and costs."""
 
 from __future__ import annotations
 
@@ -15,135 +15,148 @@ from tessera.triage.causes import telling_line
 
 
 def found(answer: models.FoundTasks) -> Shown:
-    """A line for each task."""
+    """Render a row for each task."""
     rows = (
         (
-            t.task_id,
-            shortened(t.title, TITLE_CHARS),
-            t.queue,
-            t.state,
-            t.worker,
-            text_layout.moment(t.updated_at),
-            _last_word(t),
+            task.task_id,
+            shortened(task.title, TITLE_CHARS),
+            task.queue,
+            task.state,
+            task.worker,
+            text_layout.moment(task.updated_at),
+            _latest(task),
         )
-        for t in answer.tasks
+        for task in answer.tasks
     )
-    columns = "task, title, queue, state, worker, changed, last word"
-    return text_layout.table(columns, rows, none=f"No such tasks among {answer.looked}.")
+    columns = "task, title, queue, state, worker, changed, error or progress"
+    return text_layout.table(columns, rows, none=f"No matching tasks ({answer.looked} searched).")
 
 
-def _last_word(task: models.FoundTask) -> str:
+def _latest(task: models.FoundTask) -> str:
     if task.requeued_as:
         return f"requeued as {task.requeued_as}"
     return shortened(task.progress or (telling_line(task.last_error) if task.last_error else ""), ERROR_CHARS)
 
 
 def count(answer: models.TaskCount) -> Shown:
-    """The bare number."""
+    """Render only the number, for use in scripts."""
     return Text(str(answer.count))
 
 
 def failures(answer: models.FailureGroups) -> Shown:
-    """A line for each cause."""
+    """Render a row for each cause."""
     rows = (
-        (g.count, shortened(g.error, ERROR_CHARS), _names(g.queues), text_layout.moment(g.last_at), g.cause)
-        for g in answer.failures
+        (
+            group.count,
+            shortened(group.error, ERROR_CHARS),
+            _names(group.queues),
+            text_layout.moment(group.last_at),
+            group.cause,
+        )
+        for group in answer.failures
     )
-    return text_layout.table("tasks, error, queues, latest, cause", rows, none="No dead task needs anybody.")
+    return text_layout.table(
+        "tasks, error, queues, latest, cause", rows, none="No failed tasks need attention."
+    )
 
 
 def requeued(answer: models.Requeued) -> Shown:
-    """How many, and how to undo it."""
+    """Render the number of requeued tasks and the undo command."""
     return _changed(answer, f"{len(answer.requeued)} requeued.", bool(answer.requeued))
 
 
 def cancelled(answer: models.CancelledTasks) -> Shown:
-    """The same for cancelled ones."""
-    under = f", and {answer.descendants} under them" if answer.descendants else ""
-    return _changed(answer, f"{len(answer.cancelled)} cancelled{under}.", bool(answer.cancelled))
+    """Render the number of cancelled tasks and the undo command."""
+    descendants = f", plus {text_layout.counted(descendant=answer.descendants)}" if answer.descendants else ""
+    return _changed(answer, f"{len(answer.cancelled)} cancelled{descendants}.", bool(answer.cancelled))
 
 
 def dismissed(answer: models.Dismissed) -> Shown:
-    """The same for dismissed ones."""
+    """Render the number of dismissed tasks and the undo command."""
     return _changed(answer, f"{len(answer.dismissed)} dismissed.", bool(answer.dismissed))
 
 
 def edited(answer: models.Edited) -> Shown:
-    """The same for edited ones."""
+    """Render the number of edited tasks and the undo command."""
     return _changed(answer, f"{len(answer.edited)} edited.", bool(answer.edited))
 
 
 def undone(answer: models.Undone) -> Shown:
-    """What was taken back."""
+    """Summarize what an undo changed."""
     parts = (
         (len(answer.cancelled), "cancelled"),
         (len(answer.requeued), "requeued"),
-        (len(answer.recalled), "recalled"),
+        (len(answer.recalled), "no longer dismissed"),
         (len(answer.restored), "restored"),
     )
-    said = ", ".join(f"{number} {word}" for number, word in parts if number) or "nothing was left to undo"
-    return Text("\n".join([f"Undone: {said}.", *_passed_over(answer.passed_over)]))
+    summary = ", ".join(f"{number} {word}" for number, word in parts if number) or "nothing was left to undo"
+    return Text("\n".join([f"Undone: {summary}.", *_skipped(answer.passed_over)]))
 
 
 def workers(answer: models.Workers) -> Shown:
-    """A line for each task that somebody holds, and for each worker that fell silent."""
+    """Render a row for each leased task, and a line for each worker that stopped responding."""
     held = (
         (
-            w.worker,
-            t.task_id,
-            t.queue,
-            shortened(t.title, TITLE_CHARS),
-            text_layout.moment(t.claimed_at),
-            text_layout.moment(t.heard_at),
-            text_layout.moment(t.expires_at),
+            worker.worker,
+            task.task_id,
+            task.queue,
+            shortened(task.title, TITLE_CHARS),
+            text_layout.moment(task.claimed_at),
+            text_layout.moment(task.heard_at),
+            text_layout.moment(task.expires_at),
         )
-        for w in answer.workers
-        for t in w.tasks
+        for worker in answer.workers
+        for task in worker.tasks
     )
-    columns = "worker, task, queue, title, since, last heard, lapses"
-    table = text_layout.table(columns, held, none="Nobody holds a task.")
+    columns = "worker, task, queue, title, since, last heartbeat, expires"
+    table = text_layout.table(columns, held, none="No tasks are running.")
     silent = [
-        Text(f"{w.worker} fell silent at {text_layout.moment(w.lapsed_at)} ({w.lapses} leases lapsed).")
-        for w in answer.workers
-        if w.lapsed_at and not w.tasks
+        Text(
+            f"{worker.worker} stopped responding at {text_layout.moment(worker.lapsed_at)} "
+            f"(expired leases: {worker.lapses})."
+        )
+        for worker in answer.workers
+        if worker.lapsed_at and not worker.tasks
     ]
     return Group(table, *silent)
 
 
 def costs(answer: models.Costs) -> Shown:
-    """The sums, one table for each kind."""
+    """Render the total, then tables by queue, worker, model and day."""
     parts: list[Shown] = [
         Text(f"{answer.total_usd:.2f} USD for {answer.looked} model jobs, with {answer.tokens:,} tokens.")
     ]
-    for name, several in (
+    if not answer.whole:
+        parts.append(Text("Older jobs are not included. Select a shorter period or one queue."))
+    for name, entries in (
         ("queue", answer.queues),
         ("worker", answer.workers),
         ("model", answer.models),
         ("day (UTC)", answer.days),
     ):
-        if several:
-            parts.append(text_layout.table(f"{name}, USD, jobs, without a price", _rows(several), none=""))
+        if entries:
+            parts.append(text_layout.table(f"{name}, USD, jobs, without a price?", _rows(entries), none=""))
     return Group(*parts)
 
 
-def _rows(several: Sequence[models.Cost]) -> list[tuple[object, ...]]:
-    return [(one.name, f"{one.cost_usd:.2f}", one.jobs, one.unpriced or None) for one in several]
+def _rows(entries: Sequence[models.Cost]) -> list[tuple[object, ...]]:
+    return [(entry.name, f"{entry.cost_usd:.2f}", entry.jobs, entry.unpriced or None) for entry in entries]
 
 
 def _changed(
     answer: models.Requeued | models.CancelledTasks | models.Dismissed | models.Edited,
-    said: str,
+    summary: str,
     undoable: bool,
 ) -> Shown:
-    lines = [said, *_passed_over(answer.passed_over)]
+    lines = [summary, *_skipped(answer.passed_over)]
     if undoable:
         lines.append(f"Undo: tessera tasks undo {answer.change_id}")
     return Text(visible("\n".join(lines)))
 
 
-def _passed_over(passed_over: dict[str, str]) -> list[str]:
-    """How many were left as they were, by reason."""
-    return [f"{number} passed over: {reason}" for reason, number in Counter(passed_over.values()).items()]
+def _skipped(passed_over: dict[str, str]) -> list[str]:
+    """Count the skipped tasks by reason."""
+    return [f"{number} skipped: {reason}" for reason, number in Counter(passed_over.values()).items()]
 
 
 def _names(queues: dict[str, int]) -> str:

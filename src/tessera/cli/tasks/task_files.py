@@ -1,4 +1,4 @@
-"""The tasks of a file, one after another, whatever wrote it: JSON in each of its layouts, or a table."""
+"""Read tasks from a JSON, JSON Lines or CSV file."""
 
 from __future__ import annotations
 
@@ -11,21 +11,22 @@ from tessera.cli.tasks.task_tables import FIELDS, Table, has_header
 from tessera.core.text_decoding import NotText, TextReader
 
 TABLES: Final = (".csv", ".tsv", ".tab")
-# Fields of a task that count only beside a brief in JSON. In a row, such a name is the brief's.
+# Task fields that apply only in a JSON object that also has a `brief`. In a CSV row they become part of the
+# brief.
 ONLY_BESIDE_A_BRIEF: Final = frozenset(
     {"alone", "cancel_after_seconds", "unique_key", "unique_seconds", "unique_until", "uses"}
 )
 
 
-class Written(NamedTuple):
-    """A task as a file has it, and where."""
+class FileTask(NamedTuple):
+    """A task as read from a file, with its line or row."""
 
     place: str
     task: Any
 
 
 class TaskFile:
-    """A file of tasks. What it refuses, with a place, is a ValueError."""
+    """A file of tasks. Invalid content raises `ValueError` with the line or row."""
 
     def __init__(
         self,
@@ -36,7 +37,7 @@ class TaskFile:
         *,
         raw: bool = False,
     ) -> None:
-        """`defaults` are fields of the tasks that leave them out. `raw` is passed to `Table`."""
+        """Wrap a file. `defaults` fill in fields that tasks omit, and `raw` is passed to `Table`."""
         self._raw = raw
         self._defaults = defaults
         self.text = TextReader(file, encoding)
@@ -46,29 +47,29 @@ class TaskFile:
 
     @property
     def task_fields_in_briefs(self) -> list[str]:
-        """Fields of a task that went into briefs, as far as the file is read."""
+        """The names of task fields that ended up in briefs, in the part of the file read so far."""
         names = self._in_briefs if self.table is None else self.table.brief_names
         return sorted(ONLY_BESIDE_A_BRIEF.intersection(names))
 
-    def tasks(self) -> Iterator[Written]:
-        """The tasks in their order; of a file that is large only the next ones are in memory."""
+    def tasks(self) -> Iterator[FileTask]:
+        """Yield the tasks in order without loading the whole file."""
         if self._name.lower().endswith(TABLES) or not _is_json(self.text.beginning):
             self.table = Table(self.text.lines(), self._defaults, raw=self._raw)
             for row, task in self.table.tasks():
-                yield Written(f"row {row}", task)
+                yield FileTask(f"row {row}", task)
             return
         try:
             for line, document in documents(self.text.read):
-                yield Written(f"line {line}", self._completed(_with_integer_priority(document)))
+                yield FileTask(f"line {line}", self._completed(_with_integer_priority(document)))
         except NotText:
             raise
         except RecursionError as error:
-            raise ValueError("not JSON: nested too deeply") from error
+            raise ValueError("invalid JSON: nested too deeply") from error
         except ValueError as error:
-            raise ValueError(f"not JSON: {error}") from error
+            raise ValueError(f"invalid JSON: {error}") from error
 
     def _completed(self, document: Any) -> Any:
-        """A document with the defaults. If it has no brief, its other fields make one, as in a table."""
+        """Apply the defaults. If there is no brief, the fields that are not task fields become the brief."""
         if not self._defaults or not isinstance(document, dict):
             return document
         if "brief" in document:
@@ -88,8 +89,9 @@ def _with_integer_priority(task: Any) -> Any:
 
 
 def _is_json(beginning: str) -> bool:
-    """Whether a text is JSON by how it begins. A lone value is, unless it is the title of a table: the store
-    says that it is no task.
+    """Return True if the start of a file looks like JSON.
+
+    A lone scalar counts as JSON, which the store then rejects, unless it is a title above a CSV header.
     """
     text = beginning.lstrip()
     if not text or text[0] in "{[":

@@ -1,8 +1,7 @@
-"""A table of tasks as a spreadsheet saves it: CSV with commas, semicolons, tabs or bars.
+"""Read tasks from CSV as spreadsheets save it, separated by commas, semicolons, tabs or bars.
 
-Python's csv module reads it. The separator need not be guessed from the data, as clevercsv does it: it is the
-one that makes columns called `queue` and `kind` of some row. What cells say stays text; a number or a date is
-spelt in too many ways to be read without a guess.
+The separator is the one that yields a header row with `queue` and `kind` columns, so it need not be guessed
+from the data. Brief cells stay strings, because numbers and dates have too many formats to parse reliably.
 """
 
 from __future__ import annotations
@@ -23,9 +22,9 @@ from tessera.core.safe_text import shortened
 from tessera.core.typed_times import seconds
 
 SEPARATORS: Final = ",;\t|"
-TITLE_ROWS_MAX: Final = 50  # above the names of the columns
-NEEDED: Final = frozenset({"queue", "kind"})
-FIELDS: Final = NEEDED | {
+TITLE_ROWS_MAX: Final = 50  # rows allowed above the header
+REQUIRED: Final = frozenset({"queue", "kind"})
+FIELDS: Final = REQUIRED | {
     "brief",
     "effect_class",
     "priority",
@@ -34,9 +33,9 @@ FIELDS: Final = NEEDED | {
     "delay_seconds",
     "traceparent",
 }
-_JOINTS: Final = re.compile(r"[\s_-]+")
+_WORD_BREAKS: Final = re.compile(r"[\s_-]+")
 _FAILED_FORMULA: Final = re.compile(r"#(?:N/A|[A-Z]+(?:/0)?[!?])")  # #REF!, #DIV/0!, #NAME?, #N/A
-_WHOLE: Final = re.compile(r"([+-]?\d+)(?:[.,]0{1,2})?", re.ASCII)  # a spreadsheet may add decimals to it
+_INTEGER: Final = re.compile(r"([+-]?\d+)(?:[.,]0{1,2})?", re.ASCII)  # a spreadsheet may add ".00"
 _BETWEEN_IDS: Final = re.compile(r"[,;\s]+")
 
 Row = tuple[int, list[str]]
@@ -46,21 +45,23 @@ class Column(Struct, frozen=True):
     """A named column of a table."""
 
     index: int
-    name: str  # as it is written
-    field: str | None  # of a task; None: the column belongs into the brief
+    name: str  # as written in the header
+    field: str | None  # the task field, or None if the column goes into the brief
 
     @property
     def place(self) -> str:
-        """Where a spreadsheet shows it."""
+        """The column's spreadsheet letter and name, for error messages."""
         return f"column {_letters(self.index)} ({shortened(self.name, 40)})"
 
 
 class Table:
-    """The tasks of a table. What cannot be read without a guess is a ValueError with its row and column."""
+    """The tasks of a CSV file. An invalid or ambiguous cell raises `ValueError` with its row and column."""
 
     def __init__(self, lines: Iterator[str], defaults: Mapping[str, str] = {}, *, raw: bool = False) -> None:
-        """`defaults` are the fields of a task whose cell is empty, or whose column is missing. Cells that
-        `tessera results` escaped for spreadsheets are restored, unless `raw` is set.
+        """Read the header.
+
+        `defaults` fill in empty cells and missing columns. Cells that `tessera results` escaped for
+        spreadsheets are restored, unless `raw` is set.
         """
         self._defaults = defaults
         csv.field_size_limit(BRIEF_BYTES_MAX)
@@ -76,11 +77,11 @@ class Table:
 
     @property
     def brief_names(self) -> list[str]:
-        """The columns that make the briefs."""
+        """The names of the columns that go into the briefs."""
         return [column.name for column in self.columns if column.field is None]
 
     def tasks(self) -> Iterator[tuple[int, dict[str, Any]]]:
-        """Each task with its row, as spreadsheets count rows. Empty rows are passed over."""
+        """Yield each task with its spreadsheet row number, skipping empty rows."""
         for number, cells in islice(self._rows, self._header, None):
             if any(cells):
                 yield number, self._task(number, cells)
@@ -93,7 +94,7 @@ class Table:
             if cell and index not in known:
                 raise ValueError(
                     f"row {number}, column {_letters(index)}: the column has no name in row {self._header}: "
-                    "give it one, or put a text that holds the separator in quotes"
+                    "name it, or quote text that contains the separator"
                 )
         for column in self.columns:
             cell = cells[column.index] if column.index < len(cells) else ""
@@ -101,46 +102,48 @@ class Table:
                 continue
             try:
                 if _FAILED_FORMULA.fullmatch(cell):
-                    raise ValueError(f"{cell} is a formula that failed: mend it, or empty the cell")
+                    raise ValueError(f"{cell} is a formula error: fix or clear the cell")
                 if column.field is None:
                     brief[column.name] = cell
                 else:
                     task[column.field] = _READERS.get(column.field, str)(cell)
             except ValueError as error:
                 raise ValueError(f"row {number}, {column.place}: {error}") from error
-        for name in sorted(NEEDED - task.keys()):
-            raise ValueError(f"row {number}: the cell of the column {name} is empty")
+        for name in sorted(REQUIRED - task.keys()):
+            raise ValueError(f"row {number}: the {name} cell is empty")
         given = task.get("brief", {})
-        if twice := given.keys() & brief.keys():
-            raise ValueError(f"row {number}: the brief has {min(twice)!r}, and so has a column")
+        if duplicates := given.keys() & brief.keys():
+            raise ValueError(f"row {number}: {min(duplicates)!r} is both a brief field and a column")
         return {**task, "brief": {**given, **brief}}
 
 
 def has_header(beginning: str) -> bool:
-    """Whether a text begins as a table of tasks."""
+    """Return True if the text starts with a CSV header that has `queue` and `kind`."""
     lines = io.StringIO(beginning, newline="").readlines()[: 2 * TITLE_ROWS_MAX]
-    return _row_naming(NEEDED, lines) is not None
+    return _row_naming(REQUIRED, lines) is not None
 
 
 def _header(beginning: list[str], given: Set[str]) -> tuple[str, int, list[str]]:
-    """The separator, the row with the columns' names, and those names. Columns whose fields are given
-    otherwise may be missing; if no column is needed, the first row that is not empty has the names.
+    """Return the separator, the header's row number and the column names.
+
+    Columns for the fields in `given` are optional. If no column is required, the first non-empty row is the
+    header.
     """
-    needed = NEEDED - given
-    found = _row_naming(NEEDED, beginning) or (
-        _row_naming(needed, beginning) if needed else _first_row(beginning)
+    required = REQUIRED - given
+    found = _row_naming(REQUIRED, beginning) or (
+        _row_naming(required, beginning) if required else _first_row(beginning)
     )
     if found is None:
         raise ValueError(
-            f"neither JSON nor a table of tasks: none of the first {TITLE_ROWS_MAX} rows names the"
-            f" column{'s' * (len(needed) > 1)} {' and '.join(sorted(needed, reverse=True))}"
-            f" (or give {' and '.join(f'--{name}' for name in sorted(needed, reverse=True))})"
+            f"neither JSON nor a table of tasks: none of the first {TITLE_ROWS_MAX} rows has the"
+            f" column{'s' * (len(required) > 1)} {' and '.join(sorted(required, reverse=True))}"
+            f" (or specify {' and '.join(f'--{name}' for name in sorted(required, reverse=True))})"
         )
     return found
 
 
 def _row_naming(fields: Set[str], beginning: list[str]) -> tuple[str, int, list[str]] | None:
-    """The first row whose cells name all of these fields, and the separator that makes it so."""
+    """Find the first row that names all `fields`, and return its separator, number and cells."""
     for separator in SEPARATORS:
         rows = _rows(beginning, separator, strict=False)
         for number, cells in islice(rows, TITLE_ROWS_MAX):
@@ -150,8 +153,9 @@ def _row_naming(fields: Set[str], beginning: list[str]) -> tuple[str, int, list[
 
 
 def _first_row(beginning: list[str]) -> tuple[str, int, list[str]]:
-    """The first row that is not empty, with the separator that makes the most cells of it. Above it may
-    stand a line that names the separator, and titles: rows of one cell, each with an empty row below it.
+    """Return the first non-empty row, split by the separator that yields the most cells.
+
+    A `sep=` line and titles are skipped. A title is a row with one cell that is followed by an empty row.
     """
     rows = [
         (separator, number, cells)
@@ -175,14 +179,14 @@ def _columns(names: list[str], header: int) -> list[Column]:
         column = Column(index, name, field if field in FIELDS else None)
         for other in columns:
             if other.name == name or (field in FIELDS and other.field == field):
-                raise ValueError(f"row {header}: {other.place} and {column.place} have one name")
+                raise ValueError(f"row {header}: {other.place} and {column.place} have the same name")
         if name:
             columns.append(column)
     return columns
 
 
 def _rows(lines: Iterable[str], separator: str, *, strict: bool = True) -> Iterator[Row]:
-    """The rows, counted from 1, their cells without white space around them and with plain line feeds."""
+    """Yield numbered rows, starting at 1, with cells stripped and line endings normalized."""
     rows = csv.reader(lines, delimiter=separator, strict=strict)
     number = 0
     while True:
@@ -190,19 +194,19 @@ def _rows(lines: Iterable[str], separator: str, *, strict: bool = True) -> Itera
         try:
             cells = next(rows, None)
         except csv.Error as error:
-            raise ValueError(f"row {number}: {error}: is a quote missing, or not doubled?") from error
+            raise ValueError(f"row {number}: {error}: check for a missing or unescaped quote") from error
         if cells is None:
             return
         yield number, [cell.replace("\r\n", "\n").strip() for cell in cells]
 
 
 def _field(name: str) -> str:
-    """A column's name as fields are spelt: `Depends on` is `depends_on`."""
-    return _JOINTS.sub("_", name.strip().lower())
+    """Normalize a column name to a field name: `Depends on` becomes `depends_on`."""
+    return _WORD_BREAKS.sub("_", name.strip().lower())
 
 
 def _letters(index: int) -> str:
-    """A column's place as spreadsheets have it: A to Z, then AA."""
+    """Return the spreadsheet letters of a column index: A to Z, then AA."""
     letters = ""
     index += 1
     while index:
@@ -211,11 +215,11 @@ def _letters(index: int) -> str:
     return letters
 
 
-def _whole(cell: str) -> int:
-    found = _WHOLE.fullmatch(cell)
+def _integer(cell: str) -> int:
+    found = _INTEGER.fullmatch(cell)
     if found is None:
         raise ValueError(
-            f"{shortened(cell, 40)!r} is no whole number: write it without separators, such as 1000"
+            f"{shortened(cell, 40)!r} is not an integer: write it without separators, such as 1000"
         )
     return int(found[1])
 
@@ -224,15 +228,15 @@ def _brief(cell: str) -> dict[str, Any]:
     try:
         brief = document(cell)
     except (ValueError, RecursionError) as error:
-        raise ValueError(f"not JSON: {error}") from error
+        raise ValueError(f"invalid JSON: {error}") from error
     if not isinstance(brief, dict):
-        raise ValueError("a brief is a JSON object")
+        raise ValueError("the brief must be a JSON object")
     return brief
 
 
 _READERS: Final[dict[str, Any]] = {
-    "priority": _whole,
+    "priority": _integer,
     "delay_seconds": seconds,
     "brief": _brief,
-    "depends_on": lambda cell: [one for one in _BETWEEN_IDS.split(cell) if one],
+    "depends_on": lambda cell: [task_id for task_id in _BETWEEN_IDS.split(cell) if task_id],
 }

@@ -67,9 +67,9 @@ def _first_lines(lines: list[str], limit: int) -> str:
 
 def _task(answer: models.TaskView) -> Shown:
     facts = {
-        "queue": _place(answer),
+        "queue": _queue_summary(answer),
         "tried": text_layout.counted(attempt=answer.attempts, failure=answer.failures, park=answer.parks),
-        **_why(answer),
+        **_state_details(answer),
         "parent": answer.parent_id,
         "children": _first_lines(answer.children, IDS_SHOWN),
         "depends on": _first_lines(answer.depends_on, IDS_SHOWN),
@@ -83,8 +83,8 @@ def _task(answer: models.TaskView) -> Shown:
     return text_layout.Facts(f"{answer.task_id}: {answer.state}", facts, answer.state)
 
 
-def _why(task: models.TaskView) -> dict[str, str | None]:
-    """What a task waits for, or who holds it."""
+def _state_details(task: models.TaskView) -> dict[str, str | None]:
+    """Return the fields that explain a task's state: what it waits for, its lease or its cancel reason."""
     waits = {
         "children": f"{task.pending_children} of its children to end",
         "dependencies": f"{task.pending_deps} of its dependencies to end",
@@ -94,7 +94,7 @@ def _why(task: models.TaskView) -> dict[str, str | None]:
     held = f"{task.worker}, token {task.fencing_token}, until {until}"
     return {
         "waits for": waits.get(task.wait_reason or ""),
-        "comes back": task.resume_at and text_layout.moment(task.resume_at),
+        "times out": task.resume_at and text_layout.moment(task.resume_at),
         "not before": task.not_before and text_layout.moment(task.not_before),
         "lease": held if task.worker else None,
         "cancelled": task.cancel_reason,
@@ -102,7 +102,7 @@ def _why(task: models.TaskView) -> dict[str, str | None]:
 
 
 def _next_steps(task: models.TaskView) -> list[str]:
-    """The commands that lead on from here."""
+    """Return the commands that the user is likely to run next."""
     name = task.task_id
     if task.wait_reason == "input":
         return [f"tessera resume {name} INPUT --park {task.parks}", f"tessera cancel {name} REASON"]
@@ -122,7 +122,7 @@ def _next_steps(task: models.TaskView) -> list[str]:
 def _lease(answer: models.Lease) -> Shown:
     handle = f"{answer.task_id} {answer.fencing_token}"
     facts = {
-        "queue": _place(answer),
+        "queue": _queue_summary(answer),
         "worker": f"{answer.worker}, token {answer.fencing_token}, attempt {answer.attempts}",
         "expires": f"{text_layout.moment(answer.expires_at)} without a heartbeat "
         f"every {answer.heartbeat_seconds} s; {text_layout.moment(answer.hard_expires_at)} at the latest",
@@ -130,7 +130,7 @@ def _lease(answer: models.Lease) -> Shown:
         "children": _outcomes(answer.children),
         "dependencies": _outcomes(answer.dependencies),
         "inputs": "\n".join(f"park {i.park}: {text_layout.short(i.input)}" for i in answer.inputs),
-        **_handed_over(answer),
+        **_handover_fields(answer),
         "brief": text_layout.pretty(answer.brief),
         "next": f"tessera heartbeat {handle}\ntessera submit {handle} OUTPUT\n"
         f"tessera submit {handle} --failed --error TEXT",
@@ -138,8 +138,8 @@ def _lease(answer: models.Lease) -> Shown:
     return text_layout.Facts(f"{answer.task_id}: leased", facts, "leased")
 
 
-def _handed_over(lease: models.Lease) -> dict[str, str | None]:
-    """What others pass on, if that was asked for."""
+def _handover_fields(lease: models.Lease) -> dict[str, str | None]:
+    """Return the handover's fields, if the claim requested a handover."""
     if not isinstance(lease.handover, models.Handover):
         return {}
     from tessera.cli.handover.views import facts
@@ -152,7 +152,7 @@ def _lease_text(answer: models.LeaseText) -> Shown:
 
 
 def _empty(answer: models.Empty) -> Shown:
-    return Text(f"Nothing is ready. Ask again in {answer.retry_after_seconds} s.")
+    return Text(f"No task is ready. Try again in {answer.retry_after_seconds} s.")
 
 
 def _receipt(answer: models.Receipt) -> Shown:
@@ -162,7 +162,9 @@ def _receipt(answer: models.Receipt) -> Shown:
         "token": str(answer.fencing_token),
         "key": answer.idempotency_key,
         "submitted": text_layout.moment(answer.submitted_at),
-        "replayed": "yes: this is the first receipt, nothing was stored" if answer.replayed else None,
+        "replayed": "yes: this is the original receipt, and nothing new was stored"
+        if answer.replayed
+        else None,
         "sha256": answer.sha256,
     }
     return text_layout.Facts(f"Receipt for {answer.task_id}", facts, answer.state)
@@ -170,7 +172,7 @@ def _receipt(answer: models.Receipt) -> Shown:
 
 def _results(answer: models.Results) -> Shown:
     if not answer.results:
-        return Text("Nothing was submitted yet.")
+        return Text("No results yet.")
     return Group(*map(_result, answer.results))
 
 
@@ -184,12 +186,12 @@ def _result(answer: models.Result) -> Shown:
     return text_layout.Facts(f"{answer.result_id}: {outcome}", facts, "done" if answer.ok else "dead")
 
 
-def _place(task: models.TaskView | models.Lease) -> str:
+def _queue_summary(task: models.TaskView | models.Lease) -> str:
     return f"{task.queue}, kind {task.kind}, effect {task.effect_class}, priority {task.priority}"
 
 
 def _outcomes(outcomes: Iterable[models.Outcome]) -> str:
-    return "\n".join(f"{o.task_id} {o.state}: {text_layout.short(o.output)}" for o in outcomes)
+    return "\n".join(f"{task.task_id} {task.state}: {text_layout.short(task.output)}" for task in outcomes)
 
 
 VIEWS: Final[Mapping[type[Any], Callable[[Any], Shown]]] = {
