@@ -132,7 +132,7 @@ def test_a_dependency_that_is_not_there_is_named_by_its_place(harness: StoreHarn
     """The error gives the dependency's zero-based index in the request, also in a batch."""
     harness.enqueue(task_id="there")
     spec = {"queue": "q", "kind": "k", "brief": {}, "depends_on": ["there", "there", "absent"]}
-    message = "depends_on[2]: no such task: enqueue it first"
+    message = "depends_on[2]: the task does not exist: enqueue it first"
     assert refused(harness, "not_found", harness.store.enqueue, spec).detail == message
     refusal = refused(harness, "not_found", harness.store.enqueue_batch, [{**spec, "depends_on": []}, spec])
     assert refusal.detail == f"tasks[1]: {message}"

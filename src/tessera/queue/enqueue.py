@@ -253,7 +253,7 @@ def _dependencies(caller: Caller, spec: TaskSpec, known: _BatchState) -> tuple[t
         if task_id in known.removed:
             raise NotFound(f"depends_on[{index}]: the task finished and was removed by retention: omit it")
         if task_id not in found:
-            raise NotFound(f"depends_on[{index}]: no such task: enqueue it first")
+            raise NotFound(f"depends_on[{index}]: the task does not exist: enqueue it first")
     waited_for = {task.task_id: task.state for task in found.values()}
     return tuple(waited_for), sum(state not in ENDED for state in waited_for.values())
 

@@ -136,7 +136,7 @@ def replayed(tx: Transaction, caller: Caller, request: Submit, *, is_taken: bool
     assert request.idempotency_key is not None
     rows = of_tasks(tx, [request.task_id]).get(request.task_id)
     if not rows or not grants.sees_workspace(caller, rows[-1].workspace_id):
-        raise NotFound("no such task")
+        raise NotFound("the task does not exist")
     grants.covers_task(caller, rows[-1].queue_name, rows[-1].kind)
     first = under_keys(tx, [request.idempotency_key]).get(request.idempotency_key)
     if is_taken or (first is not None and first.task != rows[0].task):

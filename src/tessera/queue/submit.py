@@ -125,7 +125,7 @@ def _decide(
         return removed_tasks.replayed(tx, caller, request, is_taken=key in group.results)
     queue = tasks.queue_of(tx, task)
     if not grants.sees_workspace(caller, queue.workspace_id):
-        raise NotFound("no such task")
+        raise NotFound("the task does not exist")
     grants.covers_task(caller, queue.name, task.kind)
     if (first := group.results.get(key)) is not None:
         return _replayed(task, first)

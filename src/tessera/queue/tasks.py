@@ -39,7 +39,7 @@ def known(
     if task is None:
         reject_removed(tx, caller, task_id)
     if task is None or not in_sight(tx, caller, task):
-        raise NotFound("no such task")
+        raise NotFound("the task does not exist")
     return task
 
 

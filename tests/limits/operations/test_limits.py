@@ -371,8 +371,10 @@ def test_verify_recounts_what_is_used(harness: StoreHarness) -> None:
         file.execute("update task_groups set held = ''")
     findings = {finding.thing: finding.says for finding in harness.store.verify().findings}
     assert findings == {
-        "resource account:a": "is used by 7, 0, 0 leases, counted 1, 0, 0",
-        "task next": "is ready, and no claim looks at it",
+        "resource account:a": (
+            "has stored lease counts 7, 0, 0 (shared, exclusive, nested), but the actual counts are 1, 0, 0"
+        ),
+        "task next": "is ready, but cannot be claimed because its task group is missing or marked empty",
     }
     with raw_sql.connect(str(harness.path)) as file:
         file.execute("update limit_states set leased = 1")
