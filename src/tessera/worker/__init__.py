@@ -1,16 +1,17 @@
-"""A worker: claim, keep the lease, do the work, hand in what came of it, again and again. See `Worker`.
+"""Workers that claim tasks, run your handlers and submit the results.
 
-from tessera.worker import Park, Worker
+Example:
+    from tessera.worker import Park, Worker
 
-worker = Worker("mail", "http://127.0.0.1:8787", parallel=4)  # the key comes from TESSERA_KEY
+    worker = Worker("mail", "http://127.0.0.1:8787", parallel=4)  # reads the API key from TESSERA_KEY
 
-@worker.handles("send")
-def send(lease, context):
-    if not lease.inputs:
-        return Park(f"Send this to {lease.brief['to']}?")
-    return {"sent": lease.inputs[-1].input["approved"]}
+    @worker.handles("send")
+    def send(lease, context):
+        if not lease.inputs:
+            return Park(f"Send this to {lease.brief['to']}?")
+        return {"sent": lease.inputs[-1].input["approved"]}
 
-worker.run()  # until SIGTERM
+    worker.run()  # until SIGTERM
 """
 
 from __future__ import annotations

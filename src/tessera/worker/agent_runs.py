@@ -1,7 +1,7 @@
-"""What an agent program prints about its own run: the answer, what it has used, what it has cost.
+"""Parse the report that an agent program prints about its run: final message, token usage and cost.
 
-Two programs are known: Claude Code (`claude -p --output-format json`, also `stream-json`) and Codex
-(`codex exec --json`). Both print JSON objects that name their type. Anything else is no report.
+Supports Claude Code (`claude -p --output-format json` or `stream-json`) and Codex (`codex exec --json`). Both
+print JSON objects with a `type` field. Any other output is not treated as a report.
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
     from tessera.queue.models import Lease
 
-# What stands for the model where none is named: Codex never does, Claude Code not when no model answered.
+# Fallback model names. Codex never names its model, and Claude Code names none if no model responded.
 CLAUDE: Final = "claude"
 CODEX: Final = "codex"
 
 
 class AgentRun(Struct):
-    """One run of an agent program, as the program reports it."""
+    """One run of an agent program, as reported by the program."""
 
-    session: str  # the program's own id of the conversation; it can be resumed under that
+    session: str  # the program's conversation id, which can be used to resume it
     model: str
     answer: str = ""
     error: str | None = None
@@ -36,13 +36,15 @@ class AgentRun(Struct):
 
     @property
     def reached_no_model(self) -> bool:
-        """Whether the run failed before any model answered: no login, no credit, no network."""
+        """True if the run failed before any model responded, for example for lack of login, credit or
+        network.
+        """
         tokens = [self.usage.get(name) for name in ("input_tokens", "output_tokens")]
         return self.error is not None and tokens == [0, 0]
 
 
-def run_in(lines: Iterable[bytes]) -> AgentRun | None:
-    """The run that these lines report. None if one of them is no JSON, or if no line ends a run."""
+def parse_run(lines: Iterable[bytes]) -> AgentRun | None:
+    """Parse a run from output lines. Return None if a line is not a JSON event or no run is reported."""
     codex: AgentRun | None = None
     try:
         for event in _events(lines):
@@ -53,59 +55,60 @@ def run_in(lines: Iterable[bytes]) -> AgentRun | None:
                     "total_cost_usd": int() | float(),
                     "usage": dict(),
                 }:
-                    return _of_claude(event)
+                    return _parse_claude_result(event)
                 case {"type": "thread.started", "thread_id": str(thread)}:
                     codex = AgentRun(thread, CODEX)
                 case _ if codex is not None:
-                    _add(codex, event)
+                    _apply_codex_event(codex, event)
     except (ValueError, RecursionError):
         return None
     return codex
 
 
-def note(store: Tessera, lease: Lease, run: AgentRun, *, ok: bool) -> None:
-    """Note the run as a model job of the lease, under the session's id. Raises what the store refuses, such
-    as `StaleLease` when the lease has ended.
+def record_job(store: Tessera, lease: Lease, run: AgentRun, *, ok: bool) -> None:
+    """Record a finished run as a model job of the lease, with its usage and cost.
+
+    Store errors propagate, such as `StaleLease` if the lease has ended.
     """
     status = "completed" if ok else "failed"
     store.update_job(register(store, lease, run), status=status, usage=run.usage, cost_usd=run.cost_usd)
 
 
 def register(store: Tessera, lease: Lease, run: AgentRun) -> str:
-    """Make a run a model job of the lease. Returns the job's id, which begins with the session's."""
+    """Register a run as a model job of the lease and return the job id, which starts with the session id."""
     job_id = run.session
     try:
         store.register_job(lease.task_id, lease.fencing_token, job_id, run.model)
-    except IdempotencyConflict:  # a session that was resumed: its earlier run is a job of another lease
-        of_lease = hashlib.sha256(f"{lease.task_id}:{lease.fencing_token}".encode()).hexdigest()
-        job_id = f"{run.session}:{of_lease[:12]}"
+    except IdempotencyConflict:  # a resumed session, whose earlier run is a job of another lease
+        lease_hash = hashlib.sha256(f"{lease.task_id}:{lease.fencing_token}".encode()).hexdigest()
+        job_id = f"{run.session}:{lease_hash[:12]}"
         store.register_job(lease.task_id, lease.fencing_token, job_id, run.model)
     return job_id
 
 
 def _events(lines: Iterable[bytes]) -> Iterator[dict[str, Any]]:
-    """The objects of the lines. With `--verbose` Claude Code prints all of its own in one list."""
+    """Yield the JSON events in the lines. With `--verbose`, Claude Code prints all events as one list."""
     for line in lines:
         if line.strip():
             found = json.loads(line)
             for event in found if isinstance(found, list) else [found]:
                 if not isinstance(event, dict) or "type" not in event:
-                    raise ValueError("no event of an agent program")
+                    raise ValueError("not an agent program event")
                 yield event
 
 
-def _of_claude(result: dict[str, Any]) -> AgentRun:
-    said = result.get("result")
-    answer = _text(said) if isinstance(said, str) else ""
-    errors = [_text(error) for error in result.get("errors") or () if isinstance(error, str)]
+def _parse_claude_result(result: dict[str, Any]) -> AgentRun:
+    message = result.get("result")
+    answer = _storable(message) if isinstance(message, str) else ""
+    errors = [_storable(error) for error in result.get("errors") or () if isinstance(error, str)]
     costs = {
-        name: one.get("costUSD") or 0
-        for name, one in (result.get("modelUsage") or {}).items()
-        if isinstance(one, dict)
+        name: usage.get("costUSD") or 0
+        for name, usage in (result.get("modelUsage") or {}).items()
+        if isinstance(usage, dict)
     }
     return AgentRun(
         session=result["session_id"],
-        model=max(costs, key=lambda name: costs[name], default=CLAUDE),  # small models help the one asked
+        model=max(costs, key=lambda name: costs[name], default=CLAUDE),  # the costliest model is the main one
         answer=answer,
         error=(answer or "\n".join(errors) or None) if result.get("is_error") else None,
         usage=result["usage"],
@@ -113,17 +116,17 @@ def _of_claude(result: dict[str, Any]) -> AgentRun:
     )
 
 
-def _add(run: AgentRun, event: dict[str, Any]) -> None:
-    """What one more of Codex's events tells of a run."""
+def _apply_codex_event(run: AgentRun, event: dict[str, Any]) -> None:
+    """Update a run with one Codex event."""
     match event:
         case {"type": "item.completed", "item": {"type": "agent_message", "text": str(text)}}:
-            run.answer = _text(text)  # the last message is the answer
+            run.answer = _storable(text)  # the last message is the final one
         case {"type": "turn.completed", "usage": dict(usage)}:
             run.usage = usage
         case {"type": "turn.failed", "error": {"message": str(message)}}:
-            run.error = _text(message)
+            run.error = _storable(message)
 
 
-def _text(said: str) -> str:
-    """A text that can be stored: half an emoji, which JSON can spell, becomes a question mark."""
-    return said.encode(errors="replace").decode()
+def _storable(text: str) -> str:
+    """Replace lone surrogates, which JSON can encode but the store rejects, with question marks."""
+    return text.encode(errors="replace").decode()

@@ -1,4 +1,4 @@
-"""One lease carried out: run the handler, keep the lease meanwhile, and settle it one way or another."""
+"""One attempt at a task: run the handler, send heartbeats meanwhile, and submit the outcome."""
 
 from __future__ import annotations
 
@@ -19,23 +19,25 @@ from tessera.queue.models import Lease, Receipt
 from tessera.triage.causes import truncate_error
 from tessera.worker import reports
 from tessera.worker.context import Context
-from tessera.worker.held_lease import NO_ANSWER, Holding, Kept
+from tessera.worker.held_lease import TRANSIENT_ERRORS, HeldLease, LeaseStatus
 from tessera.worker.outcomes import Failed, Park, Release, Split, Stopped, Unfit
 from tessera.worker.reports import Report
 
 log = logging.getLogger("tessera.worker")
 Handler = Callable[[Lease, Context], Any]
-GIVE_BACK_SECONDS: Final = 2.0  # for the store to answer a worker that has to end
+SHUTDOWN_SECONDS: Final = 2.0  # how long a worker that is shutting down waits for the store
 
 
 class Attempt:
-    """A lease and the handler that works on it. Everything here runs on the worker's loop, but for a handler
-    that is no coroutine: that one has a thread of its own, which nobody can end but itself.
+    """A lease and the handler that works on it.
+
+    Everything runs on the worker's event loop, except that a synchronous handler gets its own thread. That
+    thread cannot be interrupted.
     """
 
-    def __init__(self, handler: Handler, holding: Holding, context: Context, runtime: Runtime) -> None:
+    def __init__(self, handler: Handler, held: HeldLease, context: Context, runtime: Runtime) -> None:
         self._handler = handler
-        self._holding = holding
+        self._held = held
         self._context = context
         self._runtime = runtime
         self._start_us = runtime.elapsed_us()
@@ -45,59 +47,61 @@ class Attempt:
         self.unfit: Unfit | None = None
 
     def stop(self) -> None:
-        """Tell the handler to come to an end."""
+        """Ask the handler to stop."""
         self._context.tell_stopping()
 
     def give_up(self, at_once: bool) -> None:
-        """Wait for the handler no longer, and only a moment for the store to take the lease back. What the
-        handler has answered is handed in as long as the lease lives, unless the worker ends `at_once`.
+        """Stop waiting for the handler, and allow the store only a short time to release the lease.
+
+        If the handler has already returned, submitting its result is retried until the lease expires, unless
+        `at_once` is set.
         """
-        self._holding.hurry(GIVE_BACK_SECONDS, results=at_once)
+        self._held.limit_wait(SHUTDOWN_SECONDS, results=at_once)
         self._context.tell_stopping()
         self._given_up.set()
-        self._ended.cancel()  # a coroutine is interrupted; a thread goes on, and nobody hears it
+        self._ended.cancel()  # interrupts a coroutine; a thread keeps running and its result is ignored
 
-    async def carry_out(self) -> Report:
-        """Work on the lease to its end; what became of it."""
-        beating = asyncio.ensure_future(self._beat())
+    async def run(self) -> Report:
+        """Run the handler, end the lease and return a report of the outcome."""
+        heartbeats = asyncio.ensure_future(self._send_heartbeats())
         try:
-            if not self._context.stopping:  # told before it began: do not begin
+            if not self._context.stopping:  # do not start if the worker is already stopping
                 self._start()
                 await self._until_ended()
-            return await self._settle()
+            return await self._finish()
         finally:
-            beating.cancel()
+            heartbeats.cancel()
             with suppress(asyncio.CancelledError):
-                await beating
+                await heartbeats
 
-    # While the handler works
+    # While the handler runs
 
     def _start(self) -> None:
         if inspect.iscoroutinefunction(self._handler) or inspect.iscoroutinefunction(
-            getattr(self._handler, "__call__", None)  # noqa: B004 - asks what kind of call it is
+            getattr(self._handler, "__call__", None)  # noqa: B004 - checks for an async `__call__`
         ):
-            self._ended = asyncio.ensure_future(self._handler(self._holding.lease, self._context))
+            self._ended = asyncio.ensure_future(self._handler(self._held.lease, self._context))
         else:
             loop = asyncio.get_running_loop()
-            name = f"tessera-handler-{self._holding.lease.task_id}"
-            run = contextvars.copy_context().run  # the trace among it
+            name = f"tessera-handler-{self._held.lease.task_id}"
+            run = contextvars.copy_context().run  # propagates the trace context
             threading.Thread(target=run, args=(self._in_thread, loop), name=name, daemon=True).start()
 
     def _in_thread(self, loop: asyncio.AbstractEventLoop) -> None:
         result, failure = None, None
         try:
-            result = self._handler(self._holding.lease, self._context)
-        except BaseException as error:  # looked at on the loop, whatever it is
+            result = self._handler(self._held.lease, self._context)
+        except BaseException as error:  # every exception is handled on the event loop
             failure = error
-        with suppress(RuntimeError):  # the loop has ended: the worker gave this handler up
-            loop.call_soon_threadsafe(self._note, result, failure)
+        with suppress(RuntimeError):  # the loop is closed: the worker has abandoned this handler
+            loop.call_soon_threadsafe(self._set_outcome, result, failure)
 
-    def _note(self, result: Any, failure: BaseException | None) -> None:
+    def _set_outcome(self, result: Any, failure: BaseException | None) -> None:
         if self._ended.done():
             return
         if failure is None:
             self._ended.set_result(result)
-        elif isinstance(failure, StopIteration | asyncio.CancelledError):  # what a future cannot hold
+        elif isinstance(failure, StopIteration | asyncio.CancelledError):  # a future cannot hold these
             self._ended.set_exception(RuntimeError(f"{type(failure).__name__}: {failure}"))
         else:
             self._ended.set_exception(failure)
@@ -107,40 +111,42 @@ class Attempt:
         await asyncio.wait({self._ended, giving_up}, return_when=asyncio.FIRST_COMPLETED)
         giving_up.cancel()
         if not self._ended.done() and isinstance(self._ended, asyncio.Task):
-            await asyncio.wait({self._ended})  # it was interrupted, and cleans up
+            await asyncio.wait({self._ended})  # let the cancelled handler clean up
 
-    async def _beat(self) -> None:
-        """Keep the lease. A handler that gave it back by itself may finish in peace."""
-        pause = min(self._holding.beat_seconds, max(0.0, self._holding.seconds_left / 2))
+    async def _send_heartbeats(self) -> None:
+        """Send heartbeats until the lease ends, then interrupt the handler unless it ended the lease
+        itself.
+        """
+        pause = min(self._held.interval_seconds, max(0.0, self._held.seconds_left / 2))
         while True:
-            await self._holding.rest(pause)
-            kept, pause = await self._holding.keep()
-            if kept in (Kept.NO, Kept.OVER):
+            await self._held.sleep_until_due(pause)
+            status, pause = await self._held.heartbeat()
+            if status in (LeaseStatus.LOST, LeaseStatus.EXPIRED):
                 break
-        if kept is Kept.NO and await self._holding.was_handed_back():
+        if status is LeaseStatus.LOST and await self._held.was_handed_back():
             self._handed_back = True
             return
         self._context.tell_lost()
         if isinstance(self._ended, asyncio.Task):
             self._ended.cancel()
 
-    # When it has ended
+    # After the handler has finished
 
-    async def _settle(self) -> Report:
+    async def _finish(self) -> Report:
         if self._context.lost:
-            self._swallow()
-            return self._report(reports.LOST, "the lease ended while the work went on")
+            self._discard_outcome()
+            return self._report(reports.LOST, "the lease ended while the handler was running")
         outcome = self._outcome()
         try:
-            return await self._settled(outcome)
-        except errors.TesseraError as refusal:
-            if self._handed_back or await self._holding.was_handed_back():
+            return await self._apply_outcome(outcome)
+        except errors.TesseraError as rejection:
+            if self._handed_back or await self._held.was_handed_back():
                 return self._report(reports.HANDED_BACK)
-            unheard = isinstance(refusal, NO_ANSWER) and not isinstance(outcome, Release)
-            return self._report(reports.LOST, f"{refusal.code}: {refusal.detail}", result_lost=unheard)
+            unanswered = isinstance(rejection, TRANSIENT_ERRORS) and not isinstance(outcome, Release)
+            return self._report(reports.LOST, f"{rejection.code}: {rejection.detail}", result_lost=unanswered)
 
     def _outcome(self) -> Any:
-        """What the handler answered, as an act; an exception is given as itself."""
+        """Return the handler's return value or exception, or `Release` if the handler was stopped."""
         if not self._ended.done() or self._ended.cancelled():
             return Release()
         failure = self._ended.exception()
@@ -150,59 +156,59 @@ class Attempt:
             return Release()
         return self._ended.result() if failure is None else failure
 
-    async def _settled(self, outcome: Any) -> Report:
+    async def _apply_outcome(self, outcome: Any) -> Report:
         match outcome:
             case Release():
-                return await self._moved(self._holding.give_back(outcome), reports.RELEASED)
+                return await self._transition(self._held.release(outcome), reports.RELEASED)
             case Split(children):
-                return await self._moved(self._holding.split(children), reports.SPLIT)
+                return await self._transition(self._held.split(children), reports.SPLIT)
             case Park(reason, resume_within, input_schema):
-                parking = self._holding.park(reason, resume_within, input_schema)
-                return await self._moved(parking, reports.PARKED)
-            case errors.StaleLease():  # by the handler's own call, or by `check` a moment ago
+                parking = self._held.park(reason, resume_within, input_schema)
+                return await self._transition(parking, reports.PARKED)
+            case errors.StaleLease():  # raised by the handler's own store call or by `Context.check`
                 raise outcome
             case Failed():
-                return await self._failed(str(outcome))
+                return await self._submit_failure(str(outcome))
             case BaseException():
-                log.info("%s failed", self._holding.lease.task_id, exc_info=outcome)
-                return await self._failed(f"{type(outcome).__name__}: {outcome}")
+                log.info("%s failed", self._held.lease.task_id, exc_info=outcome)
+                return await self._submit_failure(f"{type(outcome).__name__}: {outcome}")
             case output:
-                return await self._done(output)
+                return await self._submit_success(output)
 
-    async def _moved(self, move: Any, word: str) -> Report:
-        """A split, a park or a release. What the store refuses for what it says is the handler's failure."""
+    async def _transition(self, request: Any, word: str) -> Report:
+        """Await a split, park or release. If the store rejects the request as invalid, fail the attempt."""
         try:
-            await move
-        except (errors.InvalidRequest, errors.ScopeDenied, errors.Forbidden, errors.NotFound) as refusal:
-            return await self._failed(f"cannot be {word}: {refusal.detail}")
+            await request
+        except (errors.InvalidRequest, errors.ScopeDenied, errors.Forbidden, errors.NotFound) as rejection:
+            return await self._submit_failure(f"the task could not be {word}: {rejection.detail}")
         return self._report(word)
 
-    async def _done(self, output: Any) -> Report:
+    async def _submit_success(self, output: Any) -> Report:
         try:
-            receipt = await self._holding.hand_in(True, output, None)
-        except errors.InvalidRequest as refusal:
-            return await self._failed(f"the output was refused: {refusal.detail}")
+            receipt = await self._held.submit(True, output, None)
+        except errors.InvalidRequest as rejection:
+            return await self._submit_failure(f"the output was rejected: {rejection.detail}")
         if receipt.replayed and receipt.sha256 != self._hash(receipt, output):
             return self._report(reports.HANDED_BACK)
         return self._report(reports.DONE, receipt=receipt)
 
-    async def _failed(self, why: str) -> Report:
+    async def _submit_failure(self, why: str) -> Report:
         error = truncate_error(why)
-        receipt = await self._holding.hand_in(False, None, error)
+        receipt = await self._held.submit(False, None, error)
         if receipt.replayed and receipt.ok:
             return self._report(reports.HANDED_BACK)
-        again = await self._holding.tried_again_at(receipt)
-        when = f", tried again at {again[11:19]} UTC" if again else ""
+        retry_at = await self._held.retry_at(receipt)
+        when = f" and will be retried at {retry_at[11:19]} UTC" if retry_at else ""
         return self._report(reports.FAILED, f"the task is now {receipt.state}{when}; {error}", receipt)
 
     @staticmethod
     def _hash(receipt: Receipt, output: Any) -> str:
-        """The receipt's hash if what it stands for is what we handed in."""
+        """Return the hash that the receipt would have if it were for this output."""
         text = canonical(strict_json(output), "output", OUTPUT_BYTES_MAX)
         return receipt_hash(receipt.task_id, receipt.fencing_token, True, text, None)
 
-    def _swallow(self) -> None:
-        """Nobody asks what a handler without a lease came to."""
+    def _discard_outcome(self) -> None:
+        """Retrieve and ignore the handler's exception, so that asyncio does not log it as unhandled."""
         if self._ended.done() and not self._ended.cancelled():
             self._ended.exception()
 
@@ -210,4 +216,4 @@ class Attempt:
         self, word: str, why: str = "", receipt: Receipt | None = None, *, result_lost: bool = False
     ) -> Report:
         seconds = (self._runtime.elapsed_us() - self._start_us) / SECOND_US
-        return Report(self._holding.lease, word, seconds, why, receipt, result_lost)
+        return Report(self._held.lease, word, seconds, why, receipt, result_lost)

@@ -1,4 +1,4 @@
-"""When `tessera work` stops by itself: its own set-up makes the command fail for task after task."""
+"""Stop `tessera work` when a setup problem makes the command fail for one task after another."""
 
 from __future__ import annotations
 
@@ -6,16 +6,16 @@ from typing import Final
 
 from tessera.triage.causes import cause_of
 
-FAILURES_AT_FIRST: Final = 3  # alike, while the command has not succeeded for any task
-FAILURES_LATER: Final = 10  # alike and in a row, after a success: a few tasks may be at fault themselves
-PAUSE_SECONDS: Final = 1.0  # before a task that was given back is claimed again, so that others come first
+FAILURES_AT_FIRST: Final = 3  # similar failures allowed before the command's first success
+FAILURES_LATER: Final = 10  # consecutive similar failures allowed after a success; some tasks may be at fault
+PAUSE_SECONDS: Final = 1.0  # delay before a released task can be claimed again, so that others go first
 
 
 class CircuitBreaker:
-    """Counts failures whose likely cause is the worker's set-up, such as a program that is not installed.
+    """A counter of failures that are probably caused by the worker's setup, such as a missing program.
 
-    Until the command has succeeded once, such a failure says nothing about the task, and the task is given
-    back without a failure. After a success it counts as the task's own.
+    Until the command has succeeded once, such a failure says nothing about the task, so the task is released
+    without counting a failure. After a success, the failure counts against the task.
     """
 
     def __init__(self) -> None:
@@ -25,21 +25,21 @@ class CircuitBreaker:
 
     @property
     def spares_tasks(self) -> bool:
-        """Whether a failure of the set-up is not counted against the task."""
+        """True if a setup failure should not count against the task."""
         return not self._has_succeeded or self.is_open
 
     @property
     def is_open(self) -> bool:
-        """Whether the worker has to stop."""
+        """True if the worker must stop."""
         return self._failures >= (FAILURES_LATER if self._has_succeeded else FAILURES_AT_FIRST)
 
     def succeeded(self) -> None:
-        """The command has done a task."""
+        """Record that the command completed a task."""
         self._has_succeeded = True
         self._failures = 0
 
     def failed(self, error: str | None) -> None:
-        """Count a failure. `error` says what seems wrong with the set-up; it is None if nothing does."""
+        """Record a failure. `error` describes the suspected setup problem, or is None if there is none."""
         if error is None:
             if self._has_succeeded:
                 self._failures = 0
@@ -48,10 +48,10 @@ class CircuitBreaker:
         self._failures = self._failures + 1 if cause == self._cause else 1
         self._cause = cause
 
-    def reason(self, says: str) -> str:
-        """Why the worker stops, and what to do; `says` tells the cause of the last failure."""
+    def reason(self, cause: str) -> str:
+        """Explain why the worker stops and what to do. `cause` describes the last failure."""
         spared = "The last task was" if self._has_succeeded else "The tasks were"
         return (
-            f"stopped after {self._failures} failures for the same reason: {says}. {spared} given back"
-            " without a failure. If the tasks are at fault and not this worker, use --keep-going"
+            f"stopped after {self._failures} failures for the same reason: {cause}. {spared} released without"
+            " counting a failure. If the tasks are at fault rather than this worker, use --keep-going"
         )

@@ -1,4 +1,4 @@
-"""What a handler learns while it works: whether the lease is still its own, and whether it should stop."""
+"""The context that a handler uses to report progress and to learn when it should stop."""
 
 from __future__ import annotations
 
@@ -11,146 +11,233 @@ from typing import Any, Final, TypeVar
 from tessera import models
 from tessera.core.errors import StaleLease
 from tessera.library import Tessera
-from tessera.worker.held_lease import Holding
+from tessera.worker.held_lease import HeldLease
 from tessera.worker.outcomes import Stopped
 
-Answer = TypeVar("Answer")
-ANSWER_LOOK_SECONDS: Final = 1.0  # between two looks whether somebody has answered
+T = TypeVar("T")
+ANSWER_POLL_SECONDS: Final = 1.0  # interval between checks for an answer
 
 
 class Context:
-    """One handler's view on its lease. Safe to use from the handler's thread, or from its coroutine."""
+    """A handler's access to its lease, its store and the worker's state.
 
-    def __init__(self, store: Tessera, holding: Holding) -> None:
+    The worker passes a `Context` to each handler; do not create one yourself. It is safe to use from the
+    handler's thread or coroutine. Methods that call the store are synchronous, so an `async` handler should
+    run them with `asyncio.to_thread` to avoid delaying heartbeats.
+
+    Example:
+        @worker.handles("book")
+        def count_words(lease, context):
+            pages = lease.brief["pages"]
+            words = 0
+            for number, page in enumerate(pages, start=1):
+                context.check()
+                words += len(page.split())
+                context.progress(f"page {number}", number / len(pages))
+            return {"words": words}
+    """
+
+    def __init__(self, store: Tessera, held: HeldLease) -> None:
         self._store = store
-        self._holding = holding
+        self._held = held
         self._loop = asyncio.get_running_loop()
         self._lost = False
         self._stopping = False
-        self._told = threading.Event()
-        self._told_on_loop = asyncio.Event()
+        self._interrupted = threading.Event()
+        self._interrupted_on_loop = asyncio.Event()
 
     @property
     def store(self) -> Tessera:
-        """The store that the worker works for, with the worker's own rights."""
+        """The worker's store, with the worker's permissions."""
         return self._store
 
     @property
     def lease(self) -> models.Lease:
-        """The lease as it stands. Work that takes longer than the queue's longest lease goes on under a new
-        one, whose `fencing_token` is another than that of the lease that the handler was given.
+        """The current lease.
+
+        The worker renews the lease of a task that is still making progress when the queue's `lease_seconds`
+        run out. The `fencing_token` here then differs from the one originally passed to the handler.
         """
-        return self._holding.lease
+        return self._held.lease
 
     @cached_property
     def handover(self) -> models.Handover:
-        """What others pass on with the task: notes, questions with answers, how far the last attempt was, and
-        its `checkpoint`. Looked up once.
+        """The task's instructions, notes, questions, and the previous attempt's progress and `checkpoint`.
+
+        Fetched from the store on first access and then cached.
         """
         return self._store.handover(self.lease.task_id)
 
     def note(self, text: str) -> None:
-        """Leave a note on the task for whoever works on it later, or follows it."""
+        """Add a note to the task for later attempts and for anyone who follows it.
+
+        Args:
+            text: The note, up to 8 KiB.
+
+        Raises:
+            InvalidRequest: The text is empty or too long.
+        """
         self._store.note(text, self.lease.task_id, worker=self.lease.worker)
 
     def progress(self, line: str | None = None, fraction: float | None = None) -> None:
-        """Tell how far the work is: a line, and a fraction from 0 to 1. It costs nothing, however often you
-        call it: the worker tells the store with a heartbeat, once a second at most.
+        """Report the handler's progress.
+
+        This call does not block and is cheap to repeat: the latest values are sent with a heartbeat, at most
+        once per second. Reporting progress also lets the worker renew the lease of a long task.
+
+        Args:
+            line: A one-line status of up to 1,000 characters, shown in task lists.
+            fraction: The completed share of the work, from 0 to 1.
         """
-        told = {"progress": line, "fraction": fraction}
-        said = {name: value for name, value in told.items() if value is not None}
-        self._loop.call_soon_threadsafe(self._holding.tell, said)
+        fields = {"progress": line, "fraction": fraction}
+        given = {name: value for name, value in fields.items() if value is not None}
+        self._loop.call_soon_threadsafe(self._held.report_progress, given)
 
     def checkpoint(self, value: Any) -> None:
-        """Save what the next attempt can go on from, should this one fail: any JSON of up to 64 KiB. It is
-        kept when this returns; the next attempt has it as `handover.checkpoint`.
+        """Save state from which the next attempt can resume if this one fails.
+
+        The checkpoint is durable when this method returns. The next attempt reads it from
+        `context.handover.checkpoint`.
+
+        Args:
+            value: Any JSON value of up to 64 KiB.
+
+        Raises:
+            InvalidRequest: The value is too large or cannot be encoded as JSON.
+            StaleLease: The lease has ended.
         """
         task_id = self.lease.task_id
-        self._under_token(lambda token: self._store.heartbeat(task_id, token, checkpoint=value))
-        self._holding.saved()
+        self._with_token(lambda token: self._store.heartbeat(task_id, token, checkpoint=value))
+        self._held.checkpoint_saved()
 
     def ask(self, question: str, *, answer_schema: Mapping[str, Any] | None = None) -> models.Question:
-        """Ask a person or another agent, and go on working. `answer_to` has the answer once it has come."""
+        """Ask a person or another agent a question without giving up the lease.
+
+        Args:
+            question: The question, up to 8 KiB.
+            answer_schema: A JSON Schema that the answer must satisfy.
+
+        Returns:
+            The open question. Pass it to `answer_to` to get the answer.
+
+        Raises:
+            StaleLease: The lease has ended.
+        """
         task_id = self.lease.task_id
-        return self._under_token(
+        return self._with_token(
             lambda token: self._store.ask(task_id, token, question, answer_schema=answer_schema)
         )
 
     def answer_to(self, question: models.Question, wait_seconds: float = 0) -> models.Question | None:
-        """The question with its answer; None if there is none yet, nor comes within so many seconds. Raises
-        as `check` does.
+        """Check whether a question has been answered, optionally waiting for the answer.
+
+        Args:
+            question: The question returned by `ask`.
+            wait_seconds: How long to wait. The store is polled once per second.
+
+        Returns:
+            The question with its `answer`, or None if it is still unanswered.
+
+        Raises:
+            StaleLease: The lease was lost while waiting.
+            Stopped: The worker was asked to stop while waiting.
         """
-        for _ in range(int(wait_seconds / ANSWER_LOOK_SECONDS) + 1):
+        for _ in range(int(wait_seconds / ANSWER_POLL_SECONDS) + 1):
             found = self._store.question(question.question_id)
             if found.answered_at is not None:
                 return found
             if wait_seconds:
-                self.wait(min(wait_seconds, ANSWER_LOOK_SECONDS))
+                self.wait(min(wait_seconds, ANSWER_POLL_SECONDS))
         return None
 
     @property
     def lost(self) -> bool:
-        """Whether the lease has ended without the handler's doing. Whatever it answers is dropped."""
+        """True if the lease expired or the task was cancelled. The handler's result will be discarded."""
         return self._lost
 
     @property
     def stopping(self) -> bool:
-        """Whether the worker was told to stop. What the handler answers soon is still handed in."""
+        """True if the worker is shutting down. A result returned within the grace period is still
+        submitted.
+        """
         return self._stopping
 
     @property
     def seconds_left(self) -> float:
-        """How long the lease surely lives from now, should no heartbeat get through. It errs on the short
-        side: it counts from before the request that was answered with the deadline.
+        """The number of seconds until the lease expires if no further heartbeat succeeds.
+
+        The estimate is conservative: it counts from when the last successful request was sent.
         """
-        return max(0.0, self._holding.seconds_left)
+        return max(0.0, self._held.seconds_left)
 
     def check(self) -> None:
-        """Raise `StaleLease` if the lease is lost, `Stopped` if the worker should stop."""
+        """Raise an exception if the handler should stop. Call this regularly in a synchronous handler.
+
+        Raises:
+            StaleLease: The lease was lost.
+            Stopped: The worker is shutting down. If the exception propagates, the task is released without
+                counting a failure.
+        """
         if self._lost:
             raise StaleLease
         if self._stopping:
             raise Stopped
 
     def wait(self, seconds: float) -> None:
-        """Let time pass in a handler's thread; raises as `check` does, and as soon as there is reason to."""
-        self._told.wait(seconds)
+        """Sleep in a synchronous handler, waking early if the handler should stop.
+
+        Args:
+            seconds: How long to sleep.
+
+        Raises:
+            StaleLease: The lease was lost.
+            Stopped: The worker is shutting down.
+        """
+        self._interrupted.wait(seconds)
         self.check()
 
     async def told(self) -> None:
-        """Wait, in a handler's coroutine, until the lease is lost or the worker should stop."""
-        await self._told_on_loop.wait()
+        """Wait, in an `async` handler, until the lease is lost or the worker starts shutting down."""
+        await self._interrupted_on_loop.wait()
 
-    def _under_token(self, act: Callable[[int], Answer]) -> Answer:
-        """Act under the lease's token, also while the worker puts a new lease in its place."""
+    def _with_token(self, action: Callable[[int], T]) -> T:
+        """Call `action` with the fencing token, retrying with the new token if a renewal is in flight."""
         token = self.lease.fencing_token
         try:
-            return act(token)
+            return action(token)
         except StaleLease:
-            if not self._holding.may_have_changed(token):
+            if not self._held.may_have_changed(token):
                 raise
-            return act(self._store.heartbeat(self.lease.task_id, token, renew=True).fencing_token)
+            return action(self._store.heartbeat(self.lease.task_id, token, renew=True).fencing_token)
 
-    # For the worker, on its loop
+    # Hooks for the worker and its built-in handlers. Call them on the worker's event loop.
 
     def when_renewed(self, tell: Callable[[models.Lease], None]) -> None:
-        """Call this with each lease that takes the place of the one before."""
-        self._holding.when_renewed = tell
+        """Set the callback for lease renewals, replacing any earlier one.
+
+        Args:
+            tell: Called on the worker's event loop with each renewed lease.
+        """
+        self._held.when_renewed = tell
 
     def shows_life(self, look: Callable[[], bool]) -> None:
-        """Let this say whether the work has shown since the last look that it goes on."""
-        self._holding.shows_life = look
+        """Set an additional liveness check that decides whether a long task's lease is renewed.
+
+        Args:
+            look: Returns True if the work has shown activity since the previous call.
+        """
+        self._held.shows_life = look
 
     def tell_lost(self) -> None:
-        """The lease is not the handler's any more."""
+        """Mark the lease as lost and wake the handler. Called by the worker."""
         self._lost = True
-        self._tell()
+        self._interrupt()
 
     def tell_stopping(self) -> None:
-        """The worker was told to stop."""
+        """Mark the worker as stopping and wake the handler. Called by the worker."""
         self._stopping = True
-        self._tell()
+        self._interrupt()
 
-    def _tell(self) -> None:
-        self._told.set()
-        self._told_on_loop.set()
+    def _interrupt(self) -> None:
+        self._interrupted.set()
+        self._interrupted_on_loop.set()

@@ -1,4 +1,4 @@
-"""A lease from its holder's side: keep it, hand it in, give it back, and tell how it was lost."""
+"""The holder's side of a lease: heartbeats, renewal, and ending the lease with retries."""
 
 from __future__ import annotations
 
@@ -19,31 +19,33 @@ from tessera.core.limits import SECOND_US
 from tessera.worker.lease_clock import StoreClock, deadline_us
 from tessera.worker.outcomes import Release
 
-BEAT_SECONDS_MIN: Final = 0.2
-BEAT_TIMEOUT_SECONDS_MIN: Final = 0.5
-RETRY_SECONDS: Final = 1.0  # while the store cannot answer
+HEARTBEAT_SECONDS_MIN: Final = 0.2
+HEARTBEAT_TIMEOUT_SECONDS_MIN: Final = 0.5
+RETRY_SECONDS: Final = 1.0  # between retries while the store is unavailable
 TRIES_MIN: Final = 5
-LAST_SECONDS: Final = 5.0  # for what is said once the lease may be over, should the store not answer
-ASK_SECONDS: Final = 2.0  # for looking how a lease has ended
-SILENCE_SECONDS: Final = 1.0  # before somebody is told that the store does not take a result
-TELL_SECONDS: Final = 1.0  # at least, between two heartbeats that tell of progress
-NO_ANSWER: Final = (errors.Unavailable, errors.RateLimited)
-Answer = TypeVar("Answer")
+END_SECONDS_MIN: Final = 5.0  # minimum time allowed for ending a lease, even one that may have expired
+QUERY_SECONDS: Final = 2.0  # timeout for queries about the state of a lease
+WARN_AFTER_SECONDS: Final = 1.0  # delay before warning that the store has not accepted a result
+PROGRESS_SECONDS: Final = 1.0  # minimum interval between heartbeats that carry progress
+TRANSIENT_ERRORS: Final = (errors.Unavailable, errors.RateLimited)
+T = TypeVar("T")
 log = logging.getLogger("tessera.worker")
 
 
-class Kept(Enum):
-    """What a heartbeat has shown."""
+class LeaseStatus(Enum):
+    """The state of a lease according to a heartbeat."""
 
-    YES = "the lease lives"
-    UNKNOWN = "the store cannot answer, and the lease may live"
-    NO = "the lease is not ours any more"
-    OVER = "the store cannot answer, and by our own clock the lease is over"
+    LIVE = "the lease is live"
+    UNKNOWN = "the store is unavailable and the lease may still be live"
+    LOST = "the store rejected the heartbeat"
+    EXPIRED = "the store is unavailable and the lease has expired by the local clock"
 
 
-class Holding:
-    """One lease. Whether it lives is for the store to say. Only while the store cannot answer does the holder
-    look at a clock of its own, and what it then takes for lost too early costs a retry, no more.
+class HeldLease:
+    """A lease held by this worker.
+
+    The store decides whether the lease is live. The local clock is consulted only while the store is
+    unavailable; giving up too early then costs no more than a retry of the task.
     """
 
     def __init__(
@@ -52,105 +54,111 @@ class Holding:
         lease: models.Lease,
         runtime: Runtime,
         clock: StoreClock,
-        tell_waiting: Callable[[float], None] = lambda seconds: None,
+        on_submit_delayed: Callable[[float], None] = lambda seconds: None,
     ) -> None:
-        """`tell_waiting` is called when the store does not take a result at once, with the seconds for which
-        it is asked again.
+        """Track a newly claimed lease.
+
+        `on_submit_delayed` is called if the store is slow to accept a result, with the total number of
+        seconds for which the request is retried.
         """
         self.lease = lease
-        self._tell_waiting = tell_waiting
+        self._on_submit_delayed = on_submit_delayed
         self._store = store
         self._runtime = runtime
         self._clock = clock
         self._deadline_us = deadline_us(clock, lease)
-        self._insisting: asyncio.Timeout | None = None
-        self._insists_on_result = False
-        self._give_back_seconds: float | None = None
+        self._retry_timeout: asyncio.Timeout | None = None
+        self._is_submitting = False
+        self._release_seconds: float | None = None
         self._result_seconds: float | None = None
-        self._untold: dict[str, Any] = {}  # of the work's progress, for the next heartbeat
-        self._has_news = asyncio.Event()
-        self._told_us = 0
+        self._unsent_progress: dict[str, Any] = {}  # progress to send with the next heartbeat
+        self._has_progress = asyncio.Event()
+        self._progress_sent_us = 0
         self.when_renewed: Callable[[models.Lease], None] = lambda lease: None
-        self.shows_life: Callable[[], bool] = lambda: False  # whether the work has, since it was asked last
-        self._told_here = False  # by this process, of the work under the present lease
-        self._told_at: str | None = None  # when the work had told of progress as its lease was renewed
+        self.shows_life: Callable[[], bool] = lambda: False  # True if the work was active since the last call
+        self._made_progress = False  # this process reported progress under the current lease
+        self._last_progress_at: str | None = (
+            None  # time of the progress report that justified the last renewal
+        )
         self._may_renew = True
-        self._asked_under: int | None = None  # the token under which a new lease was asked for
+        self._renewing_token: int | None = None  # the fencing token for which a renewal was requested
 
     @property
     def seconds_left(self) -> float:
-        """How long the lease surely lives if no more heartbeat gets through; negative once it may be over."""
+        """The guaranteed remaining lease time without another heartbeat; negative if it may have expired."""
         return (self._deadline_us - self._runtime.elapsed_us()) / SECOND_US
 
     @property
-    def beat_seconds(self) -> float:
-        """The time between two heartbeats: twice as often as the queue expects."""
-        return max(BEAT_SECONDS_MIN, self.lease.heartbeat_seconds / 2)
+    def interval_seconds(self) -> float:
+        """The heartbeat interval: half the interval that the queue expects."""
+        return max(HEARTBEAT_SECONDS_MIN, self.lease.heartbeat_seconds / 2)
 
-    def tell(self, progress: dict[str, Any]) -> None:
-        """Let the next heartbeat say how far the work is, and let it come soon."""
-        self._untold |= progress
-        self._told_here = True
-        self._has_news.set()
+    def report_progress(self, progress: dict[str, Any]) -> None:
+        """Add progress to the next heartbeat and send that heartbeat early."""
+        self._unsent_progress |= progress
+        self._made_progress = True
+        self._has_progress.set()
 
-    def saved(self) -> None:
-        """The work has saved a checkpoint by itself: it goes on."""
-        self._told_here = True
+    def checkpoint_saved(self) -> None:
+        """Record that the handler saved a checkpoint, which counts as progress for renewal."""
+        self._made_progress = True
 
     def may_have_changed(self, fencing_token: int) -> bool:
-        """Whether a token may be out of date only because the worker has asked for a new lease."""
-        return fencing_token in (self._asked_under, self.lease.fencing_token - 1)
+        """Return True if the token may be stale only because this worker requested a renewal."""
+        return fencing_token in (self._renewing_token, self.lease.fencing_token - 1)
 
-    async def rest(self, seconds: float) -> None:
-        """Let time pass until the next heartbeat is due, or there is something to tell: once a second at
-        most.
-        """
+    async def sleep_until_due(self, seconds: float) -> None:
+        """Sleep until the next heartbeat is due. New progress ends the sleep, at most once per second."""
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
-                await self._has_news.wait()
-                since = (self._runtime.elapsed_us() - self._told_us) / SECOND_US
-                await asyncio.sleep(max(0.0, TELL_SECONDS - since))
+                await self._has_progress.wait()
+                since = (self._runtime.elapsed_us() - self._progress_sent_us) / SECOND_US
+                await asyncio.sleep(max(0.0, PROGRESS_SECONDS - since))
 
-    async def keep(self) -> tuple[Kept, float]:
-        """Send a heartbeat. Also tells in how many seconds the next one is due. Where answers are slow, this
-        one's is waited for until the lease is surely over. Work that goes on when the queue's longest lease
-        ends gets a new lease.
+    async def heartbeat(self) -> tuple[LeaseStatus, float]:
+        """Send a heartbeat and return the lease's status and the seconds until the next heartbeat.
+
+        A slow response is awaited until the lease has certainly expired. If the lease is near its hard
+        deadline and the work is still active, the heartbeat also renews it.
         """
-        told, self._untold = self._untold, {}
-        self._has_news.clear()
-        self._told_us = self._runtime.elapsed_us() if told else self._told_us
+        progress, self._unsent_progress = self._unsent_progress, {}
+        self._has_progress.clear()
+        self._progress_sent_us = self._runtime.elapsed_us() if progress else self._progress_sent_us
         token = self.lease.fencing_token
-        renew = self._may_renew and (self._asked_under == token or await self._needs_renewal())
+        renew = self._may_renew and (self._renewing_token == token or await self._needs_renewal())
         if renew:
-            self._asked_under = token
-        beat = self._store.heartbeat(self.lease.task_id, token, **told, renew=renew)
-        seconds = self.seconds_left + self._clock.doubt_seconds
+            self._renewing_token = token
+        beat = self._store.heartbeat(self.lease.task_id, token, **progress, renew=renew)
+        seconds = self.seconds_left + self._clock.uncertainty_seconds
         try:
-            async with asyncio.timeout(max(BEAT_TIMEOUT_SECONDS_MIN, seconds)):
+            async with asyncio.timeout(max(HEARTBEAT_TIMEOUT_SECONDS_MIN, seconds)):
                 lease = await beat
-        except (*NO_ANSWER, TimeoutError):
-            self._untold = told | self._untold
+        except (*TRANSIENT_ERRORS, TimeoutError):
+            self._unsent_progress = progress | self._unsent_progress
             left = self.seconds_left
-            return (Kept.UNKNOWN if left > 0 else Kept.OVER), min(
-                RETRY_SECONDS, self.beat_seconds, max(0, left)
+            return (LeaseStatus.UNKNOWN if left > 0 else LeaseStatus.EXPIRED), min(
+                RETRY_SECONDS, self.interval_seconds, max(0, left)
             )
-        except errors.TesseraError as refusal:
-            if renew and isinstance(refusal, errors.InvalidRequest | errors.Forbidden):
-                self._may_renew = False  # an earlier version's service, or a workspace's task
-                self._untold = told | self._untold
-                return await self.keep()
-            if told and isinstance(refusal, errors.InvalidRequest):  # what was told may not cost the lease
-                log.warning("%s: the progress was refused: %s", self.lease.task_id, refusal.detail)
-                return await self.keep()
-            return Kept.NO, RETRY_SECONDS
-        self._take(lease)
-        return Kept.YES, min(self.beat_seconds, self.seconds_left / 2) if renew else self.beat_seconds
+        except errors.TesseraError as error:
+            if renew and isinstance(error, errors.InvalidRequest | errors.Forbidden):
+                self._may_renew = False  # an older service, or a workspace task
+                self._unsent_progress = progress | self._unsent_progress
+                return await self.heartbeat()
+            # invalid progress must not cost the lease
+            if progress and isinstance(error, errors.InvalidRequest):
+                log.warning("%s: the progress report was rejected: %s", self.lease.task_id, error.detail)
+                return await self.heartbeat()
+            return LeaseStatus.LOST, RETRY_SECONDS
+        self._update(lease)
+        return LeaseStatus.LIVE, min(
+            self.interval_seconds, self.seconds_left / 2
+        ) if renew else self.interval_seconds
 
-    def _take(self, lease: models.Lease) -> None:
-        """Go on under a lease as a heartbeat's answer has it."""
+    def _update(self, lease: models.Lease) -> None:
+        """Update the deadline from a heartbeat response, and the token if the lease was renewed."""
         self._deadline_us = deadline_us(self._clock, lease)
         if lease.fencing_token != self.lease.fencing_token:
-            self._told_here = False
+            self._made_progress = False
             self.lease = structs.replace(
                 self.lease,
                 fencing_token=lease.fencing_token,
@@ -160,39 +168,47 @@ class Holding:
             self.when_renewed(self.lease)
 
     async def _needs_renewal(self) -> bool:
-        """Whether the lease is about to end for good though the work goes on. Work that has told nothing
-        under its lease may hang: its lease ends, and the task is tried again.
+        """Return True if the lease is near its hard deadline and the work is still active.
+
+        Work that reported nothing under the current lease may be hung, so its lease is left to expire and the
+        task is retried.
         """
-        hard_left_us = self._clock.here_us(self.lease.hard_expires_at) - self._runtime.elapsed_us()
+        hard_left_us = self._clock.local_us(self.lease.hard_expires_at) - self._runtime.elapsed_us()
         if hard_left_us > self.lease.heartbeat_seconds * SECOND_US:
             return False
-        if self.shows_life() or self._told_here:
+        if self.shows_life() or self._made_progress:
             return True
         try:
-            async with asyncio.timeout(min(ASK_SECONDS, max(0.0, self.seconds_left / 2))):
-                told = (await self._store.handover(self.lease.task_id)).progress
+            async with asyncio.timeout(min(QUERY_SECONDS, max(0.0, self.seconds_left / 2))):
+                progress = (await self._store.handover(self.lease.task_id)).progress
         except (errors.TesseraError, TimeoutError):
             return False
-        if told is None or told.fencing_token != self.lease.fencing_token or told.told_at == self._told_at:
+        if (
+            progress is None
+            or progress.fencing_token != self.lease.fencing_token
+            or progress.told_at == self._last_progress_at
+        ):
             return False
-        self._told_at = told.told_at
+        self._last_progress_at = progress.told_at
         return True
 
-    async def hand_in(self, ok: bool, output: Any, error: str | None) -> models.Receipt:
-        """Submit. The key makes the same submit again harmless, from here or from somebody's shell."""
+    async def submit(self, ok: bool, output: Any, error: str | None) -> models.Receipt:
+        """Submit the result with the idempotency key `TASK:TOKEN`, which `tessera submit` also uses."""
         task_id = self.lease.task_id
-        return await self._insist(
+        return await self._end_lease(
             lambda token: self._store.submit(task_id, token, output, f"{task_id}:{token}", ok=ok, error=error)
         )
 
-    async def tried_again_at(self, receipt: models.Receipt) -> str | None:
-        """When a failed task may be claimed again (RFC 3339, UTC). None if that is now or never, and if the
-        store does not say at once: it is only told to people.
+    async def retry_at(self, receipt: models.Receipt) -> str | None:
+        """Return the time (RFC 3339, UTC) at which a failed task will be retried.
+
+        Return None if there is no backoff or no retry. The value is informational, so a slow or failed query
+        also returns None.
         """
         if receipt.state != "ready":
             return None
         try:
-            async with asyncio.timeout(BEAT_TIMEOUT_SECONDS_MIN):
+            async with asyncio.timeout(HEARTBEAT_TIMEOUT_SECONDS_MIN):
                 task = await self._store.task(receipt.task_id)
         except (errors.TesseraError, TimeoutError):
             return None
@@ -200,99 +216,105 @@ class Holding:
         return task.not_before if waits else None
 
     async def split(self, children: Any) -> list[str]:
-        """Turn the task into children."""
-        return await self._insist(lambda token: self._store.split(self.lease.task_id, token, children))
+        """Split the task into child tasks."""
+        return await self._end_lease(lambda token: self._store.split(self.lease.task_id, token, children))
 
     async def park(self, reason: str, resume_within: float | None, input_schema: Any) -> models.TaskView:
-        """Let the task wait for input."""
-        return await self._insist(
+        """Park the task until it receives input."""
+        return await self._end_lease(
             lambda token: self._store.park(
                 self.lease.task_id, token, reason, resume_within, input_schema=input_schema
             )
         )
 
-    async def give_back(self, how: Release) -> models.TaskView:
-        """Release: the task is ready again, and no failure is counted."""
-        return await self._insist(
+    async def release(self, options: Release) -> models.TaskView:
+        """Release the task without counting a failure."""
+        return await self._end_lease(
             lambda token: self._store.release(
                 self.lease.task_id,
                 token,
-                how.delay_seconds,
-                pause_seconds=how.pause_seconds,
-                resource=how.resource,
+                options.delay_seconds,
+                pause_seconds=options.pause_seconds,
+                resource=options.resource,
             ),
             is_result=False,
         )
 
     async def was_handed_back(self) -> bool:
-        """Whether a lease that is gone ended by its holder's own word: a submit under its token, a split, a
-        park or a release. A lapse counts a failure and a cancel shows in the state; those do neither. A lease
-        that stands has not ended at all: what its holder last said was refused.
+        """Return True if the holder itself ended the lease with a submit, split, park or release.
+
+        An expiry counts a failure and a cancellation shows in the task's state, which tells them apart from a
+        split, park or release. If the lease is still live, the holder's last request was rejected.
         """
         lease = self.lease
         try:
-            async with asyncio.timeout(ASK_SECONDS):
+            async with asyncio.timeout(QUERY_SECONDS):
                 tokens = {result.fencing_token for result in await self._store.results(lease.task_id)}
                 task = await self._store.task(lease.task_id)
         except (errors.TesseraError, TimeoutError):
             return False
-        stands = task.state == "leased" and task.fencing_token == lease.fencing_token
+        is_live = task.state == "leased" and task.fencing_token == lease.fencing_token
         uncounted = task.state != "cancelled" and task.failures == lease.failures
-        return lease.fencing_token in tokens or (uncounted and not stands)
+        return lease.fencing_token in tokens or (uncounted and not is_live)
 
-    def hurry(self, seconds: float, *, results: bool) -> None:
-        """From now on the store has this long to take the lease back: the worker has to end. With `results`
-        it has no longer for a result either, which is then lost.
+    def limit_wait(self, seconds: float, *, results: bool) -> None:
+        """Limit the time allowed for releasing the lease, because the worker is shutting down.
+
+        With `results`, the limit also applies to submitting a result, which is lost if the time runs out.
         """
-        self._give_back_seconds = seconds
+        self._release_seconds = seconds
         if results:
             self._result_seconds = seconds
-        if self._insisting is not None and (results or not self._insists_on_result):
+        if self._retry_timeout is not None and (results or not self._is_submitting):
             until = asyncio.get_running_loop().time() + seconds
-            self._insisting.reschedule(min(until, self._insisting.when() or until))
+            self._retry_timeout.reschedule(min(until, self._retry_timeout.when() or until))
 
-    async def _insist(self, act: Callable[[int], Awaitable[Answer]], *, is_result: bool = True) -> Answer:
-        """Ask again while the store cannot answer and the lease may live. Each of these verbs may safely be
-        asked twice: the token lets one of them through.
+    async def _end_lease(self, action: Callable[[int], Awaitable[T]], *, is_result: bool = True) -> T:
+        """Run a request that ends the lease, retrying while the store is unavailable and the lease may be
+        live.
+
+        Retrying is safe because the fencing token lets only one such request take effect.
         """
-        self._insists_on_result = is_result
-        hurry = self._result_seconds if is_result else self._give_back_seconds
-        seconds = max(LAST_SECONDS, self.seconds_left) if hurry is None else hurry
-        silence = asyncio.get_running_loop().call_later(SILENCE_SECONDS, self._tell_waiting, seconds)
-        if not is_result:  # without an answer the lease lapses by itself, and nothing is lost
-            silence.cancel()
+        self._is_submitting = is_result
+        limit = self._result_seconds if is_result else self._release_seconds
+        seconds = max(END_SECONDS_MIN, self.seconds_left) if limit is None else limit
+        warning = asyncio.get_running_loop().call_later(WARN_AFTER_SECONDS, self._on_submit_delayed, seconds)
+        if not is_result:  # an unreleased lease just expires, so no result is at risk
+            warning.cancel()
         try:
-            async with asyncio.timeout(seconds) as self._insisting:
-                return await self._again_and_again(act)
+            async with asyncio.timeout(seconds) as self._retry_timeout:
+                return await self._retry(action)
         except TimeoutError:
-            hurried = (self._result_seconds if is_result else self._give_back_seconds) is not None
-            end = "the worker had to end" if hurried else "the lease's end"
-            raise errors.Unavailable(f"the store did not answer before {end}", definite=False) from None
+            hurried = (self._result_seconds if is_result else self._release_seconds) is not None
+            end = "the worker stopped" if hurried else "the lease expired"
+            raise errors.Unavailable(f"the store did not respond before {end}", definite=False) from None
         finally:
-            silence.cancel()
-            self._insisting = None
+            warning.cancel()
+            self._retry_timeout = None
 
-    async def _again_and_again(self, act: Callable[[int], Awaitable[Answer]]) -> Answer:
+    async def _retry(self, action: Callable[[int], Awaitable[T]]) -> T:
         tried = 0
         while True:
             tried += 1
             try:
-                return await self._under_token(act)
-            except NO_ANSWER as trouble:
+                return await self._with_token(action)
+            except TRANSIENT_ERRORS as error:
                 if tried >= TRIES_MIN and self.seconds_left <= 0:
                     raise
-                pause = trouble.retry_after or RETRY_SECONDS
+                pause = error.retry_after or RETRY_SECONDS
             await asyncio.sleep(pause * self._runtime.uniform(0.5, 1.0))
 
-    async def _under_token(self, act: Callable[[int], Awaitable[Answer]]) -> Answer:
-        """Act under the lease's token. If a new lease was asked for whose answer has not come, the store may
-        know it already: asking again tells its token.
+    async def _with_token(self, action: Callable[[int], Awaitable[T]]) -> T:
+        """Call `action` with the fencing token.
+
+        If the response to a renewal was lost, the store may already have issued a new token. Repeating the
+        renewal returns that token.
         """
         token = self.lease.fencing_token
         try:
-            return await act(token)
+            return await action(token)
         except errors.StaleLease:
-            if self._asked_under != token:
+            if self._renewing_token != token:
                 raise
-            self._take(await self._store.heartbeat(self.lease.task_id, token, renew=True))
-            return await act(self.lease.fencing_token)
+            self._update(await self._store.heartbeat(self.lease.task_id, token, renew=True))
+            return await action(self.lease.fencing_token)

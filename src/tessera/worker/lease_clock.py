@@ -1,8 +1,8 @@
-"""When a lease may have ended, by the clock of this machine, should the store not be there to say so.
+"""Estimate a lease's deadline on the local clock, for use while the store is unavailable.
 
-The store's clock and ours need not agree; only how fast they run is relied on. An answer says what the
-store's clock showed at an instant between sending and receiving. Taking it for the instant of sending gives
-a deadline that is never later than the true one.
+The store's clock and the local clock need not agree; they only have to run at the same rate. A response
+carries the store's time at some instant between sending and receiving. Assuming that it was the instant of
+sending gives a deadline that is never later than the true one.
 """
 
 from __future__ import annotations
@@ -13,44 +13,45 @@ from tessera.core.limits import SECOND_US
 from tessera.core.timestamps import instant_us
 from tessera.queue.models import Lease
 
-MARGIN_SECONDS_MAX: Final = 1.0  # taken off a deadline, and at most this part of a heartbeat's interval:
+# The safety margin on a deadline is `MARGIN_PART` of the heartbeat interval, up to this maximum.
+MARGIN_SECONDS_MAX: Final = 1.0
 MARGIN_PART: Final = 0.2
 
 
 class StoreClock:
-    """The store's clock as far as answers have shown it."""
+    """The offset between the store's clock and the local clock, estimated from responses."""
 
     def __init__(self) -> None:
-        self._behind_us: int | None = None  # what to add to the store's instants; the best bound so far
-        self._ahead_us: int | None = None  # the same from the other side
+        self._offset_min_us: int | None = None  # best lower bound on local time minus store time
+        self._offset_max_us: int | None = None  # best upper bound on local time minus store time
 
     @property
-    def unseen(self) -> bool:
-        """Whether no answer has shown it yet."""
-        return self._behind_us is None
+    def is_unknown(self) -> bool:
+        """True if no response has provided the store's time yet."""
+        return self._offset_min_us is None
 
     @property
-    def doubt_seconds(self) -> float:
-        """By how much the store's clock may be behind what `here_us` takes for it: what an answer takes."""
-        if self._ahead_us is None or self._behind_us is None:
+    def uncertainty_seconds(self) -> float:
+        """The uncertainty of the offset: how much later than `local_us` the true local time may be."""
+        if self._offset_max_us is None or self._offset_min_us is None:
             return 0.0
-        return max(0, self._ahead_us - self._behind_us) / SECOND_US
+        return max(0, self._offset_max_us - self._offset_min_us) / SECOND_US
 
-    def saw(self, sent_us: int, stamp: str, received_us: int | None = None) -> None:
-        """An answer shows this instant; its request was sent, and it was received, at those of our clock."""
+    def observe(self, sent_us: int, stamp: str, received_us: int | None = None) -> None:
+        """Refine the offset from a store timestamp and the local times of its request and response."""
         bound = sent_us - instant_us(stamp)
-        self._behind_us = bound if self._behind_us is None else max(self._behind_us, bound)
+        self._offset_min_us = bound if self._offset_min_us is None else max(self._offset_min_us, bound)
         if received_us is not None:
             other = received_us - instant_us(stamp)
-            self._ahead_us = other if self._ahead_us is None else min(self._ahead_us, other)
+            self._offset_max_us = other if self._offset_max_us is None else min(self._offset_max_us, other)
 
-    def here_us(self, stamp: str) -> int:
-        """An instant of our clock at which the store's has surely not come to `stamp` yet."""
-        assert self._behind_us is not None, "no answer has shown the store's clock"
-        return instant_us(stamp) + self._behind_us
+    def local_us(self, stamp: str) -> int:
+        """Convert a store timestamp to the earliest local time at which the store's clock can reach it."""
+        assert self._offset_min_us is not None, "no response has provided the store's time"
+        return instant_us(stamp) + self._offset_min_us
 
 
 def deadline_us(clock: StoreClock, lease: Lease) -> int:
-    """Until when, by our clock, a lease surely lives, less a margin."""
+    """Return the local time until which the lease is certainly live, minus a safety margin."""
     margin = min(MARGIN_SECONDS_MAX, lease.heartbeat_seconds * MARGIN_PART)
-    return clock.here_us(lease.expires_at) - int(margin * SECOND_US)
+    return clock.local_us(lease.expires_at) - int(margin * SECOND_US)

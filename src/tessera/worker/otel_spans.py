@@ -1,4 +1,4 @@
-"""A handler's work as a span of OpenTelemetry, for a worker's program that uses it. Loaded by nobody else."""
+"""OpenTelemetry spans for handlers. Imported only if the application already uses OpenTelemetry."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from tessera.queue.models import Lease
 
 
 @contextmanager
-def working(lease: Lease) -> Iterator[Span]:
-    """From the claim to the end of the lease, in the trace that the task was enqueued in."""
+def attempt_span(lease: Lease) -> Iterator[Span]:
+    """Open a span that covers one attempt, in the trace in which the task was enqueued."""
     carrier = {} if lease.traceparent is None else {"traceparent": lease.traceparent}
     context = TraceContextTextMapPropagator().extract(carrier)
     tracer = trace.get_tracer("tessera", VERSION)

@@ -1,4 +1,4 @@
-"""What a handler may answer instead of an output, and what it may raise to say more than "it failed"."""
+"""Values that a handler can return instead of an output, and exceptions with a special meaning."""
 
 from __future__ import annotations
 
@@ -9,14 +9,37 @@ from msgspec import Struct
 
 
 class Split(Struct, frozen=True):
-    """Let these children be done first; the task comes back with their outputs on its lease."""
+    """Return this from a handler to split the task into child tasks.
+
+    The task waits until every child has ended and is then claimed again, with the children's outputs in
+    `lease.children`.
+
+    Attributes:
+        children: 1 to 100 dicts, each with a `brief`. See `Tessera.split` for the optional keys.
+
+    Example:
+        if not lease.children:
+            return Split([{"brief": {"page": page}} for page in lease.brief["pages"]])
+        return sum(child.output for child in lease.children)
+    """
 
     children: Sequence[Mapping[str, Any]]
 
 
 class Park(Struct, frozen=True):
-    """Let the task wait for somebody's input, or for `resume_within` seconds. `input_schema` is a JSON Schema
-    that the input must satisfy.
+    """Return this from a handler to park the task until it receives input.
+
+    No failure is counted. Once the task is resumed it is claimed again, with the input in `lease.inputs`.
+
+    Attributes:
+        reason: The question, or a description of what the task is waiting for.
+        resume_within: Resume automatically after this many seconds, with the input `{"timed_out": true}`. By
+            default the task waits indefinitely.
+        input_schema: A JSON Schema that the input must satisfy.
+
+    Example:
+        if not lease.inputs:
+            return Park("Deploy to production?", input_schema={"type": "boolean"})
     """
 
     reason: str
@@ -25,9 +48,13 @@ class Park(Struct, frozen=True):
 
 
 class Release(Struct, frozen=True):
-    """Give the task back unharmed; nobody claims it before `delay_seconds` have passed. If a provider has
-    said "too many requests", nothing starts for `pause_seconds` that uses `resource`; left out, what this
-    task uses.
+    """Return this from a handler to put the task back in its queue without counting a failure.
+
+    Attributes:
+        delay_seconds: How long to wait before the task can be claimed again.
+        pause_seconds: Also keep tasks that use the same resources from starting for this long, for example
+            after a provider's rate limit error.
+        resource: Pause only this resource. Defaults to the task's resources, or to its kind if it has none.
     """
 
     delay_seconds: float = 0
@@ -39,14 +66,24 @@ Act = Split | Park | Release
 
 
 class Stopped(Exception):
-    """The worker was told to stop while a handler was at work. Raised on, it gives the task back unharmed."""
+    """Raised by `Context.check` and `Context.wait` when the worker is shutting down.
+
+    If a handler lets it propagate, the task is released without counting a failure.
+    """
 
 
 class Failed(Exception):
-    """For a handler to raise: the attempt failed, and its error text is to be exactly this one's."""
+    """Raise this from a handler to fail the attempt with exactly this error message.
+
+    Any other exception also fails the attempt, but its message is prefixed with the class name. The task is
+    retried with backoff until it reaches the queue's `max_attempts`.
+    """
 
 
 class Unfit(Exception):
-    """For a handler to raise: this machine cannot do the work, and trying others would help nobody. The task
-    is given back unharmed, and the worker ends with this exception.
+    """Raise this from a handler if this worker cannot process any task, for example because a tool is
+    missing.
+
+    The task is released without counting a failure. The worker then stops, and `Worker.run` raises the
+    exception.
     """

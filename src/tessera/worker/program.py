@@ -1,4 +1,4 @@
-"""Somebody else's program, run once for one lease: its files, its process group, its end."""
+"""Run an external command once for a lease, and interpret its exit code and output."""
 
 from __future__ import annotations
 
@@ -20,44 +20,49 @@ from tessera.core.safe_text import json_value, shortened
 from tessera.core.temporary_folders import Scratch
 from tessera.core.text_decoding import NotText, decoded, encoding_of
 from tessera.triage.causes import ANALYZED_BYTES_MAX, truncate_error
-from tessera.worker.agent_runs import AgentRun, run_in
+from tessera.worker.agent_runs import AgentRun, parse_run
 
-FOLDERS: Final = "tessera-work."  # how the names of private directories begin
-STDOUT_BYTES_MAX: Final = 4 * OUTPUT_BYTES_MAX  # white space and escapes may fall away; beyond, nobody looks
-NO_JSON: Final = "stdout is not one JSON document (if it is text, use `tessera work --text`)"
-# Exit codes by which a shell, `env`, `nice` and others say that they could not run a program.
+SCRATCH_PREFIX: Final = "tessera-work."  # name prefix of the temporary directories
+STDOUT_BYTES_MAX: Final = 4 * OUTPUT_BYTES_MAX  # leaves room for whitespace and escapes
+NOT_JSON: Final = "stdout is not a single JSON document (for plain text, use `tessera work --text`)"
+# Exit codes with which shells, `env`, `nice` and similar tools report that they could not run a program.
 CANNOT_RUN: Final = {
-    126: "exit code 126, a program may not be run (are its rights right? `chmod +x` lets it run)",
-    127: "exit code 127, a program was not found (is it installed, and in the PATH of this worker?)",
+    126: "exit code 126, a program is not executable (check its permissions, or run `chmod +x`)",
+    127: "exit code 127, a program was not found (check that it is installed and on this worker's PATH)",
 }
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What to hand in for a program that has ended."""
+    """The result to submit for a command that has exited."""
 
     ok: bool
     output: Any = None
     error: str | None = None
-    run: AgentRun | None = None  # what the program reports of itself, if it is an agent
+    run: AgentRun | None = None  # the program's own report, if it is an agent
     warning: str | None = None
-    setup: str | None = None  # what seems wrong with the worker's set-up, if the failure looks like that
+    setup: str | None = None  # the suspected problem with the worker's setup, if any
 
 
 def judge(
     code: int, stdout: bytes, stderr: bytes, *, text: bool = False, run: AgentRun | None = None
 ) -> Verdict:
-    """What a program came to, by its exit code and what it printed.
+    """Derive a task result from a command's exit code and output.
 
-    Exit code 0 is success if stdout is one JSON document, or nothing, which is null. With `text` everything
-    on stdout is the output as it stands, and of an agent's report its answer. All else fails and says why.
+    Exit code 0 is a success if stdout is a single JSON document or empty (null). With `text`, the output is
+    stdout as a string, or the final message if stdout is an agent's report. Anything else is a failure.
     """
     if code != 0:
-        return Verdict(ok=False, error=_why(code, stdout, stderr, run), run=run, setup=_setup(code, run))
+        return Verdict(
+            ok=False,
+            error=_error_message(code, stdout, stderr, run),
+            run=run,
+            setup=_setup_problem(code, run),
+        )
     if text and run is not None:
         return Verdict(ok=True, output=run.answer, run=run)
     if len(stdout) > STDOUT_BYTES_MAX:
-        return Verdict(ok=False, error=f"stdout is over the limit of {OUTPUT_BYTES_MAX} bytes", run=run)
+        return Verdict(ok=False, error=f"stdout exceeds the limit of {OUTPUT_BYTES_MAX} bytes", run=run)
     if text:
         return _as_text(stdout)
     if not stdout.strip():
@@ -65,44 +70,46 @@ def judge(
     try:
         return Verdict(ok=True, output=json_value(decoded(stdout)), run=run)
     except (ValueError, RecursionError) as error:
-        return Verdict(ok=False, error=f"{NO_JSON}: {error}", run=run, setup=NO_JSON)
+        return Verdict(ok=False, error=f"{NOT_JSON}: {error}", run=run, setup=NOT_JSON)
 
 
-def _setup(code: int, run: AgentRun | None) -> str | None:
-    """What an exit code, or an agent that got no answer from its model, says about the worker's set-up."""
+def _setup_problem(code: int, run: AgentRun | None) -> str | None:
+    """Return the setup problem suggested by the exit code or by an agent that reached no model."""
     if run is not None and run.reached_no_model:
-        return f"the agent reached no model ({shortened(run.error or '', 200)})"
+        return f"the agent could not reach a model ({shortened(run.error or '', 200)})"
     return CANNOT_RUN.get(code)
 
 
 def _as_text(stdout: bytes) -> Verdict:
-    """The text without the line breaks at its end, as a shell's `$(…)` takes it."""
+    """Return stdout as text without trailing newlines, like a shell's `$(...)`."""
     try:
         return Verdict(ok=True, output=decoded(stdout).rstrip("\r\n"))
-    except NotText as error:  # not worth losing an agent's hour for
-        warning = f"stdout is {error.where}: what cannot be read became \ufffd"
+    except NotText as error:  # an encoding error is not worth discarding the work for
+        warning = f"stdout is {error.where}: invalid bytes were replaced with \ufffd"
         output = stdout.decode(encoding_of(stdout), errors="replace").rstrip("\r\n")
         return Verdict(ok=True, output=output, warning=warning)
 
 
-def _why(code: int, stdout: bytes, stderr: bytes, run: AgentRun | None) -> str:
-    """Why a program failed, in its own words. Some, Claude Code among them, print them on stdout."""
+def _error_message(code: int, stdout: bytes, stderr: bytes, run: AgentRun | None) -> str:
+    """Return a failed command's error message. Falls back to stdout, where Claude Code prints errors."""
     if run is not None and run.error:
         return run.error
     for printed in (stderr, stdout):
         if printed.strip():
             return truncate_error(printed.decode(encoding_of(printed), errors="replace"), keep_end=True)
     if code > 0:
-        return f"the command ended with exit code {code} and wrote nothing"
-    return f"the command was killed by {signal.Signals(-code).name} and wrote nothing"
+        return f"the command exited with code {code} and printed nothing"
+    return f"the command was killed by {signal.Signals(-code).name} and printed nothing"
 
 
 class Program:
-    """A command in a session of its own. It reads and writes files in a private directory, not pipes: a pipe
-    would let whatever the command leaves behind keep it open, and its reader waiting, for ever.
+    """A command that runs in its own session and process group.
 
-    Leaving the block ends the whole process group and removes the files. The group ends as well when this
-    process does, even if it is killed.
+    Its standard streams are files in a private directory. With pipes, a leftover child process could keep one
+    open and block the reader forever.
+
+    Leaving the `with` block kills the process group and removes the files. The group is also killed when this
+    process exits, even on SIGKILL.
     """
 
     def __init__(
@@ -115,11 +122,11 @@ class Program:
     ) -> None:
         self._cwd = cwd
         self._command = command
-        self._given = {"stdin": stdin, "lease.json": lease}
+        self._input_files = {"stdin": stdin, "lease.json": lease}
         self._env = env
         self._files = ExitStack()
         self._started = False
-        self._printed = 0  # bytes, as of the last look
+        self._printed = 0  # bytes of output at the last check
 
     def __enter__(self) -> Program:
         return self
@@ -132,82 +139,82 @@ class Program:
         self._files.close()
 
     def start(self) -> None:
-        """Start the command. Raises OSError when this machine cannot."""
-        self._home = self._files.enter_context(Scratch(FOLDERS))
-        for name, content in self._given.items():
+        """Start the command. Raise `OSError` if it cannot be started."""
+        self._directory = self._files.enter_context(Scratch(SCRATCH_PREFIX))
+        for name, content in self._input_files.items():
             with self._create(name) as file:
                 file.write(content)
-        stdin = self._files.enter_context((self._home / "stdin").open("rb"))
+        stdin = self._files.enter_context((self._directory / "stdin").open("rb"))
         self._stdout = self._files.enter_context(self._create("stdout"))
         self._stderr = self._files.enter_context(self._create("stderr"))
         self._leash = Leash()
         self._files.callback(self._leash.let_go)
-        self._process = subprocess.Popen(  # noqa: S603 - running the user's command is the purpose
+        self._process = subprocess.Popen(  # noqa: S603 - runs the user's command by design
             self._command,
             stdin=stdin,
             stdout=self._stdout,
             stderr=self._stderr,
             start_new_session=True,
-            env={**self._env, "TESSERA_LEASE_FILE": str(self._home / "lease.json")},
+            env={**self._env, "TESSERA_LEASE_FILE": str(self._directory / "lease.json")},
             cwd=self._cwd,
         )
         self._started = True
         self._leash.hold(self._process.pid)
 
     def has_printed(self) -> bool:
-        """Whether it has printed anything since this was asked last."""
+        """Return True if the command has printed anything since the previous call."""
         size = sum(os.fstat(file.fileno()).st_size for file in (self._stdout, self._stderr))
         before, self._printed = self._printed, size
         return size > before
 
-    def tell_lease(self, lease: bytes) -> None:
-        """Put a new lease into the command's lease file, whole at any instant."""
-        with atomic_write(self._home / "lease.json", sync=False) as file:
+    def update_lease_file(self, lease: bytes) -> None:
+        """Atomically replace the command's lease file with a renewed lease."""
+        with atomic_write(self._directory / "lease.json", sync=False) as file:
             file.write(lease)
 
-    def when_ended(self, tell: Callable[[], None]) -> None:
-        """Call `tell` from another thread as soon as the command has ended."""
+    def when_ended(self, callback: Callable[[], None]) -> None:
+        """Call `callback` from another thread as soon as the command exits."""
 
         def watch() -> None:
-            # Only noticing, not reaping: the process id stays taken until `reap`, so the group's signal
-            # cannot hit a stranger. Where the platform cannot do that, reaping it is.
+            # Wait without reaping, so that the process id stays reserved until `reap` and a signal to the
+            # group cannot hit an unrelated process. Platforms without `waitid` have to reap here.
             if hasattr(os, "waitid"):
-                with suppress(ChildProcessError):  # it was reaped before we looked: it has ended too
+                with suppress(ChildProcessError):  # already reaped, so it has exited
                     os.waitid(os.P_PID, self._process.pid, os.WEXITED | os.WNOWAIT)
             else:
                 self._process.wait()
-            tell()
+            callback()
 
         threading.Thread(target=watch, name="tessera-work-watch", daemon=True).start()
 
     def signal(self, number: signal.Signals) -> None:
-        """Send a signal to every process of the group that is left."""
+        """Send a signal to all remaining processes in the group."""
         with suppress(ProcessLookupError, PermissionError):
             os.killpg(self._process.pid, number)
 
     def reap(self) -> int:
-        """End what is left of the group and give the exit code; minus the signal's number if one ended it."""
+        """Kill the rest of the group and return the exit code, or the negated signal number."""
         if self._process.returncode is None:
             self.signal(signal.SIGKILL)
             self._leash.let_go()
         return self._process.wait()
 
     def verdict(self, text: bool) -> Verdict:
-        """What to hand in, once it has ended."""
+        """Return the result to submit. Call this after the command has exited."""
         code = self.reap()
         self._stdout.seek(0)
-        run = run_in(iter(partial(self._stdout.readline, STDOUT_BYTES_MAX), b""))
+        run = parse_run(iter(partial(self._stdout.readline, STDOUT_BYTES_MAX), b""))
         self._stdout.seek(0)
-        stdout = _end_of(self._stdout) if code else self._stdout.read(STDOUT_BYTES_MAX + 1)
-        return judge(code, stdout, _end_of(self._stderr), text=text, run=run)
+        stdout = _tail(self._stdout) if code else self._stdout.read(STDOUT_BYTES_MAX + 1)
+        return judge(code, stdout, _tail(self._stderr), text=text, run=run)
 
     def _create(self, name: str) -> Any:
-        """A new file of the directory, for nobody else's eyes."""
-        return open(self._home / name, "x+b", opener=lambda path, flags: os.open(path, flags, 0o600))
+        """Create a file in the private directory that only the current user can access."""
+        return open(self._directory / name, "x+b", opener=lambda path, flags: os.open(path, flags, 0o600))
 
 
-def _end_of(file: Any) -> bytes:
-    """Read as much from the end of a file as is searched for the cause of an error."""
+def _tail(file: Any) -> bytes:
+    """Read the tail of a file, as much as is searched for the cause of an error."""
     size = file.seek(0, os.SEEK_END)
     file.seek(max(0, size - ANALYZED_BYTES_MAX))
     return bytes(file.read())

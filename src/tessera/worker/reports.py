@@ -1,4 +1,4 @@
-"""What a worker tells about its work, and who is told."""
+"""Reports on finished attempts, and the listeners that receive them."""
 
 from __future__ import annotations
 
@@ -13,43 +13,59 @@ from tessera.queue.models import Lease, Receipt
 log = logging.getLogger("tessera.worker")
 
 DONE, FAILED, SPLIT, PARKED, RELEASED = "done", "failed", "split", "parked", "released"
-LOST = "lost"  # the lease ended while the handler was at work
-HANDED_BACK = "handed back"  # the handler ended the lease by itself
+LOST = "lost"  # the lease ended while the handler was running
+HANDED_BACK = "handed back"  # the handler ended the lease itself
 
 
 class Report(Struct, frozen=True):
-    """What became of one lease: one of the words above, and why where that says more."""
+    """The outcome of one attempt at a task.
+
+    Attributes:
+        lease: The lease under which the attempt ended.
+        word: One of "done", "failed", "split", "parked", "released", "lost" (the lease ended before a result
+            was accepted) or "handed back" (the handler ended the lease itself).
+        seconds: The duration of the attempt.
+        why: Details, such as the error message. May be empty.
+        receipt: The receipt, if a result was submitted.
+        result_lost: True if the handler produced a result but the store never confirmed it.
+    """
 
     lease: Lease
     word: str
-    seconds: float  # from the lease's arrival to its end
+    seconds: float
     why: str = ""
-    receipt: Receipt | None = None  # of a submit
-    result_lost: bool = False  # the handler had come to a result, and the store never answered
+    receipt: Receipt | None = None
+    result_lost: bool = False
 
 
 class Listener(Protocol):
-    """Whoever is told. Called on the worker's event loop: it must be quick and must not raise."""
+    """Callbacks that receive a worker's events. Pass an implementation as `Worker(listener=...)`.
+
+    The methods run on the worker's event loop, so they must return quickly and must not raise. A listener may
+    also define `cannot_hand_in(lease, seconds)`, which is called when the store is slow to accept a result.
+    Without that method, the delay is logged to `tessera.worker`.
+    """
 
     def settled(self, report: Report) -> None:
-        """A lease has ended."""
+        """Handle the end of an attempt.
+
+        Args:
+            report: The attempt's outcome.
+        """
 
     def cannot_claim(self, trouble: TesseraError) -> None:
-        """A claim was not answered; the worker goes on asking."""
+        """Handle a claim that failed temporarily. The worker keeps retrying.
 
-
-class ResultListener(Listener, Protocol):
-    """A listener that is also told while a result waits for the store. Others find that in the log."""
-
-    def cannot_hand_in(self, lease: Lease, seconds: float) -> None:
-        """The store does not take what came of a lease; the worker goes on asking for so many seconds."""
+        Args:
+            trouble: The `Unavailable` or `RateLimited` error.
+        """
 
 
 class Log:
-    """A listener that writes to the log `tessera.worker`."""
+    """The default listener, which writes to the `tessera.worker` logger."""
 
     def settled(self, report: Report) -> None:
-        """One line a lease, a warning if it did not go as it should."""
+        """Log one line per attempt, as a warning if the attempt failed or the lease was lost."""
         good = report.word not in (FAILED, LOST)
         lease = report.lease
         why = f": {report.why}" if report.why else ""
@@ -65,9 +81,9 @@ class Log:
         )
 
     def cannot_claim(self, trouble: TesseraError) -> None:
-        """A warning."""
-        log.warning("cannot claim now: %s: %s", trouble.code, trouble)
+        """Log a warning that a claim failed and will be retried."""
+        log.warning("could not claim a task (%s: %s); retrying", trouble.code, trouble)
 
     def cannot_hand_in(self, lease: Lease, seconds: float) -> None:
-        """A warning."""
-        log.warning("cannot hand in the result of %s now: tried again for %.0f s", lease.task_id, seconds)
+        """Log a warning that submitting a result is being retried."""
+        log.warning("could not submit task %s; retrying for up to %.0f s", lease.task_id, seconds)

@@ -1,4 +1,4 @@
-"""A worker's time at its queues: slots that each carry one lease at a time, until told to stop.
+"""The worker's main loop: concurrent slots that each claim and process one task at a time.
 
 Why: docs/decisions/clients-and-workers.md#the-worker-is-an-event-loop
 """
@@ -24,20 +24,20 @@ from tessera.library import Tessera
 from tessera.queue.models import Empty, Lease, QueueCounts
 from tessera.worker.attempt import Attempt, Handler
 from tessera.worker.context import Context
-from tessera.worker.held_lease import NO_ANSWER, Holding
+from tessera.worker.held_lease import TRANSIENT_ERRORS, HeldLease
 from tessera.worker.lease_clock import StoreClock
 from tessera.worker.reports import Listener, Log, Report
 
-RETRY_SECONDS: Final = 1.0  # after a claim that was not answered, if the refusal names no time
-LAST_CLAIM_SECONDS: Final = 1.0  # for a claim that waits for nothing, once the worker was told to stop
-CLEAR_SECONDS: Final = 4.0  # for looking whether a claim that was hung up got something all the same
+RETRY_SECONDS: Final = 1.0  # after a failed claim whose error has no `retry_after`
+LAST_CLAIM_SECONDS: Final = 1.0  # time allowed for a non-waiting claim to finish during shutdown
+ORPHAN_SECONDS: Final = 4.0  # time allowed for releasing a lease that a cancelled claim obtained
 ANY: Final = "*"
-Answer = TypeVar("Answer")
+T = TypeVar("T")
 MayClaim = Callable[[], Awaitable[float | list[str]]]  # seconds to wait, or the queues to claim from
 
 
 class Settings(Struct, frozen=True):
-    """How a worker is to work, and until when."""
+    """A worker's settings, including when it exits."""
 
     queues: list[str]
     name: str
@@ -45,13 +45,13 @@ class Settings(Struct, frozen=True):
     wait_seconds: float
     poll_seconds: float
     grace_seconds: float
-    once: bool = False  # end after one task
-    drain: bool = False  # end when there is nothing left to do
-    one_look: bool = False  # claim once; carry what there is, or end
+    once: bool = False  # exit after one task
+    drain: bool = False  # exit when the queues are empty
+    claim_once: bool = False  # claim once without waiting, process the task if there is one, and exit
 
 
-class Shift:
-    """One run of a worker, on one event loop. A slot that is refused ends the shift with that refusal."""
+class WorkerRun:
+    """One run of a worker on one event loop. An error in any slot stops the run and is re-raised."""
 
     def __init__(
         self,
@@ -68,23 +68,23 @@ class Shift:
         self._may_claim = may_claim
         self._store = store
         self._async_store = async_store
-        self._waits = waits and settings.wait_seconds > 0 and not (settings.drain or settings.one_look)
+        self._waits = waits and settings.wait_seconds > 0 and not (settings.drain or settings.claim_once)
         self._handlers = handlers
         self._kinds = None if ANY in handlers else sorted(handlers)
         self._listener = listener
         self._runtime = runtime
         self._clock = StoreClock()
-        self._stopping = asyncio.Event()  # nothing is claimed any more
+        self._stopping = asyncio.Event()  # set when no more tasks may be claimed
         self._attempts: set[Attempt] = set()
         self._last: Report | None = None
 
     async def work(self, slots: int) -> Report | None:
-        """Fill the slots and wait for their end; what became of the last task."""
-        single = self._settings.once or self._settings.one_look
+        """Run the slots until all have exited, and return the report of the last attempt."""
+        single = self._settings.once or self._settings.claim_once
         running = [asyncio.ensure_future(self._slot()) for _ in range(1 if single else slots)]
         try:
             _, others = await asyncio.wait(running, return_when=asyncio.FIRST_EXCEPTION)
-            if others:  # one was refused; the others come to their end
+            if others:  # one slot raised an error, so stop the others
                 self.stop()
                 await asyncio.wait(others)
         except asyncio.CancelledError:
@@ -96,11 +96,13 @@ class Shift:
         return self._last
 
     def finish(self) -> None:
-        """Claim nothing any more, and let the handlers come to their end."""
+        """Stop claiming and let running handlers finish."""
         self._stopping.set()
 
     def stop(self, at_once: bool = False) -> None:
-        """Claim nothing any more and tell the handlers; give back at once, or after the grace."""
+        """Stop claiming and ask handlers to stop. Release their tasks after the grace period, or
+        `at_once`.
+        """
         self._stopping.set()
         for attempt in self._attempts:
             attempt.stop()
@@ -114,67 +116,68 @@ class Shift:
             attempt.give_up(at_once)
 
     async def _slot(self) -> None:
-        if self._clock.unseen:
-            await self._look_at_clock()
+        if self._clock.is_unknown:
+            await self._sync_clock()
         key = self._runtime.new_id("work:")
         while not self._stopping.is_set():
-            answer = await self._next(key)
-            if isinstance(answer, Lease):
+            response = await self._next(key)
+            if isinstance(response, Lease):
                 key = self._runtime.new_id("work:")
-                await self._carry(answer)
+                await self._process(response)
                 if self._settings.once:
                     return
-            elif answer is None:
+            elif response is None:
                 return
             else:
-                await self._rest(answer)
-            if self._settings.one_look:
+                await self._sleep(response)
+            if self._settings.claim_once:
                 return
 
-    async def _look_at_clock(self) -> None:
-        """Health shows the store's clock. A claim does too, but one that waited for work tells it badly."""
+    async def _sync_clock(self) -> None:
+        """Estimate the store's clock from a health check, which is more precise than a long-polling claim."""
         sent_us = self._runtime.elapsed_us()
-        with suppress(*NO_ANSWER):
+        with suppress(*TRANSIENT_ERRORS):
             health = await self._unless_stopped(asyncio.ensure_future(self._async_store.health()))
             if health is not None:
-                self._clock.saw(sent_us, health.time, self._runtime.elapsed_us())
+                self._clock.observe(sent_us, health.time, self._runtime.elapsed_us())
 
     async def _next(self, key: str) -> Lease | float | None:
-        """The next lease, or in how many seconds to ask again, or None when it is time to end. The key makes
-        asking again safe: a claim whose answer was lost gives the same lease.
+        """Return the next lease, the seconds to wait before claiming again, or None if the slot should exit.
+
+        The idempotency key makes retries safe: a claim whose response was lost returns the same lease.
         """
         queues = self._settings.queues
         try:
             if self._may_claim is not None:
-                said = await self._unless_stopped(asyncio.ensure_future(self._may_claim()))
-                if isinstance(said, list):
-                    queues = said
-                elif said is None or (said and self._settings.drain and await self._is_drained()):
+                decision = await self._unless_stopped(asyncio.ensure_future(self._may_claim()))
+                if isinstance(decision, list):
+                    queues = decision
+                elif decision is None or (decision and self._settings.drain and await self._is_drained()):
                     return None
-                elif said:
-                    return said
+                elif decision:
+                    return decision
             sent_us = self._runtime.elapsed_us()
             claim = asyncio.ensure_future(
                 self._claim(queues, key, self._settings.wait_seconds if self._waits else 0)
             )
-            answer = await self._unless_stopped(claim, 0 if self._waits else LAST_CLAIM_SECONDS)
-            if answer is None:
-                await self._clear(key)
+            response = await self._unless_stopped(claim, 0 if self._waits else LAST_CLAIM_SECONDS)
+            if response is None:
+                await self._release_orphan(key)
                 return None
-            if isinstance(answer, Lease):
-                self._clock.saw(sent_us, answer.claimed_at, self._runtime.elapsed_us())
-                return answer
+            if isinstance(response, Lease):
+                self._clock.observe(sent_us, response.claimed_at, self._runtime.elapsed_us())
+                return response
             if self._settings.drain:
                 drained = await self._unless_stopped(asyncio.ensure_future(self._is_drained()))
                 if drained is not False:
                     return None
-        except NO_ANSWER as trouble:
-            self._listener.cannot_claim(trouble)
-            return (trouble.retry_after or RETRY_SECONDS) + self._runtime.uniform(0, RETRY_SECONDS)
+        except TRANSIENT_ERRORS as error:
+            self._listener.cannot_claim(error)
+            return (error.retry_after or RETRY_SECONDS) + self._runtime.uniform(0, RETRY_SECONDS)
         if not self._waits:
-            return min(answer.retry_after_seconds, self._settings.poll_seconds)
+            return min(response.retry_after_seconds, self._settings.poll_seconds)
         waited = (self._runtime.elapsed_us() - sent_us) / SECOND_US
-        return max(0.0, answer.retry_after_seconds - waited)
+        return max(0.0, response.retry_after_seconds - waited)
 
     async def _claim(
         self, queues: list[str], key: str, wait_seconds: float, kinds: Sequence[str] | None = None
@@ -188,58 +191,61 @@ class Shift:
             wait_seconds=wait_seconds,
         )
 
-    async def _unless_stopped(self, asked: asyncio.Future[Answer], last_seconds: float = 0) -> Answer | None:
-        """What the store answers. None when the worker was told to stop before that, and the answer has not
-        come within `last_seconds` either: a claim that waits for nothing is seen to its end if the store
-        answers at all, for its lease would have to be given back.
+    async def _unless_stopped(self, request: asyncio.Future[T], last_seconds: float = 0) -> T | None:
+        """Await a request, or cancel it and return None if the worker stops first.
+
+        After a stop, the request gets another `last_seconds` to finish. This lets a non-waiting claim
+        complete, because any lease that it obtained has to be released.
         """
         stopping: asyncio.Future[Any] = asyncio.ensure_future(self._stopping.wait())
-        ends: set[asyncio.Future[Any]] = {asked, stopping}
+        ends: set[asyncio.Future[Any]] = {request, stopping}
         try:
             await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
-            if not asked.done() and last_seconds:
-                await asyncio.wait({asked}, timeout=last_seconds)
-            if not asked.done():
-                asked.cancel()
-                await asyncio.wait({asked})
-            return None if asked.cancelled() else asked.result()
+            if not request.done() and last_seconds:
+                await asyncio.wait({request}, timeout=last_seconds)
+            if not request.done():
+                request.cancel()
+                await asyncio.wait({request})
+            return None if request.cancelled() else request.result()
         finally:
             stopping.cancel()
-            asked.cancel()
+            request.cancel()
 
-    async def _clear(self, key: str) -> None:
-        """A claim was hung up. Should it have got a lease all the same, its key brings it again, to be given
-        back. A claim for no kind at all gets nothing else.
+    async def _release_orphan(self, key: str) -> None:
+        """Release the lease that a cancelled claim may have obtained.
+
+        Repeating the claim's idempotency key returns that lease, and the empty list of kinds prevents a new
+        claim.
         """
         with suppress(TesseraError, TimeoutError):
-            async with asyncio.timeout(CLEAR_SECONDS):
-                answer = await self._claim(self._settings.queues, key, 0, kinds=[])
-                if isinstance(answer, Lease):
-                    await self._async_store.release(answer.task_id, answer.fencing_token)
+            async with asyncio.timeout(ORPHAN_SECONDS):
+                response = await self._claim(self._settings.queues, key, 0, kinds=[])
+                if isinstance(response, Lease):
+                    await self._async_store.release(response.task_id, response.fencing_token)
 
     async def _is_drained(self) -> bool:
         queues = (await self._async_store.counts()).queues
         named = [queues.get(name, QueueCounts()) for name in self._settings.queues]
         return not any(counts.ready or counts.leased or counts.waiting for counts in named)
 
-    async def _rest(self, seconds: float) -> None:
+    async def _sleep(self, seconds: float) -> None:
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 await self._stopping.wait()
 
-    async def _carry(self, lease: Lease) -> None:
+    async def _process(self, lease: Lease) -> None:
         listener: Any = self._listener
-        tell = getattr(listener, "cannot_hand_in", Log().cannot_hand_in)  # older listeners know no such call
-        holding = Holding(self._async_store, lease, self._runtime, self._clock, partial(tell, lease))
-        context = Context(self._store, holding)
+        on_delay = getattr(listener, "cannot_hand_in", Log().cannot_hand_in)  # optional in a listener
+        held = HeldLease(self._async_store, lease, self._runtime, self._clock, partial(on_delay, lease))
+        context = Context(self._store, held)
         handler = self._handlers.get(lease.kind) or self._handlers[ANY]
-        attempt = Attempt(handler, holding, context, self._runtime)
+        attempt = Attempt(handler, held, context, self._runtime)
         self._attempts.add(attempt)
         if self._stopping.is_set():
             attempt.stop()
         try:
             with _in_trace(lease) as span:
-                self._last = await attempt.carry_out()
+                self._last = await attempt.run()
                 if span is not None:
                     span.set_attribute("tessera.outcome", self._last.word)
         finally:
@@ -251,10 +257,10 @@ class Shift:
 
 @contextmanager
 def _in_trace(lease: Lease) -> Iterator[Any]:
-    """Work in the trace of the task, and as a span of it where the program uses OpenTelemetry."""
+    """Enter the task's trace context, and open a span if the application uses OpenTelemetry."""
     with carrying(lease.traceparent):
         if "opentelemetry.trace" not in sys.modules:
             yield None
         else:
-            with import_module("tessera.worker.otel_spans").working(lease) as span:
+            with import_module("tessera.worker.otel_spans").attempt_span(lease) as span:
                 yield span

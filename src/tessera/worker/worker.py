@@ -1,4 +1,4 @@
-"""The worker as its user meets it: handlers, settings, and the signals that end it."""
+"""The public `Worker` class: handler registration, settings and signal handling."""
 
 from __future__ import annotations
 
@@ -21,19 +21,34 @@ from tessera.core.store_urls import Where
 from tessera.library import Tessera
 from tessera.worker.attempt import Handler
 from tessera.worker.reports import Listener, Log, Report
-from tessera.worker.slots import ANY, MayClaim, Settings, Shift
-from tessera.worker.store_access import on_loop
+from tessera.worker.slots import ANY, MayClaim, Settings, WorkerRun
+from tessera.worker.store_access import async_view
 
 SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
 AnyHandler = TypeVar("AnyHandler", bound=Callable[..., Any])
 
 
 class Worker:
-    """Claims from one or more queues and lets handlers do the work, over a file or a service all the same.
+    """A worker that claims tasks from one or more queues and runs a handler for each.
 
-    While a handler works, heartbeats keep its lease. What it returns is handed in as the output, under the
-    idempotency key TASK:TOKEN; a `Split`, `Park` or `Release` is carried out; an exception fails the attempt
-    with its text. A handler that is a coroutine function runs on the worker's loop, any other in a thread.
+    A handler is called with the `Lease` and a `Context`. An `async` handler runs on the worker's event loop
+    and any other in its own thread. The worker sends heartbeats while the handler runs, and then acts on the
+    outcome:
+
+    - A return value is submitted as the task's output, with the idempotency key `TASK:TOKEN`.
+    - A returned `Split`, `Park` or `Release` splits, parks or releases the task.
+    - An exception fails the attempt. The task is retried until it reaches the queue's `max_attempts`.
+
+    Tasks run at least once, so a handler must be safe to run again after a crash.
+
+    Example:
+        worker = Worker("mail", "tessera.db", parallel=4)
+
+        @worker.handles("count")
+        def count(lease, context):
+            return {"words": len(lease.brief["text"].split())}
+
+        worker.run(drain=True)
     """
 
     def __init__(
@@ -51,22 +66,36 @@ class Worker:
         key: str | None = None,
         runtime: Runtime | None = None,
     ) -> None:
-        """`store` is an open store, or what `tessera.open` takes, with its `key`; `name` is how the log
-        shows the worker, by default machine and process. Up to `parallel` handlers work at once. A claim at a
-        service waits `wait_seconds` (0 to 30) for work; a file is asked again every `poll_seconds` at the
-        latest. Told to stop, handlers have `grace_seconds` to come to an end.
+        """Configure a worker. Nothing is opened or claimed until it runs.
+
+        Args:
+            queues: The queue or queues to claim from.
+            store: An open store, or a path or URL as accepted by `tessera.open`. Defaults to `TESSERA_STORE`,
+                then to `./tessera.db`. A store that is passed in open is left open.
+            name: The worker's name in leases and events. Defaults to `HOST:PID`.
+            parallel: The maximum number of handlers that run concurrently.
+            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key allows.
+            wait_seconds: How long a claim on a service long-polls for a task, from 0 to 30.
+            poll_seconds: The longest pause between claims when not long-polling, as on a local store.
+            grace_seconds: How long handlers may keep running after the worker is asked to stop.
+            listener: Receives a report for each attempt. By default, reports are logged to `tessera.worker`.
+            key: The API key with which to open `store`.
+            runtime: The source of time and randomness, for tests. See `tessera.testing.World`.
+
+        Raises:
+            ValueError: `parallel` is less than 1, or `key` is given with a store that is already open.
         """
         if parallel < 1:
-            raise ValueError("parallel is at least 1")
+            raise ValueError("parallel must be at least 1")
         if key is not None and isinstance(store, Tessera):
-            raise ValueError("a store that is open has its key already")
+            raise ValueError("key cannot be used with an open store; pass store.as_key(key) instead")
         self._store = store
         self._key = key
         self._runtime = runtime or real_runtime()
         self._listener = listener or Log()
         self._handlers: dict[str, Handler] = {}
         self._parallel = parallel
-        self._shift: Shift | None = None
+        self._current_run: WorkerRun | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._may_claim: MayClaim | None = None
         self._settings = Settings(
@@ -79,83 +108,140 @@ class Worker:
         )
 
     def handles(self, *kinds: str) -> Callable[[AnyHandler], AnyHandler]:
-        """Have a function do the work of these kinds, or, named none, of every kind that no other handles.
-        It is called with the lease and a `Context`.
+        """Register a handler for tasks of the given kinds.
+
+        The worker claims only kinds that have a handler.
+
+        Args:
+            *kinds: The task kinds. With none, the handler receives every kind that has no other handler.
+
+        Returns:
+            A decorator that registers a function `(lease, context)` and returns it unchanged.
+
+        Raises:
+            ValueError: One of the kinds already has a handler. Raised when the decorator is applied.
+
+        Example:
+            @worker.handles("resize", "crop")
+            async def edit_image(lease, context):
+                return {"url": await transform(lease.kind, lease.brief)}
         """
 
         def register(handler: AnyHandler) -> AnyHandler:
             for kind in kinds or (ANY,):
                 if kind in self._handlers:
-                    raise ValueError(f"kind {kind!r} has a handler already")
+                    raise ValueError(f"kind {kind!r} already has a handler")
                 self._handlers[kind] = handler
             return handler
 
         return register
 
     def ask_before_claims(self, seconds_to_wait: MayClaim) -> None:
-        """Have this asked before each claim. If it answers with more than 0, nothing is claimed for so many
-        seconds; then it is asked again. If it answers with some of the worker's queues, the claim is from
-        these.
+        """Set a callback that is awaited before each claim and can delay or restrict it.
+
+        Args:
+            seconds_to_wait: An async function without arguments. If it returns 0, the claim proceeds. If it
+                returns a positive number, the worker waits that many seconds and calls it again. If it
+                returns a list of the worker's queues, the claim is limited to them.
         """
         self._may_claim = seconds_to_wait
 
     def run(self, *, once: bool = False, drain: bool = False) -> None:
-        """Work until told to stop: by `stop`, by SIGTERM or by Ctrl-C (in the main thread). Then nothing is
-        claimed any more, handlers are told, and what has not ended after the grace is given back unharmed. A
-        second signal gives back at once, a third ends the process.
+        """Process tasks until `stop` is called or, in the main thread, until SIGTERM or Ctrl-C.
 
-        With `once`, ends after one task; with `drain`, when the queues hold nothing ready, leased or waiting.
-        Raises what a claim is refused with, unless that may pass, and `Unfit` when a handler does.
+        On shutdown the worker stops claiming and notifies its handlers. Tasks that are still running after
+        `grace_seconds` are released without counting a failure. A second signal releases them immediately,
+        and a third terminates the process.
+
+        Args:
+            once: Wait for one task, process it and return.
+            drain: Return when the queues have no ready, leased or waiting tasks.
+
+        Raises:
+            TesseraError: A claim failed permanently, for example because the API key was revoked.
+                `Unavailable` and `RateLimited` are retried instead.
+            Unfit: A handler raised `Unfit`.
+            ValueError: No handler is registered.
+            RuntimeError: The worker is already running.
         """
         try:
             asyncio.run(self._run(once=once, drain=drain))
-        except TesseraError as refusal:  # says all there is to say: its way through here would only hide it
-            raise refusal.with_traceback(None) from None
+        except TesseraError as error:  # the message is complete, and the worker's frames would bury it
+            raise error.with_traceback(None) from None
 
     def run_once(self) -> Report | None:
-        """Carry one task if there is one to be had now, and say what became of it."""
-        return asyncio.run(self._serve(one_look=True))
+        """Process one task if one is ready now, without waiting. Useful in tests.
+
+        Returns:
+            The attempt's report, or None if no task was claimed.
+
+        Raises:
+            TesseraError: The claim failed permanently, for example because the queue does not exist.
+            Unfit: The handler raised `Unfit`.
+            ValueError: No handler is registered.
+            RuntimeError: The worker is already running.
+        """
+        return asyncio.run(self._serve(claim_once=True))
 
     async def serve(self, *, once: bool = False, drain: bool = False) -> None:
-        """The same as `run` on the caller's event loop, which minds the signals. Cancelled, it gives back at
-        once what it holds.
+        """Process tasks on the caller's event loop until `stop` is called.
+
+        Unlike `run`, this installs no signal handlers. Cancelling it releases all held tasks immediately.
+
+        Args:
+            once: Wait for one task, process it and return.
+            drain: Return when the queues have no ready, leased or waiting tasks.
+
+        Raises:
+            TesseraError: A claim failed permanently, for example because the API key was revoked.
+            Unfit: A handler raised `Unfit`.
+            ValueError: No handler is registered.
+            RuntimeError: The worker is already running.
         """
         await self._serve(once=once, drain=drain)
 
     def stop(self, *, at_once: bool = False) -> None:
-        """End `run` or `serve` as SIGTERM does, from any thread; `at_once` as a second signal does."""
-        shift, loop = self._shift, self._loop
-        if shift is not None and loop is not None:
-            loop.call_soon_threadsafe(shift.stop, at_once)
+        """Shut down a running worker, as SIGTERM does. Returns immediately and is safe from any thread.
+
+        Args:
+            at_once: Skip the grace period and release running tasks immediately, as a second signal does.
+        """
+        current, loop = self._current_run, self._loop
+        if current is not None and loop is not None:
+            loop.call_soon_threadsafe(current.stop, at_once)
 
     def finish(self) -> bool:
-        """Claim nothing any more, and end `run` or `serve` when the handlers have ended by themselves. From
-        any thread. False if the worker is not at work.
+        """Stop claiming tasks, and exit once the running handlers have finished.
+
+        Unlike `stop`, this sets no time limit. It returns immediately and is safe from any thread.
+
+        Returns:
+            True if the worker was running, otherwise False.
         """
-        shift, loop = self._shift, self._loop
-        if shift is None or loop is None:
+        current, loop = self._current_run, self._loop
+        if current is None or loop is None:
             return False
-        loop.call_soon_threadsafe(shift.finish)
+        loop.call_soon_threadsafe(current.finish)
         return True
 
-    async def _run(self, **how: bool) -> None:
+    async def _run(self, **mode: bool) -> None:
         in_main = threading.current_thread() is threading.main_thread()
-        with self._heeding_signals() if in_main else nullcontext():
-            await self._serve(**how)
+        with self._handling_signals() if in_main else nullcontext():
+            await self._serve(**mode)
 
-    async def _serve(self, **how: bool) -> Report | None:
+    async def _serve(self, **mode: bool) -> Report | None:
         if not self._handlers:
-            raise ValueError("a worker needs a handler: decorate one with @worker.handles()")
-        if self._shift is not None:
-            raise RuntimeError("this worker is at work already")
+            raise ValueError("the worker has no handler; register one with @worker.handles()")
+        if self._current_run is not None:
+            raise RuntimeError("the worker is already running")
         given = self._store
         store = (
             given if isinstance(given, Tessera) else open_store(given, key=self._key, runtime=self._runtime)
         )
-        async_store, waits = on_loop(store)
+        async_store, waits = async_view(store)
         self._loop = asyncio.get_running_loop()
-        self._shift = Shift(
-            replace(self._settings, **how),
+        self._current_run = WorkerRun(
+            replace(self._settings, **mode),
             store,
             async_store,
             waits,
@@ -165,32 +251,32 @@ class Worker:
             self._may_claim,
         )
         try:
-            return await self._shift.work(self._parallel)
+            return await self._current_run.work(self._parallel)
         finally:
-            self._shift = None
+            self._current_run = None
             await async_store.close()
             if store is not given:
                 store.close()
 
     @contextmanager
-    def _heeding_signals(self) -> Iterator[None]:
-        loop, heard = asyncio.get_running_loop(), 0
-        former = {number: signal.getsignal(number) for number in SIGNALS}
+    def _handling_signals(self) -> Iterator[None]:
+        loop, received = asyncio.get_running_loop(), 0
+        previous = {number: signal.getsignal(number) for number in SIGNALS}
 
-        def heed() -> None:
-            nonlocal heard
-            heard += 1
-            self.stop(at_once=heard > 1)
-            if heard > 1:  # from now on a signal does what it does to any process
+        def on_signal() -> None:
+            nonlocal received
+            received += 1
+            self.stop(at_once=received > 1)
+            if received > 1:  # a further signal gets the default behaviour
                 for number in SIGNALS:
                     loop.remove_signal_handler(number)
                     signal.signal(number, signal.SIG_DFL)
 
         for number in SIGNALS:
-            loop.add_signal_handler(number, heed)
+            loop.add_signal_handler(number, on_signal)
         try:
             yield
         finally:
             for number in SIGNALS:
                 loop.remove_signal_handler(number)
-                signal.signal(number, former[number])
+                signal.signal(number, previous[number])

@@ -1,1 +1,1 @@
-"""Commands that start workers: `work`, `land` and the swarm."""
+"""Commands that start workers: `work`, `land` and the swarm commands."""

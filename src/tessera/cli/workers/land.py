@@ -59,17 +59,17 @@ def land(
       tessera work fixes --worker a1 --agent claude --land &
       tessera land fixes --worker lander --check "make test"
     """
+    from tessera.cli.workers.reporter import TerminalReporter
     from tessera.swarm.landing import LandingHandler, define_queue_for
     from tessera.swarm.repository import Repository
     from tessera.worker import Worker
-    from tessera.worker.command_handler import Lines
 
     if force and push is None:
         raise click.UsageError("--force is about a push: name the remote with --push")
     place = Repository(repository)
     into = into or place.current_branch()
     place.commit_of(into)
-    lander = Worker(define_queue_for(store, queue), store, name=worker, listener=Lines(quiet))
+    lander = Worker(define_queue_for(store, queue), store, name=worker, listener=TerminalReporter(quiet))
     lander.handles()(
         LandingHandler(place, into, check, partial(click.echo, err=True), push=push, force=force)
     )

@@ -29,7 +29,7 @@ from tessera.swarm.usage_limits import quotes_limit
 from tessera.swarm.worktree_handler import FOLDERS, Settings, Trouble, WorktreeHandler
 from tessera.worker import Context, Failed, Release
 from tessera.worker.circuit_breaker import CircuitBreaker
-from tessera.worker.command_handler import Carry
+from tessera.worker.command_handler import CommandHandler
 from tessera.worker.slots import MayClaim
 
 _say = partial(click.echo, err=True)
@@ -57,7 +57,7 @@ class Options:
     account: str | None
 
 
-class CommandHandler(WorktreeHandler):
+class WorktreeCommandHandler(WorktreeHandler):
     """Runs a command for each lease, with the prompt on its standard input. What it prints is its answer."""
 
     rules = task_prompt.FOR_COMMANDS
@@ -76,9 +76,9 @@ class CommandHandler(WorktreeHandler):
             )
             env |= {**self._settings.store_env, **strays.marks(folder)}
             env |= editable_installs.environment(self._repository.root, folder, os.environ)
-            carry = Carry(self._command, env, text=True, breaker=self._breaker)
+            handler = CommandHandler(self._command, env, text=True, breaker=self._breaker, warn=_say)
             try:
-                said = await carry.run(context.lease, context, f"{prompt}\n".encode(), folder)
+                said = await handler.run(context.lease, context, f"{prompt}\n".encode(), folder)
             except Failed as failure:
                 if quotes_limit(str(failure)):
                     raise Trouble(str(failure)) from failure
@@ -110,7 +110,7 @@ def handler_for(
     named = partial(_settings, given, store, queues, worker, env)
     if given.agent is None:
         settings = named(Path(command[0]).name)
-        yield CommandHandler(settings, command, breaker), settings.limits.may_claim
+        yield WorktreeCommandHandler(settings, command, breaker), settings.limits.may_claim
     elif given.live:
         from tessera.swarm.live.handler import LiveHandler
         from tessera.swarm.live.session import LiveSession

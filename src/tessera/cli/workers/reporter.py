@@ -1,0 +1,72 @@
+"""Progress lines that `tessera work` and `tessera land` print on stderr."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from typing import Any
+
+import click
+
+from tessera.core.errors import TesseraError
+from tessera.core.safe_text import shortened
+from tessera.queue.models import Lease
+from tessera.worker import Context, Release, Report, reports
+from tessera.worker.attempt import Handler
+from tessera.worker.command_handler import LINE_CHARS, how_holder_ended
+
+warn = partial(click.echo, err=True)
+
+
+class TerminalReporter:
+    """A worker listener that prints one line per attempt."""
+
+    def __init__(self, quiet: bool) -> None:
+        self._quiet = quiet
+        self._lost_claimed_at: str | None = None
+        self._holder = "command"
+        self._agent_outcomes: dict[tuple[str, int], str] = {}  # by task id and attempt
+
+    def watch_agent(self, handler: Handler) -> Handler:
+        """Wrap an agent's async handler, so that the line shows when the agent parked or split its task."""
+        self._holder = "agent"
+
+        async def watched(lease: Lease, context: Context) -> Any:
+            outcome = await handler(lease, context)
+            if isinstance(outcome, Release) and not context.stopping:
+                word = await asyncio.to_thread(how_holder_ended, context.store, lease)
+                self._agent_outcomes[lease.task_id, lease.attempts] = word
+            return outcome
+
+        return watched
+
+    @property
+    def result_lost(self) -> bool:
+        """True if a result could not be submitted and no task claimed after it has succeeded."""
+        return self._lost_claimed_at is not None
+
+    def settled(self, report: Report) -> None:
+        """Print an attempt's outcome. In quiet mode, print only failures and lost leases."""
+        lease, word = report.lease, report.word
+        if report.result_lost:
+            self._lost_claimed_at = lease.claimed_at
+        elif word == reports.DONE and lease.claimed_at > (self._lost_claimed_at or ""):
+            self._lost_claimed_at = None
+        by_holder = self._agent_outcomes.pop((lease.task_id, lease.attempts), reports.HANDED_BACK)
+        if self._quiet and word not in (reports.LOST, reports.FAILED):
+            return
+        if word == reports.HANDED_BACK:
+            word = f"{by_holder} by the {self._holder}"
+        line = f"{word}: {lease.task_id} ({lease.kind}, attempt {lease.attempts}, {report.seconds:.1f} s)"
+        warn(f"{line}: {shortened(report.why, LINE_CHARS)}" if report.why else line)
+
+    def cannot_claim(self, trouble: TesseraError) -> None:
+        """Print that a claim failed and will be retried."""
+        warn(f"could not claim a task ({trouble.code}: {trouble}); retrying")
+
+    def cannot_hand_in(self, lease: Lease, seconds: float) -> None:
+        """Print that submitting a result is being retried."""
+        warn(
+            f"could not submit task {lease.task_id} (the store is not responding); retrying for up to"
+            f" {seconds:.0f} s, even after SIGTERM or Ctrl-C. A second signal discards the result"
+        )
