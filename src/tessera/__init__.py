@@ -1,10 +1,13 @@
-"""Tessera: the coordination layer for swarms of AI agents.
+"""Tessera: a durable task queue for swarms of AI agents.
 
-`open` gives a store, a `Tessera`: one method per verb, whether it is a file, a database or, by its URL, a
-running service (`Client`; on an event loop `AsyncClient`). Answers are structs of `tessera.models`, times
-in them are RFC 3339 in UTC, durations seconds. Every refusal is a `TesseraError` with a `code`. A `Worker`
-claims and lets functions do the work. `restore`, `new_epoch`, `migrate_store` and `doctor` look after a
-store. `tessera.testing` has a store and a clock for tests.
+- `open` returns a `Tessera` store, with the same methods for a file, a database or a running service.
+- `Client` and `AsyncClient` connect to a service over HTTP.
+- `Worker` claims tasks and runs your functions on them.
+- `restore`, `new_epoch`, `migrate_store` and `doctor` maintain a store.
+- `tessera.testing` provides a temporary store and a fake clock.
+
+Responses are structs from `tessera.models`. Timestamps are RFC 3339 in UTC, and durations are in seconds.
+Every error is a `TesseraError` with a `code`.
 """
 
 from __future__ import annotations
@@ -34,7 +37,7 @@ __all__ = [
     "restore",
 ]
 
-_HOMES = {
+_MODULE_OF = {
     "AsyncClient": "tessera.client",
     "Client": "tessera.client",
     "Tessera": "tessera.library",
@@ -48,19 +51,19 @@ _HOMES = {
 }
 
 
-# Modules that a program may name after `import tessera` alone.
+# Submodules that are available as attributes after a plain `import tessera`.
 _MODULES = {"canonical", "client", "errors", "library", "messages", "models", "testing", "wake", "worker"}
 
 
 def __getattr__(name: str) -> Any:
-    """The public names, loaded when first used: `tessera --help` needs none of them."""
+    """Import public names on first use, so that `tessera --help` starts quickly."""
     from importlib import import_module
 
     if name in _MODULES:
         return import_module(f"tessera.{name}")
-    if name not in _HOMES:
+    if name not in _MODULE_OF:
         raise AttributeError(f"module 'tessera' has no attribute {name!r}")
-    return getattr(import_module(_HOMES[name]), name)
+    return getattr(import_module(_MODULE_OF[name]), name)
 
 
 def __dir__() -> list[str]:

@@ -1,4 +1,4 @@
-"""The composition root: the only place that picks an engine and a runtime."""
+"""Open, serve and maintain stores. This is the only module that chooses a storage engine and a runtime."""
 
 from __future__ import annotations
 
@@ -35,24 +35,38 @@ if TYPE_CHECKING:
     from tessera.storage.port import Engine, EngineOnLoop, Verb
     from tessera.storage.transfer_tables import Source, Target
 
-WAIT_LOOK_SECONDS = 0.1  # between two looks of a verb that waits
-D1_LOOK_SECONDS = 1  # the same on D1, where every look is a request that is paid for
+POLL_SECONDS = 0.1  # polling interval of an operation that waits
+D1_POLL_SECONDS = 1  # longer on D1, where every poll is a billed request
 
 
 def open(url: Where | None = None, *, key: str | None = None, runtime: Runtime | None = None) -> Tessera:
-    """Open a store: a path, `sqlite:///path`, `postgresql://…`, `d1://…`, or the `http://` or `https://` URL
-    of a running service; by default what TESSERA_STORE names, else `./tessera.db`.
+    """Open a store. A SQLite file is created if it does not exist.
 
-    With `key`, a bearer secret, the store is its holder's to see. Without one, a file is its owner's, and a
-    service is asked with the key in TESSERA_KEY. Refuses an unknown kind of URL with `invalid_request`, and a
-    file that is no store or a newer one's with `unavailable`; a service is reached when first asked.
+    Args:
+        url: A file path, `sqlite:///path`, `postgresql://...`, `d1://...`, or the `http://` or `https://` URL
+            of a running service. Defaults to `TESSERA_STORE`, then to `./tessera.db`.
+        key: An API key that limits the store to the key's permissions. Without one, a file or database has
+            all permissions, and a service uses the key in `TESSERA_KEY`.
+        runtime: The source of time and randomness, for tests. See `tessera.testing.World`.
+
+    Returns:
+        The store, which is a `Client` for a service. A client does not connect until its first request. Close
+        the store when done, or use it in a `with` statement.
+
+    Raises:
+        InvalidRequest: The URL is not of a supported form.
+        Unavailable: The file is not a Tessera store, or was written by a newer version.
+
+    Example:
+        with tessera.open("tessera.db") as store:
+            store.define_queue("mail")
     """
     url = chosen_url(url)
     if is_service(url):
-        from tessera.client import Client  # what a local store need not load
+        from tessera.client import Client  # imported lazily: a local store does not need it
 
         return Client(url, key, runtime=runtime)
-    store = Tessera(_door(url, runtime or real_runtime()))
+    store = Tessera(_transport(url, runtime or real_runtime()))
     return store if key is None else store.as_key(key)
 
 
@@ -65,26 +79,34 @@ def serve(
     beside: Iterable[Callable[[], Iterable[Any]]] = (),
     **given: Any,
 ) -> None:
-    """Serve a store over HTTP until SIGTERM; `started` is called with the URL once it answers. Settings come
-    from the environment; those `given` by name (not None) count more. `tls` names the files of a certificate
-    and its key. Each of `beside` gives the `Gauge`s of something that runs beside the service. Refuses wrong
-    settings with `invalid_request`.
+    """Serve a store over HTTP until SIGTERM.
+
+    Args:
+        started: Called with the service's URL once it accepts requests.
+        tls: The paths of a certificate and its private key.
+        insecure: Allow plain HTTP on an address other than loopback.
+        runtime: The source of time and randomness, for tests. See `tessera.testing.World`.
+        beside: Callables that each return the `Gauge`s of a component running alongside the service.
+        **given: Settings that override the environment. None values are ignored.
+
+    Raises:
+        InvalidRequest: A setting is invalid.
     """
     from tessera.core.settings import from_environ
-    from tessera.service import lifecycle  # a server is loaded by whoever serves, and by nobody else
+    from tessera.service import lifecycle  # imported lazily: only `serve` needs the server
 
     settings = from_environ(os.environ, **given)
     real = runtime or real_runtime()
     files = None if tls is None else lifecycle.Tls(*tls)
-    opens = _opens_on_loop(settings.store, real)
+    open_engine = _loop_engine_factory(settings.store, real)
     notifier = None
     if settings.alerts:
-        from tessera.alerts.notifier import Notifier  # which a service without rules need not load
+        from tessera.alerts.notifier import Notifier  # imported only if alert rules are configured
         from tessera.alerts.rules_file import read_rules
 
         notifier = Notifier(read_rules(settings.alerts), real)
     lifecycle.serve(
-        opens,
+        open_engine,
         settings,
         real,
         started,
@@ -105,16 +127,34 @@ def restore(
     tell: Tell = quietly,
     runtime: Runtime | None = None,
 ) -> models.Restored:
-    """Make a store of a backup. The backup's leases end, and every token, event number and result number from
-    here on is above all that were handed out since. A store that exists is replaced only with `force`, one
-    that is in use never; a backup with something wrong in it is taken only with `unsound`.
+    """Restore a store from a backup.
+
+    Leases in the backup are ended. New fencing tokens, event numbers and result numbers are higher than any
+    issued since the backup, so workers from before the restore cannot write.
+
+    Args:
+        file: The path of the backup.
+        url: The SQLite file or D1 database to restore to. Defaults to `TESSERA_STORE`, then to
+            `./tessera.db`.
+        force: Replace an existing store. A store that is in use or on D1 is never replaced.
+        unsound: Restore even if verifying the backup finds problems.
+        tell: A progress callback, called as `tell(step, done, total)`.
+        runtime: The source of time and randomness, for tests. See `tessera.testing.World`.
+
+    Returns:
+        A description of the restored store.
+
+    Raises:
+        NotFound: The backup does not exist.
+        InvalidRequest: The store exists and `force` is not set.
+        Unavailable: The store is in use, or verification found problems and `unsound` is not set.
     """
     runtime = runtime or real_runtime()
     if is_d1(chosen_url(url)):
         from tessera.upkeep import d1
 
         if force:
-            raise InvalidRequest("a store on D1 is not replaced: name an empty database")
+            raise InvalidRequest("a store on D1 cannot be replaced; specify an empty database")
         return d1.restore(os.fsdecode(file), chosen_url(url), runtime, unsound=unsound, tell=tell)
     from tessera.upkeep import backup
 
@@ -123,25 +163,38 @@ def restore(
 
 
 def new_epoch(url: Where | None = None, *, runtime: Runtime | None = None) -> models.Epoch:
-    """Begin a new epoch in a store that something else than `restore` has brought back, such as `pg_restore`:
-    its leases end, and every token, event number and result number from here on is above all that were handed
-    out since. Nobody should work with the store meanwhile; while anybody has a database open, it is refused
-    with `unavailable`.
+    """Invalidate all leases and fencing tokens after a store was restored by another tool, such as
+    `pg_restore`.
+
+    New fencing tokens, event numbers and result numbers are higher than any issued before. Stop everything
+    that uses the store first. `restore` does this automatically.
+
+    Args:
+        url: The store's file or database. Defaults to `TESSERA_STORE`, then to `./tessera.db`.
+        runtime: The source of time and randomness, for tests. See `tessera.testing.World`.
+
+    Returns:
+        A description of the new epoch.
+
+    Raises:
+        NotFound: The store's file does not exist.
+        InvalidRequest: The URL is that of a service.
+        Unavailable: Another process has the PostgreSQL database open.
     """
     existing(url)
     if is_service(chosen_url(url)):
-        raise InvalidRequest("this is done on the store's own machine: name its file or database")
+        raise InvalidRequest("this operation needs direct access to the store; specify its file or database")
     runtime = runtime or real_runtime()
     if is_database(chosen_url(url)):
-        _needs_psycopg()
+        _require_psycopg()
         from tessera.storage.postgres.other_nodes import alone
 
         alone(chosen_url(url), runtime)
-    door = _door(chosen_url(url), runtime)
+    transport = _transport(chosen_url(url), runtime)
     try:
-        return door.keeper().new_epoch()
+        return transport.keeper().new_epoch()
     finally:
-        door.close()
+        transport.close()
 
 
 def migrate_store(
@@ -152,28 +205,49 @@ def migrate_store(
     tell: Tell = quietly,
     runtime: Runtime | None = None,
 ) -> models.Moved:
-    """Move a whole store from one URL to another, between SQLite, PostgreSQL and D1: every row, number and
-    receipt stays what it was. Nobody may use either of them meanwhile. What was cut off goes on where it
-    stopped when it is called again. Both sides are compared and the new store verified before anybody can
-    open it; the old one is left as it is. Refuses a target that holds something, with `invalid_request`, and
-    a store that is in use, or (unless `unsound`) has something wrong in it, with `unavailable`.
+    """Copy a whole store between SQLite, PostgreSQL and D1, preserving every row, number and receipt.
+
+    Neither store may be in use. The copy is compared with the source and verified before it can be opened,
+    and the source is left unchanged. If the migration is interrupted, call this again to resume it.
+
+    Args:
+        source: The path or URL of the existing store.
+        target: The path or URL of the new store.
+        unsound: Migrate even if verification finds problems.
+        tell: A progress callback, called as `tell(step, done, total)`.
+        runtime: The source of time and randomness, for tests. See `tessera.testing.World`.
+
+    Returns:
+        A summary of the migration.
+
+    Raises:
+        InvalidRequest: The target already contains data.
+        Unavailable: A store is in use, or verification fails and `unsound` is not set.
     """
     from tessera.storage.sqlite.backup_copy import refusals
     from tessera.upkeep import migrate_store as transfer
 
     runtime = runtime or real_runtime()
-    with refusals(), ExitStack() as both:
-        comes_from = _source(chosen_url(source), runtime)
-        both.callback(comes_from.close)
-        goes_to = _target(chosen_url(target), runtime)
-        both.callback(goes_to.close)
-        return transfer.move(comes_from, goes_to, runtime, unsound=unsound, tell=tell)
+    with refusals(), ExitStack() as stack:
+        reader = _source(chosen_url(source), runtime)
+        stack.callback(reader.close)
+        writer = _target(chosen_url(target), runtime)
+        stack.callback(writer.close)
+        return transfer.move(reader, writer, runtime, unsound=unsound, tell=tell)
 
 
 def doctor(url: Where | None = None, *, runtime: Runtime | None = None) -> models.Diagnosis:
-    """What is wrong with a store, in plain words. Changes nothing, and needs no store that opens."""
+    """Diagnose problems with a store without changing it. Works even if the store cannot be opened.
+
+    Args:
+        url: The store's file or database. Defaults to `TESSERA_STORE`, then to `./tessera.db`.
+        runtime: The source of time and randomness, for tests. See `tessera.testing.World`.
+
+    Returns:
+        The findings, described in plain language.
+    """
     if is_database(chosen_url(url)):
-        _needs_psycopg()
+        _require_psycopg()
         from tessera.upkeep import doctor_postgres
 
         return doctor_postgres.doctor(chosen_url(url), runtime or real_runtime())
@@ -187,15 +261,16 @@ def doctor(url: Where | None = None, *, runtime: Runtime | None = None) -> model
 
 
 def existing(url: Where | None = None) -> None:
-    """Refuse, as `not_found`, a store whose file was never made: what looks a store over makes none. A
-    database is there before any store is in it.
+    """Raise `NotFound` if the store's file does not exist, so that inspecting a store never creates one.
+
+    PostgreSQL and D1 databases are not checked, because they exist before they contain a store.
     """
     if not (is_database(chosen_url(url)) or is_d1(chosen_url(url))):
         store_files.existing(file_of(url))
 
 
 class DirectDoor:
-    """The store in this process, for its owner or for the holder of a key."""
+    """The transport for a store in this process, with all permissions or with those of an API key."""
 
     def __init__(
         self,
@@ -204,58 +279,65 @@ class DirectDoor:
         keeper: Callable[[], Keeper] | None = None,
         secret_sha256: str | None = None,
         log: OrderedLog | None = None,
-        look_seconds: float = WAIT_LOOK_SECONDS,
+        poll_seconds: float = POLL_SECONDS,
     ) -> None:
         self._log = the_stores_own() if log is None else log
-        self._look_seconds = look_seconds
+        self._poll_seconds = poll_seconds
         self._engine = engine
         self._runtime = runtime
         self._keeper = keeper
         self._secret_sha256 = secret_sha256
 
     def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
-        """Run a verb of the surface; its answer is durable. One that may wait looks again and again: nobody
-        tells a process what another one does to its file.
+        """Run an operation and return its response once the changes are durable.
+
+        An operation that waits is polled, because there is no notification when another process changes the
+        store.
         """
         row = SURFACE[verb]
-        run, caller = _guarded(verb), self._caller()  # whose key does not count learns nothing else
-        asked: Model = task_traces.of_tasks(models.decode(ask, row.ask), trace_context.current())
+        # authenticate before validating, so that a bad key learns nothing
+        run, caller = _guarded(verb), self._caller()
+        request: Model = task_traces.of_tasks(models.decode(ask, row.ask), trace_context.current())
         if row.body == "bytes" or row.takes_steps:
             from tessera.files.upload_bodies import hash_of, takes
             from tessera.storage.operations import carry_out
 
             if row.body == "bytes":
-                return carry_out(row.verb(asked, hash_of(body)), self._engine, caller, takes(body))
-            return carry_out(row.verb(asked, self._log), self._engine, caller, rest=self._runtime.sleep)
-        engine, seconds = self._engine, waitable.seconds(asked)
+                return carry_out(row.verb(request, hash_of(body)), self._engine, caller, takes(body))
+            return carry_out(row.verb(request, self._log), self._engine, caller, rest=self._runtime.sleep)
+        engine, seconds = self._engine, waitable.seconds(request)
         until_us = self._runtime.elapsed_us() + int(seconds * SECOND_US) if seconds else 0
         while True:
-            answer = (
-                engine.read(run, caller, asked) if row.reads else engine.submit(run, caller, asked).result()
+            response = (
+                engine.read(run, caller, request)
+                if row.reads
+                else engine.submit(run, caller, request).result()
             )
-            if not seconds or waitable.is_enough(answer):
-                return answer
+            if not seconds or waitable.is_enough(response):
+                return response
             if (left := (until_us - self._runtime.elapsed_us()) / SECOND_US) <= 0:
-                return answer
-            self._runtime.sleep(min(left, self._look_seconds))
+                return response
+            self._runtime.sleep(min(left, self._poll_seconds))
             caller = self._caller()
 
     def as_key(self, secret: str) -> DirectDoor:
-        """The same store for the holder of a key."""
+        """Return a transport to the same store that authenticates with the given API key."""
         return DirectDoor(
-            self._engine, self._runtime, self._keeper, digest(secret), self._log, self._look_seconds
+            self._engine, self._runtime, self._keeper, digest(secret), self._log, self._poll_seconds
         )
 
     def keeper(self) -> Keeper:
-        """Who looks after the store as a whole, for its owner."""
+        """Return the store's maintenance operations. Raise `ScopeDenied` if an API key is in use."""
         if self._secret_sha256 is not None:
-            raise ScopeDenied("only the store's owner may do this, on the store's machine")
+            raise ScopeDenied(
+                "only the store's owner can do this; open the store directly, without an API key"
+            )
         if self._keeper is None:
-            raise InvalidRequest("this store was opened without its file")
+            raise InvalidRequest("this store was opened without access to its file")
         return self._keeper()
 
     def close(self) -> None:
-        """Let go of the store."""
+        """Close the engine and the ordered log."""
         self._engine.close()
         self._log.close()
 
@@ -265,30 +347,31 @@ class DirectDoor:
 
 
 @cache
-def _guarded(verb: str) -> Verb:
-    return SURFACE[verb].run()
+def _guarded(operation: str) -> Verb:
+    return SURFACE[operation].run()
 
 
-def _door(url: str, runtime: Runtime) -> DirectDoor:
+def _transport(url: str, runtime: Runtime) -> DirectDoor:
     if is_database(url):
-        return _database_door(url, runtime)
+        return _postgres_transport(url, runtime)
     if is_d1(url):
-        return _d1_door(url, runtime)
+        return _d1_transport(url, runtime)
     from tessera.storage.sqlite.thread_engine import DirectEngine
 
     path = path_of(url)
     engine, log = DirectEngine(path, runtime), later(runtime)
 
     def keeper() -> Keeper:
-        from tessera.upkeep.backup import Keeper as FileKeeper  # which no verb of a task needs
+        # imported lazily: task operations do not need it
+        from tessera.upkeep.backup import Keeper as FileKeeper
 
         return FileKeeper(path, engine, runtime, log)
 
     return DirectDoor(engine, runtime, keeper, log=log)
 
 
-def _database_door(url: str, runtime: Runtime) -> DirectDoor:
-    _needs_psycopg()
+def _postgres_transport(url: str, runtime: Runtime) -> DirectDoor:
+    _require_psycopg()
     from tessera.storage.postgres.engine import PostgresEngine
     from tessera.upkeep.backup import DatabaseKeeper
 
@@ -296,19 +379,19 @@ def _database_door(url: str, runtime: Runtime) -> DirectDoor:
     return DirectDoor(engine, runtime, lambda: DatabaseKeeper(engine, log), log=log)
 
 
-def _d1_door(url: str, runtime: Runtime) -> DirectDoor:
-    from tessera.storage.d1.engine import D1Engine  # and with it httpx, which a local store need not load
+def _d1_transport(url: str, runtime: Runtime) -> DirectDoor:
+    from tessera.storage.d1.engine import D1Engine  # imported lazily, because it loads httpx
     from tessera.upkeep.d1 import D1Keeper
 
     engine, log = D1Engine(url, runtime), later(runtime)
     return DirectDoor(
-        engine, runtime, lambda: D1Keeper(url, engine, runtime, log), log=log, look_seconds=D1_LOOK_SECONDS
+        engine, runtime, lambda: D1Keeper(url, engine, runtime, log), log=log, poll_seconds=D1_POLL_SECONDS
     )
 
 
-def _opens_on_loop(url: str, runtime: Runtime) -> Callable[[asyncio.AbstractEventLoop], EngineOnLoop]:
+def _loop_engine_factory(url: str, runtime: Runtime) -> Callable[[asyncio.AbstractEventLoop], EngineOnLoop]:
     if is_database(url):
-        _needs_psycopg()
+        _require_psycopg()
         from tessera.storage.postgres.engine import PostgresLoopEngine
 
         return lambda loop: PostgresLoopEngine(url, runtime, loop)
@@ -324,7 +407,7 @@ def _opens_on_loop(url: str, runtime: Runtime) -> Callable[[asyncio.AbstractEven
 
 def _source(url: str, runtime: Runtime) -> Source:
     if is_database(url):
-        _needs_psycopg()
+        _require_psycopg()
         from tessera.storage.postgres.transfer import PostgresSource
 
         return PostgresSource(url, runtime)
@@ -339,7 +422,7 @@ def _source(url: str, runtime: Runtime) -> Source:
 
 def _target(url: str, runtime: Runtime) -> Target:
     if is_database(url):
-        _needs_psycopg()
+        _require_psycopg()
         from tessera.storage.postgres.transfer import PostgresTarget
 
         return PostgresTarget(url, runtime)
@@ -352,6 +435,6 @@ def _target(url: str, runtime: Runtime) -> Target:
     return SqliteTarget(file_of(url), runtime)
 
 
-def _needs_psycopg() -> None:
+def _require_psycopg() -> None:
     if find_spec("psycopg") is None:
-        raise InvalidRequest(f"a store on PostgreSQL needs psycopg: {HOW_TO_GET_POSTGRES}")
+        raise InvalidRequest(f"a PostgreSQL store requires psycopg: {HOW_TO_GET_POSTGRES}")

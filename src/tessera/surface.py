@@ -1,5 +1,8 @@
-"""Every verb and how each door offers it. Routes, OpenAPI, MCP tools, commands and docs are made from this
-table, so a verb that is not here does not exist, and one that is here is offered everywhere the same.
+"""The table of all operations: their request and response models, permissions and HTTP routes.
+
+The library, the HTTP client and routes, the OpenAPI document, the MCP tools and the reference pages are
+driven by this table. CLI commands are written by hand; the table only names each operation's command for the
+documentation.
 """
 
 from __future__ import annotations
@@ -21,66 +24,68 @@ Tool = Literal["core", "wide"] | None
 
 
 class Row(Struct, frozen=True, dict=True):
-    """One verb: what it takes and gives, what it needs, and where it is met. The verb is named by its place
-    in this package, and its models as `tessera.models` has them: whoever asks for one verb loads no other.
+    """One operation: its function, models and required permissions, and the interfaces that offer it.
+
+    Functions are given as paths within this package and models as names in `tessera.models`. Both are
+    imported on first use, so that running one operation does not load the others.
     """
 
-    does: Verb | str  # or an act of several transactions
+    does: Verb | str  # the function; a generator of steps if it needs several transactions
     takes: type[Model] | str
     gives: type[Answer] | str
-    path: str | None  # None: offered on the store's machine only
+    path: str | None  # None if the operation is not available over HTTP
     needs: str
     command: str
     method: str = "POST"
     status: int = 200
-    header: str | None = None  # a field of the ask that travels as this header
-    needs_header: bool = False  # the verb refuses to go without it
-    waits: bool = False  # an empty answer may be waited out
-    presses: bool = False  # time runs against it: it goes before others
-    provisional: bool = False  # answered at once, though what it tells may not be on disk yet
-    body: str = "json"  # "bytes": fields travel in path, query and header, the body is what is put
-    answer_body: str = "json"  # "bytes": the answer's pieces, told of by its headers
-    takes_steps: bool = False  # an act, though its body is JSON: several transactions, and a log between them
-    flag: str | None = None  # the query flag that picks this verb among those of its path
-    tool: Tool = None  # MCP offers it under the verb's name: always, or in the wide set of tools
-    many: Verb | str | None = None  # its form for many callers at once
+    header: str | None = None  # a request field that is sent as an HTTP header
+    needs_header: bool = False  # the header is required
+    waits: bool = False  # supports long polling
+    presses: bool = False  # has a deadline, so it runs ahead of other operations
+    provisional: bool = False  # responds immediately, with data that may not be durable yet
+    body: str = "json"  # "bytes": the body is the upload; fields go in the path, query and header
+    answer_body: str = "json"  # "bytes": the response body is the content; metadata goes in headers
+    takes_steps: bool = False  # has a JSON body but needs several transactions and the ordered log
+    flag: str | None = None  # the query flag that selects this operation among those with the same path
+    tool: Tool = None  # the MCP tool set that includes the operation
+    many: Verb | str | None = None  # a variant that handles many callers' requests together
 
     @cached_property
     def name(self) -> str:
-        """The verb's name, the same in the library, in MCP and in the docs."""
+        """The operation's name, which is the same in the library, in MCP and in the docs."""
         return self.does.rpartition(".")[2] if isinstance(self.does, str) else str(self.does.__name__)
 
     @cached_property
     def verb(self) -> Verb:
-        """The verb itself."""
-        return _loaded(self.does)
+        """The function that implements the operation."""
+        return _import_function(self.does)
 
     @cached_property
     def ask(self) -> type[Model]:
-        """The model of its requests."""
+        """The request model."""
         return _model(self.takes)
 
     @cached_property
     def answer(self) -> type[Answer]:
-        """The model of its answers."""
+        """The response model."""
         return _model(self.gives)
 
     @property
     def reads(self) -> bool:
-        """Whether it only reads."""
+        """True if the operation is read-only."""
         return self.method == "GET"
 
     def run(self) -> Guarded:
-        """The verb behind the check of its caller's key."""
-        from tessera.access.guard import Guarded  # which a client does not need
+        """Return the operation wrapped in a check of the caller's API key."""
+        from tessera.access.guard import Guarded  # imported lazily: clients do not need it
 
-        many = None if self.many is None else _loaded(self.many)
+        many = None if self.many is None else _import_function(self.many)
         return Guarded(
             self.verb, many, provisional=self.provisional, patient=self.waits, presses=self.presses
         )
 
 
-def _loaded(verb: Verb | str) -> Any:
+def _import_function(verb: Verb | str) -> Any:
     if not isinstance(verb, str):
         return verb
     module, _, name = verb.rpartition(".")
@@ -94,7 +99,7 @@ def _model(model: type[Model] | str) -> Any:
 _IDEMPOTENCY = "idempotency_key"
 _HOLDER = "the key that claimed"
 _QUEUE = "key for the queue"
-_ANY = "any key; shows its queues"
+_ANY = "any key; results are limited to its queues"
 _STORE = "key with store scope"
 _RECORD = "/v1/stores/{store}/records/{key}"
 _LITE = "/v1/lite"
@@ -130,7 +135,7 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "limits.queue_limits.pause_starts", "PauseStarts", "PausedStarts", "/v1/limits/pause",
-        "key for the queue and the kind; admin for more than an hour, and to end a pause", "limits pause",
+        "key for the queue and the kind; admin for over an hour, or to end a pause", "limits pause",
     ),
     Row(
         "queue.enqueue.enqueue", "TaskSpec", "Enqueued", "/v1/tasks",
@@ -139,7 +144,7 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "queue.enqueue.enqueue_batch", "TaskBatch", "EnqueuedBatch", "/v1/tasks/batch",
-        "what enqueuing each of them needs", "enqueue-batch", status=201,
+        "the permissions to enqueue each task", "enqueue-batch", status=201,
     ),
     Row(
         "queue.claim.claim", "Claim", "Lease", "/v1/tasks/claim", "key for the queue, kind and effect class",
@@ -173,8 +178,8 @@ _ROWS: tuple[Row, ...] = (
     Row("queue.park.park", "Park", "TaskView", "/v1/tasks/park", _HOLDER, "park", tool="core"),
     Row(
         "queue.resume.resume", "Resume", "TaskView", "/v1/tasks/resume",
-        "key for the queue and the effect class (admin for write-repo and public), other than the key that "
-        "parked it (an admin key may be that one)", "resume", tool="core",
+        "key for the queue and the effect class (admin for write-repo and public), except the key that "
+        "parked the task (unless it is an admin key)", "resume", tool="core",
     ),
     Row(
         "queue.release.release", "Release", "TaskView", "/v1/tasks/release", _HOLDER, "release", tool="wide",
@@ -213,7 +218,7 @@ _ROWS: tuple[Row, ...] = (
     Row("triage.workers.workers", "AskWorkers", "Workers", "/v1/workers", _ANY, "workers", "GET"),
     Row("triage.costs.costs", "AskCosts", "Costs", "/v1/costs", _ANY, "costs", "GET"),
     Row(
-        "handover.overview.overview", "ListOverview", "Overview", "/v1/overview", "any key; shows its queues",
+        "handover.overview.overview", "ListOverview", "Overview", "/v1/overview", _ANY,
         "tasks overview", "GET",
     ),
     Row(
@@ -231,8 +236,8 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "handover.questions.answer", "AnswerQuestion", "Question", "/v1/questions/{question_id}/answer",
-        "key for the queue and the effect class (admin for write-repo and public), other than the key that "
-        "asked (an admin key may be that one)", "questions answer",
+        "key for the queue and the effect class (admin for write-repo and public), except the key that "
+        "asked (unless it is an admin key)", "questions answer",
     ),
     Row(
         "handover.questions.question", "QuestionRef", "Question", "/v1/questions/{question_id}", _QUEUE,
@@ -240,7 +245,7 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "handover.questions.questions", "ListQuestions", "Questions", "/v1/questions",
-        "any key; shows its queues", "questions list", "GET",
+        _ANY, "questions list", "GET",
     ),
     Row(
         "handover.instructions.set_instructions", "SetInstructions", "Instructions", "/v1/instructions",
@@ -258,7 +263,7 @@ _ROWS: tuple[Row, ...] = (
         "queue.model_jobs.update_job", "UpdateJob", "Job", "/v1/jobs/{job_id}", _HOLDER, "jobs update",
     ),
     Row(
-        "queue.model_jobs.jobs", "ListJobs", "Jobs", "/v1/jobs", "any key; shows its queues", "jobs list",
+        "queue.model_jobs.jobs", "ListJobs", "Jobs", "/v1/jobs", _ANY, "jobs list",
         "GET",
     ),
     Row(
@@ -307,7 +312,7 @@ _ROWS: tuple[Row, ...] = (
         tool="wide",
     ),
     Row(
-        "queue.queries.tasks", "ListTasks", "Tasks", "/v1/tasks", "any key; shows its queues",
+        "queue.queries.tasks", "ListTasks", "Tasks", "/v1/tasks", _ANY,
         "tasks list", "GET",
     ),
     Row(
@@ -440,8 +445,8 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row("lite.define_task.define_lite_task", "LiteTaskSpec", "Enqueued", f"{_LITE}/tasks", "admin",
         "lite task define", status=201),
-    Row("lite.queries.workspaces", "ListNames", "Workspaces", f"{_LITE}/workspaces", "any key; shows its own",
-        "lite workspace list", "GET"),
+    Row("lite.queries.workspaces", "ListNames", "Workspaces", f"{_LITE}/workspaces",
+        "any key; results are limited to its workspace", "lite workspace list", "GET"),
     Row("lite.queries.workspace", "WorkspaceRef", "WorkspaceView", f"{_LITE}/workspaces/{{workspace_id}}",
         _WORKSPACE, "lite workspace show", "GET"),
     Row("lite.queries.claims", "ListClaims", "Claims", f"{_LITE}/claims", _WORKSPACE, "lite claims", "GET"),

@@ -1,11 +1,12 @@
-"""For tests, yours and ours: a scripted runtime, a store that lasts one test, a process that dies on cue.
+"""Test helpers: a fake clock, a temporary store, a service subprocess and crash injection.
 
-world = World()
-with temporary_store(world) as store:
-    store.define_queue("mail", lease_seconds=10)
-    store.enqueue(queue="mail", kind="send", brief={})
-    store.claim("mail", "worker-1")
-    world.pass_seconds(10)  # the lease lapses; nothing slept
+Example:
+    world = World()
+    with temporary_store(world) as store:
+        store.define_queue("mail", lease_seconds=10)
+        store.enqueue(queue="mail", kind="send", brief={})
+        store.claim("mail", "worker-1")
+        world.pass_seconds(10)  # the lease expires without any sleeping
 """
 
 from __future__ import annotations
@@ -33,28 +34,42 @@ from tessera.storage.port import Verb
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.upkeep.backup import Keeper
 
-DEATH = 137  # the exit code of a process that died at a crash point
+DEATH = 137  # the exit code of a process that was ended at a crash point
 
 
 @dataclass
 class World:
-    """A runtime whose clock moves when told, whose chance is a constant, whose ids count up."""
+    """A deterministic runtime for tests, with a manual clock, constant randomness and sequential ids.
+
+    Attributes:
+        now_us: The wall clock, in microseconds since the Unix epoch.
+        elapsed_us: The monotonic clock, in microseconds.
+        u: Where each random number falls in its range, from 0 (lowest) to 1 (highest).
+        reached: The names of the crash points passed so far, in order.
+    """
 
     now_us: int = 1_800_000_000_000_000
     elapsed_us: int = 0
-    u: float = 1.0  # where in its range a drawn number lies: 0 the lowest, 1 the highest
-    reached: list[str] = field(default_factory=list)  # the crash points passed, in order
+    u: float = 1.0
+    reached: list[str] = field(default_factory=list)
     _numbers: Iterator[int] = field(default_factory=lambda: count(1))
 
     def pass_seconds(self, seconds: float) -> None:
-        """Let time pass, for every store on this world's runtime. A negative number steps the wall clock
-        back, as an administrator might; the monotonic clock knows nothing of that.
+        """Advance the clock of every store that uses this world.
+
+        Args:
+            seconds: The time to add. A negative value sets the wall clock back and leaves the monotonic clock
+                unchanged.
         """
         self.now_us += int(seconds * SECOND_US)
         self.elapsed_us += max(0, int(seconds * SECOND_US))
 
     def runtime(self) -> Runtime:
-        """The runtime to open a store with."""
+        """Create a runtime that is controlled by this world. Sleeping on it advances the clock instantly.
+
+        Returns:
+            A value for the `runtime` argument of `tessera.open`, `Worker` or `Client`.
+        """
         return Runtime(
             now_us=lambda: self.now_us,
             elapsed_us=lambda: self.elapsed_us,
@@ -69,48 +84,84 @@ class World:
 
 @contextmanager
 def temporary_store(world: World | None = None) -> Iterator[Tessera]:
-    """A new store in a folder of its own, on a scripted world if one is given. At the end its counts must
-    agree with a recount.
+    """Open a new store in a temporary directory, which is deleted on exit.
+
+    Args:
+        world: A fake clock for the store. Defaults to real time.
+
+    Yields:
+        The store, with all permissions.
+
+    Raises:
+        AssertionError: On exit, the store's task counters differ from a recount.
+
+    Example:
+        with temporary_store() as store:
+            store.define_queue("mail")
+            store.enqueue(queue="mail", kind="send", brief={})
+            assert store.backlog("mail").ready == 1
     """
-    with tempfile.TemporaryDirectory(prefix="tessera-") as folder:
-        path = str(Path(folder) / "store.db")
+    with tempfile.TemporaryDirectory(prefix="tessera-") as directory:
+        path = str(Path(directory) / "store.db")
         with open(path, runtime=world.runtime() if world else None) as store:
             yield store
-            assert store.counts(recount=True).agree, "counts and recount differ"
+            assert store.counts(recount=True).agree, "the store's counters differ from a recount"
 
 
 class LoopThread:
-    """The event loop's engine behind a thread, so that synchronous callers meet it as a service's do."""
+    """The service's event-loop storage engine, run in a thread so that synchronous tests can use it."""
 
     def __init__(self, path: str, runtime: Runtime) -> None:
+        """Start the thread and open the store on its event loop.
+
+        Args:
+            path: The store's SQLite file.
+            runtime: The source of time and randomness.
+        """
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="tessera-loop", daemon=True)
         self._thread.start()
         try:
-            self.engine = self._do(lambda: LoopEngine(path, runtime, self._loop))
+            self.engine = self._run_on_loop(lambda: LoopEngine(path, runtime, self._loop))
         except BaseException:
             self._stop()
             raise
 
     def submit(self, verb: Verb, *args: Any) -> Future[Any]:
-        """Run a verb in whatever transaction is open on the loop."""
+        """Run a write operation in the loop's current transaction.
+
+        Args:
+            verb: The operation's function.
+            *args: The arguments that follow the transaction and the runtime.
+
+        Returns:
+            A future that resolves to the response once it is durable.
+        """
         return asyncio.run_coroutine_threadsafe(self._await(self.engine.submit, verb, *args), self._loop)
 
     def read(self, look: Verb, *args: Any) -> Any:
-        """Run a look beside the writer."""
+        """Run a read-only operation concurrently with the writer, and wait for it.
+
+        Args:
+            look: The operation's function.
+            *args: The arguments that follow the transaction and the runtime.
+
+        Returns:
+            The operation's response.
+        """
         return asyncio.run_coroutine_threadsafe(
             self._await(self.engine.read, look, *args), self._loop
         ).result()
 
     def close(self) -> None:
-        """Let go of the store and end the thread. A second call does nothing."""
+        """Close the store and stop the thread. Further calls do nothing."""
         if self._thread.is_alive():
-            self._do(self.engine.close)
+            self._run_on_loop(self.engine.close)
             self._stop()
 
-    def _do(self, act: Callable[[], Any]) -> Any:
+    def _run_on_loop(self, action: Callable[[], Any]) -> Any:
         async def on_loop() -> Any:
-            return act()
+            return action()
 
         return asyncio.run_coroutine_threadsafe(on_loop(), self._loop).result()
 
@@ -125,8 +176,14 @@ class LoopThread:
 
 
 def open_on_loop(path: str, *, runtime: Runtime | None = None) -> Tessera:
-    """Open a store as `tessera.open` does, but on the engine that serves event loops: verbs of concurrent
-    callers share commits.
+    """Open a store on the service's event-loop engine, on which concurrent operations share commits.
+
+    Args:
+        path: The store's SQLite file.
+        runtime: The source of time and randomness. Defaults to the real one.
+
+    Returns:
+        The store, with all permissions.
     """
     runtime = runtime or real_runtime()
     engine = LoopThread(path, runtime)
@@ -134,35 +191,81 @@ def open_on_loop(path: str, *, runtime: Runtime | None = None) -> Tessera:
 
 
 def die_at(point: str, command: Sequence[str], *, timeout: float = 60) -> None:
-    """Run a command that must die at a crash point (`name` or `name:nth`); fail if it never gets there."""
-    died = subprocess.run(  # noqa: S603 - the caller's own command
+    """Run a command and assert that it is ended at a crash point.
+
+    Args:
+        point: The crash point, as "name", or "name:N" for the Nth time it is reached.
+        command: The program and its arguments.
+        timeout: The maximum run time in seconds.
+
+    Raises:
+        AssertionError: The command exited without reaching the crash point.
+        subprocess.TimeoutExpired: The command ran longer than `timeout`.
+    """
+    completed = subprocess.run(  # noqa: S603 - runs the caller's command by design
         command, env=os.environ | {"TESSERA_CRASH_AT": point}, timeout=timeout, check=False
     )
-    assert died.returncode == DEATH, f"{point} was never reached: the command ended with {died.returncode}"
+    assert completed.returncode == DEATH, (
+        f"{point} was never reached: the command exited with {completed.returncode}"
+    )
 
 
 @dataclass(frozen=True)
 class Service:
-    """`tessera serve`, running."""
+    """A running `tessera serve` process, as yielded by `serving`.
+
+    Attributes:
+        url: The service's URL.
+        process: The subprocess.
+    """
 
     url: str
     process: subprocess.Popen[bytes]
 
     def end(self, number: int = signal.SIGTERM, *, timeout: float = 60) -> int:
-        """Send it a signal and wait for its end; the exit code."""
+        """Send the service a signal and wait for it to exit.
+
+        Args:
+            number: The signal.
+            timeout: The maximum wait in seconds.
+
+        Returns:
+            The exit code.
+
+        Raises:
+            subprocess.TimeoutExpired: The service did not exit in time.
+        """
         self.process.send_signal(number)
         return self.process.wait(timeout)
 
 
 @contextmanager
 def serving(store: str | Path, *, port: int = 0, log: str | Path = os.devnull) -> Iterator[Service]:
-    """A store served in a process of its own, on the loopback and a free port unless one is named. It logs to
-    a file; no setting of this process reaches it. Told to end at the end, if it has not ended by then.
+    """Serve a store from a subprocess on the loopback interface, and terminate it on exit.
+
+    The subprocess does not inherit `TESSERA_*` environment variables.
+
+    Args:
+        store: The store's path or URL.
+        port: The port to listen on. Defaults to a free one.
+        log: A file to append the service's log to. By default the log is discarded.
+
+    Yields:
+        The service, once it accepts requests.
+
+    Raises:
+        AssertionError: The service did not start.
+
+    Example:
+        with tessera.open("test.db") as owner, serving("test.db") as service:
+            key = owner.issue_key(scopes=["admin"]).key
+            with tessera.Client(service.url, key) as client:
+                client.define_queue("mail")
     """
     command = [sys.executable, "-m", "tessera.cli.main", "serve", "--store", str(store), "--port", str(port)]
     env = {name: value for name, value in os.environ.items() if not name.startswith("TESSERA_")}
     with Path(log).open("ab") as file:
-        process = subprocess.Popen(  # noqa: S603 - ourselves
+        process = subprocess.Popen(  # noqa: S603 - runs this package's own CLI
             command, env=env, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=file
         )
     assert process.stdout is not None

@@ -1,4 +1,4 @@
-"""A store somewhere else: the library's verbs over HTTP, for threads and for event loops."""
+"""Synchronous and asynchronous HTTP clients for a running Tessera service."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ __all__ = ["AsyncClient", "AsyncTessera", "Client"]
 
 
 def __getattr__(name: str) -> Any:
-    """What needs an event loop, loaded when first used: a command has none."""
+    """Import the async classes on first use, so that CLI commands do not load them."""
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from tessera.client import asynchronous

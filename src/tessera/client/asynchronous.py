@@ -1,4 +1,4 @@
-"""`tessera.AsyncClient`: the library's verbs on a running service, for event loops."""
+"""`tessera.AsyncClient`: the asyncio client for a running service."""
 
 from __future__ import annotations
 
@@ -11,42 +11,54 @@ from tessera.client.async_verbs import AsyncVerbs
 from tessera.client.connections import Connections
 from tessera.client.http_messages import Received, Sent, Wire, key_or_none
 from tessera.client.httpx_http import LIMITS, failure, timeout, url_of
-from tessera.client.retries import RETRIES, Patience
+from tessera.client.retries import RETRIES, RetryPolicy
 from tessera.core.clock_and_chance import Runtime, real_runtime
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.proxies import proxy_for
 
 
-class AsyncDoor(Protocol):
-    """Where verbs are carried out, for callers on an event loop."""
+class AsyncTransport(Protocol):
+    """The transport that runs operations for async callers."""
 
     async def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
-        """Run the verb that the surface lists under this name; return its answer or raise its refusal."""
+        """Run the named operation and return its response, or raise `TesseraError`."""
 
-    def as_key(self, secret: str) -> AsyncDoor:
-        """The same door for the holder of a key."""
+    def as_key(self, secret: str) -> AsyncTransport:
+        """Return a transport to the same store that authenticates with the given API key."""
 
     async def close(self) -> None:
-        """Let go of it."""
+        """Close the transport."""
 
 
 class AsyncTessera(AsyncVerbs):
-    """An open store for an event loop: the methods of `Tessera`, to be awaited."""
+    """An open store for asyncio, with the operations of `Tessera` as coroutines. See `AsyncClient`."""
 
-    def __init__(self, door: AsyncDoor) -> None:
+    def __init__(self, door: AsyncTransport) -> None:
+        """Wrap a transport. Applications should create an `AsyncClient` instead.
+
+        Args:
+            door: The transport that runs the operations.
+        """
         self._door = door
 
     @property
-    def door(self) -> AsyncDoor:
-        """Where its verbs are carried out."""
+    def door(self) -> AsyncTransport:
+        """The transport that runs this store's operations."""
         return self._door
 
     def as_key(self, secret: str) -> AsyncTessera:
-        """The same store with only the rights of a key."""
+        """Return a view of this store that has only an API key's permissions.
+
+        Args:
+            secret: The API key.
+
+        Returns:
+            A store that shares this one's connections. Closing either closes both.
+        """
         return AsyncTessera(self._door.as_key(secret))
 
     async def close(self) -> None:
-        """Let go of the store; nothing that was answered is lost."""
+        """Close the connections. Every acknowledged write is already durable."""
         await self._door.close()
 
     async def __aenter__(self) -> Self:
@@ -56,47 +68,54 @@ class AsyncTessera(AsyncVerbs):
         await self.close()
 
 
-class AsyncHttpDoor:
-    """A service somewhere, for the holder of a key, on one event loop; in a child of a process that had it,
-    on one of the child's.
+class AsyncHttpTransport:
+    """The async HTTP transport to one service, with one API key.
+
+    Use it on one event loop. A forked child opens its own connections and can use it on a loop of its own.
     """
 
     def __init__(
-        self, wire: Wire, patience: Patience, runtime: Runtime, connections: Connections[httpx.AsyncClient]
+        self,
+        wire: Wire,
+        retry_policy: RetryPolicy,
+        runtime: Runtime,
+        connections: Connections[httpx.AsyncClient],
     ) -> None:
         self.wire = wire
-        self.patience = patience
+        self.retry_policy = retry_policy
         self.runtime = runtime
         self._connections = connections
 
     async def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
-        """Send the verb; again while that is safe and may help. A cancelled call hangs up."""
+        """Send an operation, retrying when that is safe. Cancelling the call closes its connection."""
         sent = self.wire.request(verb, ask, body)
         tried = 0
         while True:
             tried += 1
             try:
-                return await self._once(sent)
-            except TesseraError as refusal:
-                pause = self.patience.pause(refusal, sent.repeatable, tried, self.runtime.uniform)
+                return await self._send(sent)
+            except TesseraError as error:
+                pause = self.retry_policy.pause(error, sent.repeatable, tried, self.runtime.uniform)
                 if pause is None:
                     raise
             await asyncio.sleep(pause)
 
-    def as_key(self, secret: str) -> AsyncHttpDoor:
-        """The same service, over the same connections, for the holder of another key."""
-        return AsyncHttpDoor(self.wire.with_key(secret), self.patience, self.runtime, self._connections)
+    def as_key(self, secret: str) -> AsyncHttpTransport:
+        """Return a transport that shares these connections but uses another API key."""
+        return AsyncHttpTransport(
+            self.wire.with_key(secret), self.retry_policy, self.runtime, self._connections
+        )
 
     async def close(self) -> None:
         """Close the connections."""
-        await self._connections.mine().aclose()
+        await self._connections.current().aclose()
 
-    async def _once(self, sent: Sent) -> Any:
-        http = self._connections.mine()
+    async def _send(self, sent: Sent) -> Any:
+        http = self._connections.current()
         if http.is_closed:
             raise Unavailable("the client is closed", definite=True)
         try:
-            got = await http.request(
+            response = await http.request(
                 sent.method,
                 url_of(self.wire, sent),
                 headers=sent.headers,
@@ -105,11 +124,21 @@ class AsyncHttpDoor:
             )
         except (httpx.HTTPError, httpx.InvalidURL) as error:
             raise failure(error, self.wire.url) from error
-        return self.wire.answer(sent, Received(got.status_code, got.headers, got.content))
+        return self.wire.decode(sent, Received(response.status_code, response.headers, response.content))
 
 
 class AsyncClient(AsyncTessera):
-    """A running service, for an event loop: the methods of `Tessera`, to be awaited. See `tessera.Client`."""
+    """An asyncio client for a running service, with the operations of `Tessera` as coroutines.
+
+    Responses, errors and retries are the same as for `Client`. The maintenance methods `verify`, `backup`,
+    `export`, `import_lines`, `make_topic` and `verify_topics` are not available. Use a client on one event
+    loop only.
+
+    Example:
+        async with tessera.AsyncClient("http://127.0.0.1:8787") as store:
+            task_id = await store.enqueue(queue="mail", kind="send", brief={})
+            task = await store.task(task_id, wait_seconds=30)
+    """
 
     def __init__(
         self,
@@ -119,26 +148,34 @@ class AsyncClient(AsyncTessera):
         retries: int = RETRIES,
         runtime: Runtime | None = None,
     ) -> None:
-        """As `tessera.Client`: `key` is by default that in TESSERA_KEY; a URL that is no service's is refused
-        with `invalid_request`.
+        """Create a client. It connects on its first request.
+
+        Args:
+            url: The service's `http://` or `https://` URL.
+            key: The API key. Defaults to `TESSERA_KEY`.
+            retries: The maximum number of retries, with exponential backoff, after a temporary error.
+            runtime: The source of time and randomness, for tests. See `tessera.testing.World`.
+
+        Raises:
+            InvalidRequest: The URL or the API key is malformed.
         """
         runtime = runtime or real_runtime()
         wire = Wire(url, key_or_none(key), runtime)
-        super().__init__(async_door(wire, Patience(retries=retries), runtime))
+        super().__init__(async_transport(wire, RetryPolicy(retries=retries), runtime))
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self.url!r})"
 
     @property
     def url(self) -> str:
-        """Where the service is."""
+        """The service's URL."""
         door = self._door
-        assert isinstance(door, AsyncHttpDoor)
+        assert isinstance(door, AsyncHttpTransport)
         return door.wire.url
 
 
-def async_door(wire: Wire, patience: Patience, runtime: Runtime) -> AsyncHttpDoor:
-    """A door to the service that a wire leads to."""
+def async_transport(wire: Wire, retry_policy: RetryPolicy, runtime: Runtime) -> AsyncHttpTransport:
+    """Create an async transport for a service."""
     proxy = proxy_for(wire.url)
     connections = Connections(
         lambda: httpx.AsyncClient(
@@ -146,4 +183,4 @@ def async_door(wire: Wire, patience: Patience, runtime: Runtime) -> AsyncHttpDoo
             follow_redirects=False,
         )
     )
-    return AsyncHttpDoor(wire, patience, runtime, connections)
+    return AsyncHttpTransport(wire, retry_policy, runtime, connections)

@@ -1,4 +1,4 @@
-"""A client's connections, of one process."""
+"""Fork-safe ownership of a client's connections."""
 
 from __future__ import annotations
 
@@ -8,30 +8,32 @@ from typing import Generic, Protocol, TypeVar
 
 
 class Http(Protocol):
-    """Whatever sends requests."""
+    """A pool of HTTP connections."""
 
     @property
     def is_closed(self) -> bool:
-        """Whether it sends no more."""
+        """True if the pool has been closed."""
 
 
 AnyHttp = TypeVar("AnyHttp", bound=Http)
 
 
 class Connections(Generic[AnyHttp]):
-    """A client's connections, of one process: a forked child makes its own, for two processes that read from
-    one connection get each other's answers.
+    """A connection pool that is recreated in a forked child.
+
+    Two processes that read from the same connection would receive each other's responses.
     """
 
     def __init__(self, make: Callable[[], AnyHttp]) -> None:
         self._make = make
-        self._mine = make()
+        self._pool = make()
         self._process = os.getpid()
-        self._parents: list[AnyHttp] = []  # kept, for their end would be told to whoever is connected
+        # inherited pools; closing them would disturb the parent's connections
+        self._inherited: list[AnyHttp] = []
 
-    def mine(self) -> AnyHttp:
-        """Those of this process; closed ones stay closed."""
-        if os.getpid() != self._process and not self._mine.is_closed:
-            self._parents.append(self._mine)
-            self._mine, self._process = self._make(), os.getpid()
-        return self._mine
+    def current(self) -> AnyHttp:
+        """Return the current process's pool. A closed pool stays closed after a fork."""
+        if os.getpid() != self._process and not self._pool.is_closed:
+            self._inherited.append(self._pool)
+            self._pool, self._process = self._make(), os.getpid()
+        return self._pool

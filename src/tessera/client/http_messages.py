@@ -1,6 +1,6 @@
-"""How a verb travels: which request it is, and what the answer to it means. Nothing here opens a connection.
+"""Build the HTTP request for an operation and parse its response, without doing any I/O.
 
-Both come from the surface's table, so a verb that is added there is known here.
+Both directions are driven by `SURFACE`, so a new operation needs no change here.
 
 Why: docs/decisions/clients-and-workers.md#one-interface-for-every-store
 """
@@ -37,14 +37,15 @@ from tessera.core.text_decoding import setting
 from tessera.surface import SURFACE, Row
 
 KEY_VARIABLE: Final = "TESSERA_KEY"
-READ_SECONDS: Final = 30.0  # how long an answer may take, beyond what the verb itself waits
+READ_SECONDS: Final = 30.0  # read timeout, on top of the operation's own wait
 CONNECT_SECONDS: Final = 5.0
-IDLE_SECONDS: Final = 4.0  # before a connection is closed: sooner than servers do, so that none is used dead
+IDLE_SECONDS: Final = 4.0  # shorter than servers' keep-alive timeouts, so that no dead connection is reused
 NO_KEY: Final = f"no key: set {KEY_VARIABLE} or --key-file (in Python: key=)"
-SET_KEY: Final = f"Stop, and ask the user to set {KEY_VARIABLE} and to start you again."
-_NEVER_REACHED: Final = "the service cannot be reached"
-_NO_ANSWER: Final = "no answer came: the service may or may not have done it"
-# A proxy could not reach the service. 520 to 530 are Cloudflare's: 530 means that a tunnel is down.
+SET_KEY: Final = f"Stop, and ask the user to set {KEY_VARIABLE} and restart this session."
+_UNREACHABLE: Final = "the service cannot be reached"
+_NO_RESPONSE: Final = "no response from the service; the request may or may not have been applied"
+# Statuses of a proxy that could not reach the service. 520 to 530 are Cloudflare's; 530 means that a tunnel
+# is down.
 _GATEWAY_STATUSES: Final = frozenset({502, 503, 504, *range(520, 531)})
 
 _KEY: Final = re.compile(r"[\x21-\x7e]{1,512}")
@@ -60,27 +61,29 @@ _HEADER_NAMES: Final = {
 
 
 class Key:
-    """A bearer secret that shows itself to nobody: not in a `repr`, not in a log, not in a traceback."""
+    """An API key whose `repr` hides the secret, keeping it out of logs and tracebacks."""
 
     __slots__ = ("_secret",)
 
     def __init__(self, secret: str) -> None:
         secret = secret.strip()
         if not _KEY.fullmatch(secret):
-            raise InvalidRequest("the key is not 1 to 512 visible ASCII characters")
+            raise InvalidRequest("the API key must be 1 to 512 visible ASCII characters")
         self._secret = secret
 
     def __repr__(self) -> str:
         return "Key(...)"
 
     def header(self) -> str:
-        """The value of the `Authorization` header."""
+        """Return the value of the `Authorization` header."""
         return f"Bearer {self._secret}"
 
 
 def key_or_none(secret: str | None) -> Key | None:
-    """This key, else the one in TESSERA_KEY, else none: health can be asked without. A program that starts
-    others may hand on the variable's name in place of a value that is not set: that is no key.
+    """Return the given API key, else the one in `TESSERA_KEY`, else None (`health` needs no key).
+
+    The literal `${TESSERA_KEY}` counts as no key, because some launchers pass it on when the variable is
+    unset.
     """
     if secret is None:
         secret = setting(os.environ.get(KEY_VARIABLE, "")) or None
@@ -89,25 +92,25 @@ def key_or_none(secret: str | None) -> Key | None:
 
 
 class Sent(Struct, frozen=True):
-    """A request about to be sent."""
+    """An HTTP request that is ready to send."""
 
     row: Row
     method: str
     path: str
-    named: dict[str, str]  # the fields that the path holds
+    named: dict[str, str]  # the fields encoded in the path
     query: dict[str, str]
     headers: dict[str, str]
     content: bytes | None
-    waits_seconds: float  # how long the service itself may hold the answer back
-    repeatable: bool  # whether sending it twice does what sending it once does
+    waits_seconds: float  # how long the service may delay the response (long polling)
+    repeatable: bool  # the request is idempotent
 
     def __repr__(self) -> str:
-        """Without the headers, for one of them is the key."""
+        """Omit the headers, because they contain the API key."""
         return f"Sent({self.method} {self.path})"
 
 
 class Received(Struct, frozen=True):
-    """What came back; the names of headers are in lower case, or looked up in either."""
+    """An HTTP response. Header names are lower case, or the mapping is case-insensitive."""
 
     status: int
     headers: Mapping[str, str]
@@ -115,34 +118,36 @@ class Received(Struct, frozen=True):
 
 
 class Wire:
-    """One service, as one key's holder meets it."""
+    """The encoder and decoder of HTTP messages for one service URL and API key."""
 
     def __init__(self, url: str, key: Key | None, runtime: Runtime) -> None:
-        self.url = _checked(url)
+        self.url = _checked_url(url)
         self._key = key
         self._runtime = runtime
 
     @property
     def is_tls(self) -> bool:
-        """Whether the service's certificate is to be checked; loading what that takes costs a tenth of a
-        second.
+        """True if the service uses HTTPS. Only then are the CA certificates loaded, which takes about 0.1
+        s.
         """
         return self.url.startswith("https://")
 
     def with_key(self, secret: str) -> Wire:
-        """The same service for the holder of another key."""
+        """Return a copy that uses another API key."""
         return Wire(self.url, Key(secret), self._runtime)
 
-    def request(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Sent:
-        """The request that carries a verb. Refuses, with `invalid_request`, what no request can carry."""
-        row = SURFACE[verb]
+    def request(self, operation: str, document: bytes, body: bytes | BinaryIO = b"") -> Sent:
+        """Build the request for an operation. Raise `InvalidRequest` if it cannot be expressed in HTTP."""
+        row = SURFACE[operation]
         if row.path is None:
-            raise InvalidRequest(f"{verb} is for the store's own machine: open its file there")
-        fields = _said(row, msgspec.json.decode(ask, type=dict[str, Raw]))
+            raise InvalidRequest(
+                f"{operation} is not available over HTTP; open the store directly on its machine"
+            )
+        fields = _without_nulls(row, msgspec.json.decode(document, type=dict[str, Raw]))
         waits = sum(_seconds(fields.get(name)) for name in _WAITS)
-        again = repeatable(row, fields)
-        headers = self._headers(row, ask, fields)
-        named = {name: _in_path(row, ask, fields.pop(name)) for name in _PATH_FIELD.findall(row.path)}
+        is_repeatable = repeatable(row, fields)
+        headers = self._headers(row, document, fields)
+        named = {name: _in_path(row, document, fields.pop(name)) for name in _PATH_FIELD.findall(row.path)}
         path = row.path.format(**{name: quote(value, safe=":") for name, value in named.items()})
         query, content = {}, None
         if row.reads or row.body == "bytes":
@@ -154,95 +159,103 @@ class Wire:
         elif not row.reads:
             headers["Content-Type"] = "application/json"
             content = msgspec.json.encode(fields)
-        return Sent(row, row.method, path, named, query, headers, content, waits, again)
+        return Sent(row, row.method, path, named, query, headers, content, waits, is_repeatable)
 
-    def answer(self, sent: Sent, received: Received) -> Any:
-        """What came back, as the verb's answer; raises the refusal if it is one."""
+    def decode(self, sent: Sent, received: Received) -> Any:
+        """Decode a response into the operation's model, or raise the error that it contains."""
         row, status, headers, content = sent.row, received.status, received.headers, received.content
         if status == 204:
             return models.Empty(retry_after_seconds=_retry_after(headers) or 1)
         if not 200 <= status < 300:
-            refusal = _refusal(status, headers, content)
-            if self._key is None and isinstance(refusal, Unauthorized):  # the service knows only of headers
-                raise Unauthorized(NO_KEY, next=SET_KEY, **refusal.extra)
-            raise refusal
+            error = _error_from_response(status, headers, content)
+            # the service's message only mentions the header
+            if self._key is None and isinstance(error, Unauthorized):
+                raise Unauthorized(NO_KEY, next=SET_KEY, **error.extra)
+            raise error
         try:
             if row.answer_body == "bytes":
                 return _content(sent, headers, content, partial=status == 206)
             return _with_other_briefs(_READERS.get(row.answer.__name__, _read)(content, row.answer), headers)
         except (msgspec.MsgspecError, ValueError, KeyError) as error:
-            detail = f"what answered {row.name} is no service of this version: is the URL right?"
+            detail = f"unexpected response to {row.name}; check that the URL is a compatible Tessera service"
             raise TesseraError(detail) from error
 
-    def _headers(self, row: Row, ask: bytes, fields: dict[str, Raw]) -> dict[str, str]:
+    def _headers(self, row: Row, document: bytes, fields: dict[str, Raw]) -> dict[str, str]:
         headers = {"Accept-Encoding": "identity", "User-Agent": f"tessera/{VERSION}"}
         if self._key is not None:
             headers["Authorization"] = self._key.header()
         if (traceparent := trace_context.current()) is not None:
             headers["Traceparent"] = traceparent
         if row.header is not None and row.header in fields:
-            headers[_HEADER_NAMES[row.header]] = _in_header(row, ask, fields.pop(row.header))
+            headers[_HEADER_NAMES[row.header]] = _in_header(row, document, fields.pop(row.header))
         elif row.waits and row.header is not None:
-            # A claim that is sent again under its own name gets the lease that the first one won.
+            # With an idempotency key, a retried claim returns the lease that the first request obtained.
             headers[_HEADER_NAMES["idempotency_key"]] = self._runtime.new_id("claim:")
         return headers
 
 
-def never_reached(url: str, name: str) -> Unavailable:
-    """The refusal that stands for a connection that was not made; `name` says what went wrong."""
-    return Unavailable(f"{_NEVER_REACHED} at {url} ({name}): does `tessera serve` run there?", definite=True)
+def connect_error(url: str, name: str) -> Unavailable:
+    """Return the error for a failed connection. `name` is the kind of failure."""
+    return Unavailable(
+        f"{_UNREACHABLE} at {url} ({name}); check that `tessera serve` is running", definite=True
+    )
 
 
-def no_answer(name: str) -> Unavailable:
-    """The refusal that stands for an answer that did not come."""
-    return Unavailable(f"{_NO_ANSWER} ({name})", definite=False)
+def no_response_error(name: str) -> Unavailable:
+    """Return the error for a request that received no response."""
+    return Unavailable(f"{_NO_RESPONSE} ({name})", definite=False)
 
 
-def _checked(url: str) -> str:
-    """The service's address. Whatever else a URL can hold, a key in it first of all, is refused."""
+def _checked_url(url: str) -> str:
+    """Validate and normalize a service URL. Reject credentials, queries and fragments."""
     parts = urlsplit(url)
     if parts.scheme not in ("http", "https") or not parts.hostname:
-        raise InvalidRequest("a service's URL is http://HOST[:PORT] or https://HOST[:PORT]")
+        raise InvalidRequest("the service URL must be http://HOST[:PORT] or https://HOST[:PORT]")
     if parts.username is not None or parts.query or parts.fragment:
-        raise InvalidRequest(f"a service's URL holds no user, key or query: put the key in {KEY_VARIABLE}")
+        raise InvalidRequest(
+            f"the service URL must not contain credentials or a query; put the key in {KEY_VARIABLE}"
+        )
     return f"{parts.scheme}://{parts.netloc}{parts.path.rstrip('/')}"
 
 
 @cache
-def _required(ask: type[models.Model]) -> frozenset[str]:
-    fields, defaults = ask.__struct_encode_fields__, ask.__struct_defaults__  # of the last fields
-    left_out = zip(reversed(fields), reversed(defaults), strict=False)
-    return frozenset(fields) - {name for name, default in left_out if default is not msgspec.NODEFAULT}
+def _required(model: type[models.Model]) -> frozenset[str]:
+    # the defaults belong to the last fields
+    fields, defaults = model.__struct_encode_fields__, model.__struct_defaults__
+    trailing = zip(reversed(fields), reversed(defaults), strict=False)
+    return frozenset(fields) - {name for name, default in trailing if default is not msgspec.NODEFAULT}
 
 
-def _said(row: Row, fields: dict[str, Raw]) -> dict[str, Raw]:
-    """What was said: a null says something where the field is required, else it is as good as left out."""
+def _without_nulls(row: Row, fields: dict[str, Raw]) -> dict[str, Raw]:
+    """Drop null fields, except required ones, for which null is a value."""
     required = _required(row.ask)
     return {name: value for name, value in fields.items() if name in required or bytes(value) != b"null"}
 
 
 def _seconds(value: Raw | None) -> float:
-    """How long an answer may be held back, if that is what was asked; what it is not, the service refuses."""
+    """Return a wait field's seconds, or 0 if it is missing or invalid. The service reports invalid values."""
     try:
         return msgspec.json.decode(value or b"0", type=float)
     except msgspec.ValidationError:
         return 0
 
 
-def _in_header(row: Row, ask: bytes, value: Raw) -> str:
-    """A field that travels as a header. What cannot is refused by the verb's own model."""
-    found = msgspec.json.decode(value)
-    if not isinstance(found, str) or not _VISIBLE.fullmatch(found):
-        models.decode(ask, row.ask)
-    return str(found)
+def _in_header(row: Row, document: bytes, value: Raw) -> str:
+    """Return a field as a header value. An unsafe value is validated by the request model, which rejects
+    it.
+    """
+    decoded = msgspec.json.decode(value)
+    if not isinstance(decoded, str) or not _VISIBLE.fullmatch(decoded):
+        models.decode(document, row.ask)
+    return str(decoded)
 
 
-def _in_path(row: Row, ask: bytes, value: Raw) -> str:
-    """A field that travels in the path. What might lead elsewhere is shown to the verb's model first."""
-    found = msgspec.json.decode(value)
-    if not isinstance(found, str) or not _PLAIN.fullmatch(found):
-        models.decode(ask, row.ask)
-    return str(found)
+def _in_path(row: Row, document: bytes, value: Raw) -> str:
+    """Return a field as a path segment. A value that could alter the path is validated by the model first."""
+    decoded = msgspec.json.decode(value)
+    if not isinstance(decoded, str) or not _PLAIN.fullmatch(decoded):
+        models.decode(document, row.ask)
+    return str(decoded)
 
 
 def _in_query(value: Raw) -> str:
@@ -251,12 +264,12 @@ def _in_query(value: Raw) -> str:
 
 
 def _bytes_of(body: bytes | BinaryIO) -> bytes:
-    """The bytes to put, all of them: a request that is sent again needs them again."""
+    """Read the whole upload into memory, so that the request can be retried."""
     pieces = [body] if isinstance(body, bytes) else []
     if not isinstance(body, bytes):
         while sum(map(len, pieces)) <= BLOB_BYTES_MAX and (piece := body.read(BLOB_BYTES_MAX + 1)):
             if not isinstance(piece, bytes):
-                raise InvalidRequest("body: bytes, or a file open for reading bytes")
+                raise InvalidRequest("body: expected bytes or a file opened in binary mode")
             pieces.append(piece)
     if sum(map(len, pieces)) > BLOB_BYTES_MAX:
         raise InvalidRequest(f"body: larger than {BLOB_BYTES_MAX:,} bytes")
@@ -264,13 +277,13 @@ def _bytes_of(body: bytes | BinaryIO) -> bytes:
 
 
 def _content(sent: Sent, headers: Mapping[str, str], content: bytes, *, partial: bool) -> models.Content:
-    """Bytes and what the headers tell of them. A whole is verified once more: the wire may have spoilt it."""
+    """Build `Content` from a download. A complete download is checked against its hash again."""
     sha256, first, size = headers["etag"].strip('"'), 0, len(content)
     if partial:
         span, _, whole = headers["content-range"].removeprefix("bytes ").partition("/")
         first, size = int(span.partition("-")[0]), int(whole)
     elif _hash_of(content) != sha256:
-        raise Unavailable("the bytes that came are not those of the hash", definite=True)
+        raise Unavailable("the downloaded bytes do not match their hash", definite=True)
     version = headers.get("x-version")
     return models.Content(
         sha256=sha256,
@@ -288,7 +301,7 @@ def _content(sent: Sent, headers: Mapping[str, str], content: bytes, *, partial:
 
 
 def _hash_of(content: bytes) -> str:
-    import hashlib  # here, for most answers hold no bytes
+    import hashlib  # imported lazily: most responses contain no bytes
 
     return hashlib.sha256(content).hexdigest()
 
@@ -298,23 +311,23 @@ def _read(content: bytes, model: type[Model]) -> Model:
 
 
 def _read_submitted(content: bytes, _model: type[Model]) -> Model:
-    """Receipts and problems in one list, which no decoder tells apart: a receipt has a hash."""
-    found = msgspec.json.decode(content, type=dict[str, list[dict[str, Any]]])["results"]
+    """Decode a list that mixes receipts and problem documents. Only receipts have a `sha256`."""
+    decoded = msgspec.json.decode(content, type=dict[str, list[dict[str, Any]]])["results"]
     return models.Submitted(
-        [msgspec.convert(one, models.Receipt) if "sha256" in one else one for one in found]
+        [msgspec.convert(result, models.Receipt) if "sha256" in result else result for result in decoded]
     )
 
 
-def _with_other_briefs(answer: Any, headers: Mapping[str, str]) -> Any:
-    """The answer to an enqueue, told apart by the header that names tasks that were there already."""
-    if not (places := headers.get(OTHER_BRIEFS)):
-        return answer
-    if isinstance(answer, models.EnqueuedBatch):
-        return models.EnqueuedBatchElsewise(answer.task_ids, [int(place) for place in places.split(",")])
-    return models.EnqueuedElsewise(answer.task_id)
+def _with_other_briefs(response: Any, headers: Mapping[str, str]) -> Any:
+    """Mark an enqueue response if its header names tasks that already existed with a different brief."""
+    if not (indexes := headers.get(OTHER_BRIEFS)):
+        return response
+    if isinstance(response, models.EnqueuedBatch):
+        return models.EnqueuedBatchElsewise(response.task_ids, [int(index) for index in indexes.split(",")])
+    return models.EnqueuedElsewise(response.task_id)
 
 
-# By the name of an answer's model, so that only those of one verb are loaded.
+# Keyed by the response model's name, so that only the models in use are imported.
 _READERS: Final[dict[str, Callable[[bytes, type[Model]], Model]]] = {
     "Submitted": _read_submitted,
     "Claimed": lambda content, _: msgspec.json.decode(content, type=models.ClaimAnswer),
@@ -326,15 +339,15 @@ def _retry_after(headers: Mapping[str, str]) -> int | None:
     return int(seconds) if seconds.isdecimal() and seconds.isascii() else None
 
 
-def _refusal(status: int, headers: Mapping[str, str], content: bytes) -> TesseraError:
-    """The refusal that the service gave; one of our own making if something in between answered."""
-    error = _given(content) or _made_up(status)
+def _error_from_response(status: int, headers: Mapping[str, str], content: bytes) -> TesseraError:
+    """Return the error in a response, or derive one from the status if a proxy responded."""
+    error = _error_from_problem(content) or _error_from_status(status)
     if (seconds := _retry_after(headers)) is not None:
         error.extra["retry_after_seconds"] = seconds
     return error
 
 
-def _given(content: bytes) -> TesseraError | None:
+def _error_from_problem(content: bytes) -> TesseraError | None:
     try:
         problem = msgspec.json.decode(content, type=dict[str, Any])
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
@@ -342,8 +355,8 @@ def _given(content: bytes) -> TesseraError | None:
     return from_problem(problem) if problem.get("code") in REGISTRY else None
 
 
-def _made_up(status: int) -> TesseraError:
-    detail = f"status {status} came without a problem document, so it was not Tessera that answered"
+def _error_from_status(status: int) -> TesseraError:
+    detail = f"received status {status} without a problem document; the response is not from Tessera"
     if status == RateLimited.status:
         return RateLimited(detail)
     if status in _GATEWAY_STATUSES:

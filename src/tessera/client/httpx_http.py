@@ -1,6 +1,4 @@
-"""Requests by httpx: on an event loop, through a proxy or under TLS. And what is made of it when no answer
-comes.
-"""
+"""HTTP through httpx, which is used for async clients, proxies and TLS."""
 
 from __future__ import annotations
 
@@ -15,14 +13,14 @@ from tessera.client.http_messages import (
     Received,
     Sent,
     Wire,
-    never_reached,
-    no_answer,
+    connect_error,
+    no_response_error,
 )
 from tessera.core.errors import InvalidRequest, TesseraError, Unavailable
 
-CONNECTIONS_MAX: Final = 1_000  # waiting claims hold one each
+CONNECTIONS_MAX: Final = 1_000  # each long-polling claim holds one
 
-# Nothing of the request has left this machine when one of these is raised.
+# These errors guarantee that no part of the request was sent.
 _BEFORE_SENDING: Final = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
 
 LIMITS: Final = httpx.Limits(
@@ -31,33 +29,36 @@ LIMITS: Final = httpx.Limits(
 
 
 def timeout(sent: Sent) -> httpx.Timeout:
-    """How long each part of a request may take."""
+    """Return the connect and read timeouts for a request."""
     return httpx.Timeout(READ_SECONDS + sent.waits_seconds, connect=CONNECT_SECONDS)
 
 
 def url_of(wire: Wire, sent: Sent) -> httpx.URL:
-    """The whole address of a request."""
+    """Return the full URL of a request."""
     url = httpx.URL(wire.url + sent.path)
     return url.copy_merge_params(sent.query) if sent.query else url
 
 
 def failure(error: Exception, url: str) -> TesseraError:
-    """The refusal that stands for an answer that did not come. Of addresses it names only the service's URL,
-    which its caller gave and which holds no key: what else httpx says may be nobody's to tell.
+    """Convert an httpx exception to a `TesseraError`.
+
+    The message names only the service URL, which the caller provided and which contains no key. httpx's own
+    message is omitted because it may contain sensitive details.
     """
     if isinstance(error, httpx.InvalidURL | httpx.UnsupportedProtocol):
-        return InvalidRequest("the service's URL cannot be used")
+        return InvalidRequest("the service URL is not valid")
     if "CERTIFICATE_VERIFY_FAILED" in str(error):
         return Unavailable(
-            "the service's certificate is not trusted; SSL_CERT_FILE can name one", definite=True
+            "the service's certificate is not trusted; set SSL_CERT_FILE to a CA certificate that signed it",
+            definite=True,
         )
     if isinstance(error, _BEFORE_SENDING):
-        return never_reached(url, type(error).__name__)
-    return no_answer(type(error).__name__)
+        return connect_error(url, type(error).__name__)
+    return no_response_error(type(error).__name__)
 
 
 class HttpxHttp:
-    """Connections to one service, for threads."""
+    """A thread-safe httpx connection pool for one service."""
 
     def __init__(self, wire: Wire, proxy: str | None) -> None:
         self._wire = wire
@@ -68,13 +69,13 @@ class HttpxHttp:
 
     @property
     def is_closed(self) -> bool:
-        """Whether it sends no more."""
+        """True if the pool has been closed."""
         return self._http.is_closed
 
     def exchange(self, sent: Sent) -> Received:
-        """Send a request and return what came back. Raises the refusal that stands for no answer."""
+        """Send a request and return the response. Raise `TesseraError` if there is none."""
         try:
-            got = self._http.request(
+            response = self._http.request(
                 sent.method,
                 url_of(self._wire, sent),
                 headers=sent.headers,
@@ -83,7 +84,7 @@ class HttpxHttp:
             )
         except (httpx.HTTPError, httpx.InvalidURL) as error:
             raise failure(error, self._wire.url) from error
-        return Received(got.status_code, got.headers, got.content)
+        return Received(response.status_code, response.headers, response.content)
 
     def close(self) -> None:
         """Close the connections."""

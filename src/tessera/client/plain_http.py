@@ -1,7 +1,7 @@
-"""Requests over plain HTTP, on sockets of our own: without a proxy and without TLS that is little work, and
-httpx, which knows both, takes longer to load than a command takes to run.
+"""A minimal HTTP client on raw sockets, used when there is no proxy and no TLS.
 
-What goes wrong has the names that httpx has for it, for a refusal tells them.
+Importing httpx takes longer than running most CLI commands. Failures are named after httpx's exception
+classes, so that error messages are the same with both clients.
 """
 
 from __future__ import annotations
@@ -20,63 +20,63 @@ from tessera.client.http_messages import (
     READ_SECONDS,
     Received,
     Sent,
-    never_reached,
-    no_answer,
+    connect_error,
+    no_response_error,
 )
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 
 _PORT_MAX: Final = 0xFFFF
-_PIECE_BYTES: Final = 64 << 10
-_FIRST_FINAL_STATUS: Final = 200  # what comes before announces an answer
-# An address that needs no translation: httpx knows how to write any other.
+_CHUNK_BYTES: Final = 64 << 10
+_FIRST_FINAL_STATUS: Final = 200  # lower statuses are interim responses
+# A URL that needs no IDNA or percent-encoding. All others are left to httpx.
 _PLAIN: Final = re.compile(
     r"http://(?:[A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(?::(\d{1,5}))?(?:/[\w./~-]*)?", re.ASCII
 )
 
 
-def speaks(url: str) -> bool:
-    """Whether a service's address is one for this module."""
+def supports(url: str) -> bool:
+    """Return True if this module can handle the URL."""
     found = _PLAIN.fullmatch(url)
     return found is not None and 0 < int(found[1] or 80) <= _PORT_MAX
 
 
 class PlainHttp:
-    """Connections to one service, each used again while it lasts. Safe from any thread."""
+    """A thread-safe pool of keep-alive connections to one service."""
 
     def __init__(self, url: str, runtime: Runtime) -> None:
         parts = urlsplit(url)
         assert parts.hostname is not None
         self._url = url
         self._path = parts.path
-        # As bytes: there is no name in another script to translate, and what does that takes long to load.
+        # Pass the host as bytes: it is ASCII, and a str would load the slow IDNA codec.
         self._address: tuple[Any, int] = parts.hostname.encode("ascii"), parts.port or 80
         self._host = parts.netloc.removesuffix(":80")
         self._elapsed_us = runtime.elapsed_us
-        self._idle: list[tuple[socket.socket, int]] = []  # and since when; the last used is the next
+        self._idle: list[tuple[socket.socket, int]] = []  # with the time each became idle; last in, first out
         self.is_closed = False
 
     def exchange(self, sent: Sent) -> Received:
-        """Send a request and return what came back. Raises `unavailable` when nothing, or no HTTP, came."""
+        """Send a request and return the response. Raise `Unavailable` if no valid response arrives."""
         connection = self._connected()
         try:
             connection.settimeout(READ_SECONDS + sent.waits_seconds)
-            _send(connection, self._written(sent))
+            _send(connection, self._encode(sent))
             reply = _received(connection)
-        except BaseException as error:  # an interrupt, too: who uses it next would read this one's answer
+        except BaseException as error:  # also on interrupts, or the next request would read this response
             connection.close()
             if isinstance(error, OSError | HttpParserError | EOFError):
                 raise _failure(error) from error
             raise
-        if reply.may_go_on and not self.is_closed:
+        if reply.keep_alive and not self.is_closed:
             self._idle.append((connection, self._elapsed_us()))
         else:
             connection.close()
         return Received(reply.status, reply.headers, _decoded(reply))
 
     def close(self) -> None:
-        """Close the connections that nobody uses; the others close once their answer is there."""
+        """Close the idle connections. Those in use are closed when their response arrives."""
         self.is_closed = True
         while self._idle:
             self._idle.pop()[0].close()
@@ -85,18 +85,18 @@ class PlainHttp:
         oldest_us = self._elapsed_us() - int(IDLE_SECONDS * SECOND_US)
         while self._idle:
             connection, since_us = self._idle.pop()
-            if since_us > oldest_us and not _says_something(connection):
+            if since_us > oldest_us and not _is_readable(connection):
                 return connection
             connection.close()
         try:
             connection = socket.create_connection(self._address, CONNECT_SECONDS)
         except OSError as error:
             name = "ConnectTimeout" if isinstance(error, TimeoutError) else "ConnectError"
-            raise never_reached(self._url, name) from error
+            raise connect_error(self._url, name) from error
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return connection
 
-    def _written(self, sent: Sent) -> bytes:
+    def _encode(self, sent: Sent) -> bytes:
         query = f"?{urlencode(sent.query)}" if sent.query else ""
         headers = {"Host": self._host, "Accept": "*/*", "Connection": "keep-alive", **sent.headers}
         if sent.method != "GET" or sent.content is not None:
@@ -107,28 +107,28 @@ class PlainHttp:
 
 
 class _Reply:
-    """What httptools finds in the bytes of an answer."""
+    """An HTTP response, assembled from httptools callbacks."""
 
     def __init__(self) -> None:
         self._parser = HttpResponseParser(self)
-        self._begun = False  # its head is whole
+        self._has_headers = False  # the headers of the final response are complete
         self.status = 0
         self.headers: dict[str, str] = {}
-        self.pieces: list[bytes] = []
-        self.is_whole = False
-        self.may_go_on = False  # whether the connection may be used again
+        self.chunks: list[bytes] = []
+        self.is_complete = False
+        self.keep_alive = False  # the connection can be reused
 
-    def feed(self, piece: bytes) -> None:
-        """Take the next bytes; none are the connection's end, which ends an answer that has no length."""
-        if piece:
-            self._parser.feed_data(piece)
-        elif self._begun and not {"content-length", "transfer-encoding"} & self.headers.keys():
-            self.status, self.is_whole = self._parser.get_status_code(), True
+    def feed(self, chunk: bytes) -> None:
+        """Parse the next bytes. Empty bytes mean end of file, which completes a response without a length."""
+        if chunk:
+            self._parser.feed_data(chunk)
+        elif self._has_headers and not {"content-length", "transfer-encoding"} & self.headers.keys():
+            self.status, self.is_complete = self._parser.get_status_code(), True
         else:
             raise EOFError
 
     def on_message_begin(self) -> None:
-        self._begun = False
+        self._has_headers = False
         self.headers = {}
 
     def on_header(self, name: bytes, value: bytes) -> None:
@@ -136,55 +136,55 @@ class _Reply:
         self.headers[key] = f"{self.headers[key]}, {text}" if key in self.headers else text
 
     def on_headers_complete(self) -> None:
-        self._begun = self._parser.get_status_code() >= _FIRST_FINAL_STATUS
+        self._has_headers = self._parser.get_status_code() >= _FIRST_FINAL_STATUS
 
-    def on_body(self, piece: bytes) -> None:
-        self.pieces.append(piece)
+    def on_body(self, chunk: bytes) -> None:
+        self.chunks.append(chunk)
 
     def on_message_complete(self) -> None:
-        if self._begun:
+        if self._has_headers:
             self.status = self._parser.get_status_code()
-            self.may_go_on = self._parser.should_keep_alive()
-            self.is_whole = True
+            self.keep_alive = self._parser.should_keep_alive()
+            self.is_complete = True
 
 
 def _send(connection: socket.socket, request: bytes) -> None:
     try:
         connection.sendall(request)
     except TimeoutError as error:
-        raise no_answer("WriteTimeout") from error
+        raise no_response_error("WriteTimeout") from error
     except OSError:
-        pass  # whoever hangs up early may have said why
+        pass  # the server may have sent an error response before closing
 
 
 def _received(connection: socket.socket) -> _Reply:
     reply = _Reply()
-    while not reply.is_whole:
-        reply.feed(connection.recv(_PIECE_BYTES))
+    while not reply.is_complete:
+        reply.feed(connection.recv(_CHUNK_BYTES))
     return reply
 
 
 def _decoded(reply: _Reply) -> bytes:
-    """The answer's content. None is asked for in a coding, yet something between may use one."""
-    content = b"".join(reply.pieces)
+    """Return the response body, decompressed if a proxy ignored `Accept-Encoding: identity`."""
+    content = b"".join(reply.chunks)
     if reply.headers.get("content-encoding", "identity") == "identity":
         return content
-    import httpx  # which knows the codings
+    import httpx  # handles the content encodings
 
     try:
         return httpx.Response(reply.status, headers=reply.headers, content=content).content
     except httpx.DecodingError as error:
-        raise no_answer("DecodingError") from error
+        raise no_response_error("DecodingError") from error
 
 
-def _says_something(connection: socket.socket) -> bool:
-    """Whether an idle connection has something to read: its end, or what nobody has asked for."""
-    look = select.poll()
-    look.register(connection, select.POLLIN)
-    return bool(look.poll(0))
+def _is_readable(connection: socket.socket) -> bool:
+    """Return True if an idle connection is readable, meaning that it was closed or has unexpected data."""
+    poller = select.poll()
+    poller.register(connection, select.POLLIN)
+    return bool(poller.poll(0))
 
 
 def _failure(error: Exception) -> TesseraError:
     if isinstance(error, TimeoutError):
-        return no_answer("ReadTimeout")
-    return no_answer("ReadError" if isinstance(error, OSError) else "RemoteProtocolError")
+        return no_response_error("ReadTimeout")
+    return no_response_error("ReadError" if isinstance(error, OSError) else "RemoteProtocolError")

@@ -1,4 +1,4 @@
-"""When a request may be sent again, and when: pure decisions about refusals that may pass."""
+"""The client's retry policy: which requests are safe to retry, and the backoff between attempts."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import RETRY_AFTER_SECONDS_MAX
 from tessera.surface import Row
 
-# Verbs that do the same however often they are asked. So do looks, claims and submits under an idempotency
-# key, and enqueues under a task id; every other verb is sent again only if the first certainly did nothing.
-SAME_AGAIN: Final = frozenset(
+# Idempotent operations. Queries, claims and submits with an idempotency key, and enqueues with a task id are
+# also idempotent. Any other request is retried only if the first attempt certainly had no effect.
+IDEMPOTENT: Final = frozenset(
     {
         "define_queue", "pause_queue", "resume_queue", "heartbeat", "reap", "requeue", "register_job",
         "update_job", "revoke_key", "define_schedule", "put_blob", "define_bucket", "define_workspace",
@@ -27,32 +27,34 @@ SAME_AGAIN: Final = frozenset(
 RETRIES: Final = 6
 
 
-class Patience(Struct, frozen=True):
-    """How often a request is sent again, and how long to wait before."""
+class RetryPolicy(Struct, frozen=True):
+    """The number of retries and the exponential backoff between them."""
 
     retries: int = RETRIES
     base_seconds: float = 0.1
     cap_seconds: float = 5.0
 
     def pause(
-        self, refusal: TesseraError, repeatable: bool, tried: int, uniform: Callable[[float, float], float]
+        self, error: TesseraError, repeatable: bool, tried: int, uniform: Callable[[float, float], float]
     ) -> float | None:
-        """Seconds to let pass after so many tries, or None to give up: the refusal will not pass, or the
-        request may have been carried out and must not be carried out twice.
+        """Return the delay before the next attempt, or None to give up.
+
+        Give up if the retries are used up, the error is permanent, or the request may have taken effect and
+        is not idempotent.
         """
-        may_pass = isinstance(refusal, Unavailable | RateLimited)
-        if tried > self.retries or not may_pass or not (refusal.definite or repeatable):
+        is_temporary = isinstance(error, Unavailable | RateLimited)
+        if tried > self.retries or not is_temporary or not (error.definite or repeatable):
             return None
-        asked = refusal.retry_after or 0
-        if asked > RETRY_AFTER_SECONDS_MAX:
+        retry_after = error.retry_after or 0
+        if retry_after > RETRY_AFTER_SECONDS_MAX:
             return None
         backoff: float = min(self.cap_seconds, self.base_seconds * 2.0 ** (tried - 1))
-        return asked + backoff * uniform(0.5, 1.0)
+        return retry_after + backoff * uniform(0.5, 1.0)
 
 
 def repeatable(row: Row, fields: Mapping[str, Raw]) -> bool:
-    """Whether sending this request twice does what sending it once does."""
-    if row.reads or row.waits or row.name in SAME_AGAIN:
+    """Return True if sending the request twice has the same effect as sending it once."""
+    if row.reads or row.waits or row.name in IDEMPOTENT:
         return True
     if row.name in ("enqueue", "define_lite_task"):
         return "task_id" in fields
@@ -67,5 +69,5 @@ def _each_has(fields: Mapping[str, Raw], items: str, name: str) -> bool:
     try:
         found = msgspec.json.decode(fields[items], type=list[dict[str, Raw]])
     except (KeyError, msgspec.MsgspecError):
-        return False  # no such list: the service will say so
+        return False  # malformed; the service will report it
     return all(name in item for item in found)

@@ -1,4 +1,4 @@
-"""`tessera.Client`: the library's verbs on a running service, from any thread."""
+"""`tessera.Client`: the synchronous, thread-safe client for a running service."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from typing import Any, BinaryIO, Protocol
 
 from tessera.client.connections import Connections
 from tessera.client.http_messages import Received, Sent, Wire, key_or_none
-from tessera.client.plain_http import PlainHttp, speaks
-from tessera.client.retries import RETRIES, Patience
+from tessera.client.plain_http import PlainHttp, supports
+from tessera.client.retries import RETRIES, RetryPolicy
 from tessera.core.clock_and_chance import Runtime, real_runtime
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.proxies import proxy_for
@@ -16,64 +16,69 @@ from tessera.library import Tessera
 
 
 class Http(Protocol):
-    """What sends requests to a service, from any thread."""
+    """A thread-safe pool of HTTP connections to a service."""
 
     @property
     def is_closed(self) -> bool:
-        """Whether it sends no more."""
+        """True if the pool has been closed."""
 
     def exchange(self, sent: Sent) -> Received:
-        """Send a request and return what came back. Raises the refusal that stands for no answer."""
+        """Send a request and return the response. Raise `TesseraError` if there is none."""
 
     def close(self) -> None:
         """Close the connections."""
 
 
-class HttpDoor:
-    """A service somewhere, for the holder of a key. Safe to call from several threads, and in a child of a
-    process that had it.
-    """
+class HttpTransport:
+    """The HTTP transport to one service, with one API key. Safe to use from threads and after a fork."""
 
     def __init__(
-        self, wire: Wire, patience: Patience, runtime: Runtime, connections: Connections[Http]
+        self, wire: Wire, retry_policy: RetryPolicy, runtime: Runtime, connections: Connections[Http]
     ) -> None:
         self.wire = wire
-        self.patience = patience
+        self.retry_policy = retry_policy
         self.runtime = runtime
         self._connections = connections
 
     def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
-        """Send the verb; again while that is safe and may help. Returns its answer or raises its refusal."""
+        """Send an operation, retrying when that is safe. Return its response or raise its error."""
         sent = self.wire.request(verb, ask, body)
         tried = 0
         while True:
             tried += 1
             try:
-                return self._once(sent)
-            except TesseraError as refusal:
-                pause = self.patience.pause(refusal, sent.repeatable, tried, self.runtime.uniform)
+                return self._send(sent)
+            except TesseraError as error:
+                pause = self.retry_policy.pause(error, sent.repeatable, tried, self.runtime.uniform)
                 if pause is None:
                     raise
             self.runtime.sleep(pause)
 
-    def as_key(self, secret: str) -> HttpDoor:
-        """The same service, over the same connections, for the holder of another key."""
-        return HttpDoor(self.wire.with_key(secret), self.patience, self.runtime, self._connections)
+    def as_key(self, secret: str) -> HttpTransport:
+        """Return a transport that shares these connections but uses another API key."""
+        return HttpTransport(self.wire.with_key(secret), self.retry_policy, self.runtime, self._connections)
 
     def close(self) -> None:
         """Close the connections."""
-        self._connections.mine().close()
+        self._connections.current().close()
 
-    def _once(self, sent: Sent) -> Any:
-        http = self._connections.mine()
+    def _send(self, sent: Sent) -> Any:
+        http = self._connections.current()
         if http.is_closed:
             raise Unavailable("the client is closed", definite=True)
-        return self.wire.answer(sent, http.exchange(sent))
+        return self.wire.decode(sent, http.exchange(sent))
 
 
 class Client(Tessera):
-    """A running service. It has the methods of `Tessera`, answers with the same models, and raises the same
-    refusals; what its key may do is for the service to say.
+    """A client for a running service, with the same methods, responses and errors as `Tessera`.
+
+    The service enforces the API key's permissions. Connection failures, `Unavailable` and `RateLimited` are
+    retried if the request is idempotent or certainly had no effect. A client is safe to use from several
+    threads and after a fork.
+
+    Example:
+        with tessera.Client("http://127.0.0.1:8787") as store:
+            task_id = store.enqueue(queue="mail", kind="send", brief={})
     """
 
     def __init__(
@@ -84,31 +89,38 @@ class Client(Tessera):
         retries: int = RETRIES,
         runtime: Runtime | None = None,
     ) -> None:
-        """Connects when first used. `key` is the bearer secret, by default that in TESSERA_KEY. `retries` is
-        how often a request is sent again that certainly did nothing, or may safely be carried out twice.
-        Refuses a URL that is no service's with `invalid_request`.
+        """Create a client. It connects on its first request.
+
+        Args:
+            url: The service's `http://` or `https://` URL.
+            key: The API key. Defaults to `TESSERA_KEY`.
+            retries: The maximum number of retries, with exponential backoff, after a temporary error.
+            runtime: The source of time and randomness, for tests. See `tessera.testing.World`.
+
+        Raises:
+            InvalidRequest: The URL or the API key is malformed.
         """
         runtime = runtime or real_runtime()
         wire = Wire(url, key_or_none(key), runtime)
         connections = Connections(_http_for(wire, runtime))
-        super().__init__(HttpDoor(wire, Patience(retries=retries), runtime, connections))
+        super().__init__(HttpTransport(wire, RetryPolicy(retries=retries), runtime, connections))
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self.url!r})"
 
     @property
     def url(self) -> str:
-        """Where the service is."""
+        """The service's URL."""
         door = self._door
-        assert isinstance(door, HttpDoor)
+        assert isinstance(door, HttpTransport)
         return door.wire.url
 
 
 def _http_for(wire: Wire, runtime: Runtime) -> Callable[[], Http]:
-    """What makes connections to a service."""
+    """Return a factory for the lightest connection pool that can reach the service."""
     proxy = proxy_for(wire.url)
-    if proxy is None and speaks(wire.url):
+    if proxy is None and supports(wire.url):
         return lambda: PlainHttp(wire.url, runtime)
-    from tessera.client.httpx_http import HttpxHttp  # which takes longer to load than most commands to run
+    from tessera.client.httpx_http import HttpxHttp  # imported lazily: httpx is slow to load
 
     return lambda: HttpxHttp(wire, proxy)

@@ -1,4 +1,4 @@
-"""The store in your own process: one method per verb, synchronous, safe from any thread."""
+"""The synchronous, thread-safe Python interface to a store, with one method per operation."""
 
 from tessera.library.tessera import Door, Tessera
 

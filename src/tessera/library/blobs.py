@@ -1,4 +1,4 @@
-"""The library's methods for blobs, buckets and objects. (`store.py` says how methods are.)"""
+"""`Tessera` methods for blobs, buckets and objects."""
 
 from __future__ import annotations
 
@@ -12,50 +12,115 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.names import OCTETS
 
 
-class BlobVerbs:
-    """What `Tessera` can do with bytes."""
+class BlobMethods:
+    """The methods of `Tessera` that store and read bytes."""
 
     _door: Any
-    _whole: Callable[[str], list[Any]]
+    _all_pages: Callable[[str], list[Any]]
 
     # Blobs
 
     def put_blob(self, data: bytes | BinaryIO, *, for_object: bool = False) -> str:
-        """Store up to 16 MiB, given as bytes or as a file open for reading, and return their SHA-256. The
-        same bytes again change nothing. An import sets `for_object` for the bytes of an object, so that
-        retention removes them with the last version that has them.
+        """Store up to 16 MiB under the content's SHA-256. Storing the same bytes again changes nothing.
+
+        Args:
+            data: Bytes, or a file opened in binary mode.
+            for_object: Set by imports to mark the bytes as an object's content, so that retention removes
+                them with the last version that uses them.
+
+        Returns:
+            The SHA-256 in hex, which identifies the blob.
+
+        Raises:
+            InvalidRequest: The data is not bytes or is too large.
         """
-        newer = {"for_object": True} if for_object else {}  # an older service rejects the field
-        blob: models.Blob = self._put("put_blob", data, **newer)
+        optional = {"for_object": True} if for_object else {}  # an older service rejects the field
+        blob: models.Blob = self._put("put_blob", data, **optional)
         return blob.sha256
 
     def get_blob(self, sha256: str, start: int | None = None, stop: int | None = None) -> bytes:
-        """A blob's bytes, or a slice of them; a negative start alone counts from the end. All of the blob is
-        verified first: a damaged one is refused as `unavailable`.
+        """Read a blob or a byte range of it. The whole blob is verified against its hash first.
+
+        Args:
+            sha256: The hash returned by `put_blob`.
+            start: The offset of the first byte. A negative `start` without `stop` counts from the end.
+            stop: The offset after the last byte. Defaults to the end.
+
+        Returns:
+            The bytes.
+
+        Raises:
+            NotFound: The blob does not exist.
+            RangeNotSatisfiable: The range starts beyond the last byte.
+            Unavailable: The stored bytes are corrupt.
         """
         return _joined(self.blob_content(sha256, start, stop))
 
     def blob_content(self, sha256: str, start: int | None = None, stop: int | None = None) -> models.Content:
-        """The same in pieces, with what they are."""
-        return self._ask("get_blob", sha256=sha256, range=_range(start, stop))
+        """Read a blob like `get_blob`, but as chunks with metadata.
+
+        Args:
+            sha256: The hash returned by `put_blob`.
+            start: The offset of the first byte. A negative `start` without `stop` counts from the end.
+            stop: The offset after the last byte. Defaults to the end.
+
+        Returns:
+            The bytes in `pieces`, with the blob's size and the range that was read.
+
+        Raises:
+            NotFound: The blob does not exist.
+            RangeNotSatisfiable: The range starts beyond the last byte.
+            Unavailable: The stored bytes are corrupt.
+        """
+        return self._call_raw("get_blob", sha256=sha256, range=_range(start, stop))
 
     def blob_meta(self, sha256: str) -> models.Blob:
-        """The size of a blob, without its bytes."""
-        return self._ask("blob_meta", sha256=sha256)
+        """Get a blob's size without reading its bytes.
+
+        Args:
+            sha256: The hash returned by `put_blob`.
+
+        Returns:
+            The blob's `sha256` and `size`.
+
+        Raises:
+            NotFound: The blob does not exist.
+        """
+        return self._call_raw("blob_meta", sha256=sha256)
 
     # Buckets and objects
 
     def define_bucket(self, name: str, description: str | None = None) -> models.BucketInfo:
-        """Make a bucket, or give one that exists another description."""
-        return self._ask("define_bucket", name=name, description=description)
+        """Create a bucket for objects, or update an existing bucket's description.
+
+        Args:
+            name: The bucket's name.
+            description: What the bucket is for.
+
+        Returns:
+            The bucket, with its object count and total size.
+        """
+        return self._call_raw("define_bucket", name=name, description=description)
 
     def buckets(self) -> list[models.BucketInfo]:
-        """Every bucket, by name."""
-        return self._whole("buckets")
+        """List all buckets.
+
+        Returns:
+            The buckets, sorted by name.
+        """
+        return self._all_pages("buckets")
 
     def buckets_page(self, *, limit: int = 100, after: str | None = None) -> models.Buckets:
-        """A page of them, at most 1,000; pass its `next` as `after` for the page that follows."""
-        return self._ask("buckets", limit=limit, after=after)
+        """List one page of buckets, sorted by name.
+
+        Args:
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The `buckets` and the `next` cursor, which is None on the last page.
+        """
+        return self._call_raw("buckets", limit=limit, after=after)
 
     def put_object(
         self,
@@ -66,8 +131,22 @@ class BlobVerbs:
         *,
         content_type: str = OCTETS,
     ) -> models.ObjectMeta:
-        """Store bytes as the next version of an object, if its latest is `expected_version`; None expects
-        that the key does not exist. Otherwise `version_conflict`, with `current_version`.
+        """Store bytes as the next version of an object (compare-and-swap). Earlier versions are kept.
+
+        Args:
+            bucket: The bucket's name.
+            key: The object's key.
+            data: Up to 16 MiB, as bytes or a file opened in binary mode.
+            expected_version: The object's current version, or None if the object must not exist yet.
+            content_type: The media type.
+
+        Returns:
+            The new version's metadata.
+
+        Raises:
+            NotFound: The bucket does not exist.
+            VersionConflict: The current version is not `expected_version`. The error's
+                `extra["current_version"]` has the actual one.
         """
         return self._put(
             "put_object",
@@ -87,7 +166,23 @@ class BlobVerbs:
         start: int | None = None,
         stop: int | None = None,
     ) -> bytes:
-        """The bytes of an object's latest version or of a given one, or a slice of them, verified first."""
+        """Read an object or a byte range of it. The whole object is verified against its hash first.
+
+        Args:
+            bucket: The bucket's name.
+            key: The object's key.
+            version: The version to read. Defaults to the latest.
+            start: The offset of the first byte. A negative `start` without `stop` counts from the end.
+            stop: The offset after the last byte. Defaults to the end.
+
+        Returns:
+            The bytes.
+
+        Raises:
+            NotFound: The bucket, object or version does not exist.
+            RangeNotSatisfiable: The range starts beyond the last byte.
+            Unavailable: The stored bytes are corrupt.
+        """
         return _joined(self.object_content(bucket, key, version, start=start, stop=stop))
 
     def object_content(
@@ -99,38 +194,92 @@ class BlobVerbs:
         start: int | None = None,
         stop: int | None = None,
     ) -> models.Content:
-        """The same in pieces, with what they are."""
-        return self._ask("get_object", bucket=bucket, key=key, version=version, range=_range(start, stop))
+        """Read an object like `get_object`, but as chunks with metadata.
+
+        Args:
+            bucket: The bucket's name.
+            key: The object's key.
+            version: The version to read. Defaults to the latest.
+            start: The offset of the first byte. A negative `start` without `stop` counts from the end.
+            stop: The offset after the last byte. Defaults to the end.
+
+        Returns:
+            The bytes in `pieces`, with the object's version, content type, size and the range that was read.
+
+        Raises:
+            NotFound: The bucket, object or version does not exist.
+            RangeNotSatisfiable: The range starts beyond the last byte.
+            Unavailable: The stored bytes are corrupt.
+        """
+        return self._call_raw(
+            "get_object", bucket=bucket, key=key, version=version, range=_range(start, stop)
+        )
 
     def object_meta(self, bucket: str, key: str, version: int | None = None) -> models.ObjectMeta:
-        """An object's latest version or a given one, without its bytes."""
-        return self._ask("object_meta", bucket=bucket, key=key, version=version)
+        """Get an object's metadata without reading its bytes.
+
+        Args:
+            bucket: The bucket's name.
+            key: The object's key.
+            version: The version to read. Defaults to the latest.
+
+        Returns:
+            The version number, hash, size, content type and creation time.
+
+        Raises:
+            NotFound: The bucket, object or version does not exist.
+        """
+        return self._call_raw("object_meta", bucket=bucket, key=key, version=version)
 
     def list_objects(
         self, bucket: str, prefix: str = "", *, limit: int = 100, after: str | None = None
     ) -> models.Objects:
-        """A page of the objects whose keys begin with `prefix`, taken literally; pass its `next` as `after`
-        for the page that follows.
+        """List one page of a bucket's objects in their latest versions, sorted by key.
+
+        Args:
+            bucket: The bucket's name.
+            prefix: Only keys that start with this literal text.
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The `objects` and the `next` cursor, which is None on the last page.
+
+        Raises:
+            NotFound: The bucket does not exist.
         """
-        return self._ask("list_objects", bucket=bucket, prefix=prefix, limit=limit, after=after)
+        return self._call_raw("list_objects", bucket=bucket, prefix=prefix, limit=limit, after=after)
 
     def object_history(self, bucket: str, key: str, *, limit: int = 100, after: int = 0) -> models.Versions:
-        """A page of an object's versions, oldest first."""
-        return self._ask("object_history", bucket=bucket, key=key, limit=limit, after=after)
+        """List one page of an object's versions, oldest first.
 
-    def _ask(self, verb: str, **fields: Any) -> Any:
-        return self._door.call(verb, strict_json(fields))
+        Args:
+            bucket: The bucket's name.
+            key: The object's key.
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
 
-    def _put(self, verb: str, data: bytes | BinaryIO, **fields: Any) -> Any:
+        Returns:
+            The `versions` and the `next` cursor, which is None on the last page.
+
+        Raises:
+            NotFound: The bucket or object does not exist.
+        """
+        return self._call_raw("object_history", bucket=bucket, key=key, limit=limit, after=after)
+
+    def _call_raw(self, operation: str, **fields: Any) -> Any:
+        return self._door.call(operation, strict_json(fields))
+
+    def _put(self, operation: str, data: bytes | BinaryIO, **fields: Any) -> Any:
         if isinstance(data, bytearray | memoryview):
             data = bytes(data)
         if not isinstance(data, bytes) and not hasattr(data, "read"):
-            raise InvalidRequest("body: bytes, or a file open for reading bytes")
-        return self._door.call(verb, strict_json(fields), data)
+            raise InvalidRequest("body: expected bytes or a file opened in binary mode")
+        return self._door.call(operation, strict_json(fields), data)
 
 
 def _range(start: int | None, stop: int | None) -> str | None:
-    from tessera.files import byte_ranges  # here, for most programs ask for no bytes
+    from tessera.files import byte_ranges  # imported lazily: most programs never read bytes
 
     try:
         return byte_ranges.header_for(start, stop)
@@ -139,12 +288,12 @@ def _range(start: int | None, stop: int | None) -> str | None:
 
 
 def _joined(content: models.Content) -> bytes:
-    """One piece as it is; several without a second copy of them all."""
+    """Join the content's pieces, freeing each as it is copied to limit peak memory."""
     pieces = content.pieces
     if len(pieces) == 1:
         return pieces[0]
-    whole = io.BytesIO()
-    for place in range(len(pieces)):
-        whole.write(pieces[place])
-        pieces[place] = b""
-    return whole.getvalue()
+    buffer = io.BytesIO()
+    for index in range(len(pieces)):
+        buffer.write(pieces[index])
+        pieces[index] = b""
+    return buffer.getvalue()

@@ -1,4 +1,4 @@
-"""The library's methods for what goes from one store to another. (`store.py` says how methods are.)"""
+"""Low-level `Tessera` methods for copying data between stores."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from typing import Any
 from tessera import models
 
 
-class ExportVerbs:
-    """What `Tessera` can do with the entries of an export, page by page."""
+class ExportMethods:
+    """The methods of `Tessera` that export and import one page of entries at a time."""
 
     _call: Callable[..., Any]
 
@@ -22,14 +22,28 @@ class ExportVerbs:
         after: str | None = None,
         format: int = 1,
     ) -> models.Exported:
-        """A page of `tasks` with all that belongs to them, of `notes` about queues or of `records`, as JSON
-        values. Pass `next` as `after` for the page that follows. `export` gives all of it. Format 1 omits
-        what its readers would reject; format 2 is complete, and also has `queues`, `removed`, `costs`,
-        `pauses`, `schedules`, `feeds`, `buckets`, `objects` and `blobs`.
+        """Export one page of one section of the store. Most callers should use `export` instead.
+
+        Requires admin permission.
+
+        Args:
+            what: The section: "tasks" (with their results and other data), "notes" (on queues) or "records".
+                Format 2 adds "queues", "removed", "costs", "pauses", "schedules", "feeds", "buckets",
+                "objects" and "blobs".
+            queues: Only these queues. Defaults to all.
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+            format: 2 is complete. 1 omits everything that readers of format 1 would reject.
+
+        Returns:
+            The `entries` as JSON values, and the `next` cursor, which is None on the last page.
+
+        Raises:
+            NotFound: A queue does not exist.
         """
         names = None if queues is None else ",".join(queues)
-        newer = {} if format == 1 else {"format": format}  # an older service rejects the field
-        return self._call("export_entries", what=what, queues=names, limit=limit, after=after, **newer)
+        optional = {} if format == 1 else {"format": format}  # an older service rejects the field
+        return self._call("export_entries", what=what, queues=names, limit=limit, after=after, **optional)
 
     def import_entries(
         self,
@@ -39,11 +53,23 @@ class ExportVerbs:
         queues: Iterable[str] | None = None,
         conflicts: Iterable[str] = (),
     ) -> models.Imported:
-        """Import some entries of an export, in its order, all in one transaction. `finish` goes alone behind
-        the last ones, and again while there is something `left`. It applies to `queues`, by default to all.
-        Pass the `conflicts` of earlier calls. `import_lines` does all of that.
+        """Import a batch of export entries in one transaction. Most callers should use `import_lines`
+        instead.
+
+        Requires admin permission.
+
+        Args:
+            entries: Up to 1,000 entries, in export order.
+            finish: Complete the import. Send this with no entries after the last batch, and repeat it while
+                the response's `left` is True.
+            queues: The queues that `finish` applies to. Defaults to all.
+            conflicts: The `conflicts` returned by earlier calls.
+
+        Returns:
+            The numbers of `imported` and already `known` entries, and the reason for each skipped entry in
+            `passed_over`.
         """
-        newer = {} if queues is None else {"queues": list(queues)}  # an older service rejects these fields
-        if taken := list(conflicts):
-            newer["conflicts"] = taken
-        return self._call("import_entries", entries=list(entries), finish=finish, **newer)
+        optional = {} if queues is None else {"queues": list(queues)}  # an older service rejects these fields
+        if conflicting := list(conflicts):
+            optional["conflicts"] = conflicting
+        return self._call("import_entries", entries=list(entries), finish=finish, **optional)

@@ -1,4 +1,4 @@
-"""The library's methods for what workers tell each other. (`store.py` says how methods are.)"""
+"""`Tessera` methods for the information that workers and people share about tasks."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from typing import Any
 from tessera import models
 
 
-class HandoverVerbs:
-    """What `Tessera` can do with notes, questions, instructions and short lists."""
+class HandoverMethods:
+    """The methods of `Tessera` for notes, questions, instructions and task summaries."""
 
     _call: Callable[..., Any]
 
@@ -24,23 +24,60 @@ class HandoverVerbs:
         limit: int = 100,
         after: str | None = None,
     ) -> models.Overview:
-        """A page of tasks in short, oldest first: title, state, who works on it since when and how far that
-        is, the last note, the open question. Pass its `next` as `after` for the page that follows.
+        """List one page of task summaries, oldest first.
+
+        A summary has the task's title, state, worker, progress, latest note, open question and last error.
+
+        Args:
+            queue: Only tasks in this queue.
+            state: Only tasks in this state: "ready", "leased", "waiting", "done", "dead" or "cancelled".
+            kind: Only tasks of this kind.
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The summaries in `tasks`, and the `next` cursor, which is None on the last page.
+
+        Raises:
+            NotFound: The queue does not exist.
         """
         return self._call("overview", queue=queue, state=state, kind=kind, limit=limit, after=after)
 
     def handover(self, task_id: str) -> models.Handover:
-        """What others pass on to whoever works on a task: instructions, the newest notes and questions, how
-        far the last attempt was, and its checkpoint. `claim(…, handover=True)` brings the same with the
-        lease.
+        """Get the information left for whoever works on a task next.
+
+        `claim(..., handover=True)` includes the same information in the lease.
+
+        Args:
+            task_id: The task's id.
+
+        Returns:
+            The queue's instructions, the latest notes and questions, and the last attempt's progress and
+            checkpoint.
+
+        Raises:
+            NotFound: The task does not exist.
         """
         return self._call("handover", task_id=task_id)
 
     def note(
         self, text: str, task_id: str | None = None, *, queue: str | None = None, worker: str | None = None
     ) -> models.Note:
-        """Leave a note of up to 8 KiB on a task, also one that has ended, or on a queue for everybody who
-        works on it. `worker` says who leaves it; the lease's holder need not say.
+        """Add a note to a task, even one that has ended, or to a queue.
+
+        Later leases of the task, or of any task in the queue, include the note in their handover.
+
+        Args:
+            text: The note, up to 8 KiB.
+            task_id: The task to add the note to. Pass either this or `queue`.
+            queue: The queue to add the note to.
+            worker: The author's name. The task's lease holder can omit it.
+
+        Returns:
+            The stored note.
+
+        Raises:
+            NotFound: The task or queue does not exist.
         """
         return self._call("note", text=text, task_id=task_id, queue=queue, worker=worker)
 
@@ -52,8 +89,19 @@ class HandoverVerbs:
         limit: int = 100,
         after: str | None = None,
     ) -> models.Notes:
-        """A page of the notes on a task, or of all in a queue or the store, oldest first; pass its `next` as
-        `after` for more.
+        """List one page of notes, oldest first.
+
+        Args:
+            task_id: Only notes on this task.
+            queue: Only notes in this queue.
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The `notes` and the `next` cursor, which is None on the last page.
+
+        Raises:
+            NotFound: The task or queue does not exist.
         """
         return self._call("notes", task_id=task_id, queue=queue, limit=limit, after=after)
 
@@ -65,9 +113,22 @@ class HandoverVerbs:
         *,
         answer_schema: Mapping[str, Any] | None = None,
     ) -> models.Question:
-        """Ask a person or another agent something about a task that you hold, and go on working.
-        `answer_schema` is a JSON Schema that the answer must fit. Read the answer with `question` when it has
-        come.
+        """Ask a person or another agent about a leased task, without giving up the lease.
+
+        Poll `question` for the answer. To stop working until the answer arrives, use `park` instead.
+
+        Args:
+            task_id: The leased task's id.
+            fencing_token: The lease's `fencing_token`.
+            question: The question, up to 8 KiB.
+            answer_schema: A JSON Schema that the answer must satisfy.
+
+        Returns:
+            The open question, with its `question_id`.
+
+        Raises:
+            NotFound: The task does not exist.
+            StaleLease: The lease has ended or the token is outdated.
         """
         return self._call(
             "ask",
@@ -78,7 +139,17 @@ class HandoverVerbs:
         )
 
     def question(self, question_id: str) -> models.Question:
-        """One question; its `answered_at` is None until somebody has answered."""
+        """Get a question and its answer.
+
+        Args:
+            question_id: The question's id.
+
+        Returns:
+            The question. Its `answered_at` is None until it has been answered.
+
+        Raises:
+            NotFound: The question does not exist.
+        """
         return self._call("question", question_id=question_id)
 
     def questions(
@@ -90,24 +161,73 @@ class HandoverVerbs:
         limit: int = 100,
         after: str | None = None,
     ) -> models.Questions:
-        """A page of questions with their answers, oldest first, those of parks too; with `open` only those
-        that wait for an answer. Pass its `next` as `after` for more.
+        """List one page of questions with their answers, oldest first. Includes the questions of parked
+        tasks.
+
+        Args:
+            task_id: Only questions about this task.
+            queue: Only questions in this queue.
+            open: Only questions that are waiting for an answer.
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The `questions` and the `next` cursor, which is None on the last page.
+
+        Raises:
+            NotFound: The task or queue does not exist.
         """
         return self._call("questions", task_id=task_id, queue=queue, open=open, limit=limit, after=after)
 
     def answer(self, question_id: str, answer: Any, *, worker: str | None = None) -> models.Question:
-        """Answer a question with any JSON of up to 1 MiB. A task that is parked on it goes on. `worker` says
-        who answers; left out, it is the key's name.
+        """Answer a question. If a task is parked on the question, the task resumes.
+
+        The API key that asked cannot answer, unless it is an admin key.
+
+        Args:
+            question_id: The question's id.
+            answer: Any JSON value of up to 1 MiB.
+            worker: The name of whoever answers. Defaults to the API key's name.
+
+        Returns:
+            The answered question.
+
+        Raises:
+            NotFound: The question does not exist.
+            InvalidState: The question has already been answered.
+            InvalidRequest: The answer does not satisfy the question's schema.
         """
         return self._call("answer", question_id=question_id, answer=answer, worker=worker)
 
     def set_instructions(self, queue: str, text: str, *, kind: str | None = None) -> models.Instructions:
-        """Say what whoever works on a queue has to know, or on one kind of its tasks: up to 32 KiB. A worker
-        gets the text once, with a lease. An empty text takes it back.
+        """Set standing instructions for a queue's workers. Requires admin permission.
+
+        Each worker receives the text once, in the handover of its next lease.
+
+        Args:
+            queue: The queue's name.
+            text: The instructions, up to 32 KiB. An empty string removes them.
+            kind: Apply the instructions only to tasks of this kind.
+
+        Returns:
+            The stored instructions, with their version.
+
+        Raises:
+            NotFound: The queue does not exist.
         """
         return self._call("set_instructions", queue=queue, text=text, kind=kind)
 
     def instructions(self, queue: str) -> list[models.Instructions]:
-        """A queue's instructions: those for every kind first."""
+        """List a queue's instructions.
+
+        Args:
+            queue: The queue's name.
+
+        Returns:
+            The instructions for all kinds first, then those for individual kinds.
+
+        Raises:
+            NotFound: The queue does not exist.
+        """
         found: models.QueueInstructions = self._call("instructions", queue=queue)
         return found.instructions

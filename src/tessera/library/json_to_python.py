@@ -1,4 +1,4 @@
-"""From the wire's documents to Python values: what the library and the clients show of an answer."""
+"""Decode the raw JSON documents inside responses into Python values."""
 
 from __future__ import annotations
 
@@ -16,31 +16,32 @@ from tessera.core.canonical_json import on_new_stack
 _FLAT: Final = frozenset(("str", "int", "float", "bool", "None", "UnsetType", "list[str]"))
 
 
-def with_values(answer: Any) -> Any:
-    """The answer with its raw documents decoded."""
-    kind: type = type(answer)
+def with_values(response: Any) -> Any:
+    """Return a response with all of its raw JSON documents decoded."""
+    kind: type = type(response)
     if kind is Raw:
         try:
-            return msgspec.json.decode(answer)
+            return msgspec.json.decode(response)
         except RecursionError:
-            return on_new_stack(msgspec.json.decode, answer)
+            return on_new_stack(msgspec.json.decode, response)
     if kind is list:
-        return list(map(with_values, answer))
-    held = {}
+        return list(map(with_values, response))
+    decoded = {}
     for name in _nested(kind):
-        if value := getattr(answer, name):
-            held[name] = with_values(value)
-    return replace(answer, **held) if held else answer
+        if value := getattr(response, name):
+            decoded[name] = with_values(value)
+    return replace(response, **decoded) if decoded else response
 
 
 @cache
 def _nested(model: type) -> tuple[str, ...]:
-    """The fields that may be documents or hold some. Annotations are read as they are written: to evaluate
-    them would cost a command more than its request.
+    """Return the names of a model's fields that may contain JSON documents.
+
+    Annotations are inspected as strings, because evaluating them would take longer than a command's request.
     """
     if not issubclass(model, models.Model):
         return ()
-    written = {
-        name: str(hint) for one in reversed(model.__mro__) for name, hint in get_annotations(one).items()
+    hints = {
+        name: str(hint) for base in reversed(model.__mro__) for name, hint in get_annotations(base).items()
     }
-    return tuple(name for name in model.__struct_fields__ if not _FLAT.issuperset(written[name].split(" | ")))
+    return tuple(name for name in model.__struct_fields__ if not _FLAT.issuperset(hints[name].split(" | ")))

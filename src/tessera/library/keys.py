@@ -1,4 +1,4 @@
-"""The library's methods for keys. (`store.py` says how methods are.)"""
+"""`Tessera` methods for API keys."""
 
 from __future__ import annotations
 
@@ -9,34 +9,96 @@ from tessera import models
 from tessera.library.typed_arguments import GrantFields, KeyFields
 
 
-class KeyVerbs:
-    """What `Tessera` can do with keys, under an admin key or on the store's own machine."""
+class KeyMethods:
+    """The methods of `Tessera` that manage API keys. They need an admin key or direct access to the store."""
 
     _call: Callable[..., Any]
-    _whole: Callable[[str], list[Any]]
+    _all_pages: Callable[[str], list[Any]]
 
     # Keys
 
     def issue_key(self, **body: Unpack[KeyFields]) -> models.IssuedKey:
-        """Make a key. The answer is the only place that ever shows its secret. `name` is a label; left out,
-        `queues` and `kinds` are all (`*`), `effect_classes` is `["read"]`, `scopes` (`admin`, `store`,
-        `agent:runtime`) none, `days` 14, which is the most. `public` needs `approval`, else it is
-        `scope_denied`.
+        """Create an API key. Requires admin permission.
+
+        Args:
+            **body: Any of the following.
+                name: A label for the key.
+                queues: The queues that the key can access. Default: `["*"]` (all).
+                kinds: The task kinds that the key can access. Default: `["*"]` (all).
+                effect_classes: The effect classes that the key holds. Default: `["read"]`.
+                scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime" (lite
+                    claims). Default: none.
+                days: The key's lifetime, from 1 to 14. Default: 14.
+                workspace_id: The workspace of a key with the "agent:runtime" scope.
+                approval: An approval from `issue_approval`. Required for the "public" effect class.
+
+        Returns:
+            The secret in `key` and its permissions in `grant`. The secret cannot be retrieved later.
+
+        Raises:
+            ScopeDenied: The key includes "public" and the approval is missing, used, expired or for another
+                grant.
+            NotFound: The workspace does not exist.
+
+        Example:
+            secret = store.issue_key(name="mailer", queues=["mail"], days=7).key
         """
         return self._call("issue_key", **body)
 
     def issue_approval(self, **grant: Unpack[GrantFields]) -> models.Approval:
-        """The owner's single-use word that one key of this grant may be `public`. Good for an hour."""
+        """Approve the creation of one API key with the "public" effect class.
+
+        The approval is valid for one hour, for a single use, and only for exactly these permissions.
+
+        Args:
+            **grant: The permissions of the key, as they will be passed to `issue_key`.
+                queues: The queues that the key can access. Default: `["*"]` (all).
+                kinds: The task kinds that the key can access. Default: `["*"]` (all).
+                effect_classes: The effect classes that the key holds. Default: `["read"]`.
+                scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime" (lite
+                    claims). Default: none.
+                days: The key's lifetime, from 1 to 14. Default: 14.
+                workspace_id: The workspace of a key with the "agent:runtime" scope.
+
+        Returns:
+            The `approval` to pass to `issue_key`, and its expiry time.
+
+        Raises:
+            InvalidRequest: The store is a remote service. This operation needs direct access.
+            ScopeDenied: The store was opened with an API key.
+        """
         return self._call("issue_approval", **grant)
 
     def revoke_key(self, key_id: str) -> models.KeyGrant:
-        """Let a key count no more, at once."""
+        """Revoke an API key with immediate effect. Revoking it again changes nothing.
+
+        Args:
+            key_id: The key's id, not its secret.
+
+        Returns:
+            The key's permissions, with `revoked_at` set.
+
+        Raises:
+            NotFound: The key does not exist.
+        """
         return self._call("revoke_key", key_id=key_id)
 
     def keys(self) -> list[models.KeyGrant]:
-        """Every key without its secret, oldest first."""
-        return self._whole("keys")
+        """List all API keys. Requires admin permission.
+
+        Returns:
+            The keys without their secrets, oldest first.
+        """
+        return self._all_pages("keys")
 
     def keys_page(self, *, limit: int = 100, after: str | None = None) -> models.Keys:
-        """A page of them, at most 1,000; pass its `next` as `after` for the page that follows."""
+        """List one page of API keys without their secrets, oldest first. Requires admin permission.
+
+        Args:
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The `keys` and the `next` cursor, which is None on the last page.
+        """
         return self._call("keys", limit=limit, after=after)

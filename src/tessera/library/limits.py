@@ -1,4 +1,4 @@
-"""The library's methods for limits and pauses. (`tessera.py` says how methods are.)"""
+"""`Tessera` methods for concurrency limits, rate limits and timed pauses."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from typing import Any
 from tessera import models
 
 
-class LimitVerbs:
-    """What `Tessera` can do with the limits of a queue."""
+class LimitMethods:
+    """The methods of `Tessera` that limit how many tasks start."""
 
     _call: Callable[..., Any]
 
@@ -24,18 +24,46 @@ class LimitVerbs:
         at_once: int | None = None,
         per_minute: int | None = None,
     ) -> models.QueueLimit:
-        """Let at most `at_once` tasks of a queue be leased at once, and at most `per_minute` start in any
-        minute; without both, limit it no more. With `kind` this counts for its tasks together, with
-        `resource` for those that use it: `account:*` stands for each resource whose name begins with
-        `account:`.
+        """Set a concurrency limit or a rate limit on a queue, a kind of task or a resource.
+
+        This replaces any earlier limit on the same target. Omit both `at_once` and `per_minute` to remove the
+        limit. Existing leases are not affected. Requires admin permission.
+
+        Args:
+            queue: The queue's name.
+            kind: Limit only tasks of this kind. Cannot be combined with `resource`.
+            resource: Limit only tasks that use this resource. "account:*" limits each resource that starts
+                with "account:" separately.
+            at_once: The maximum number of tasks leased concurrently.
+            per_minute: The maximum number of tasks started in any minute.
+
+        Returns:
+            The limit as stored.
+
+        Raises:
+            NotFound: The queue does not exist.
+
+        Example:
+            store.define_limit("mail", resource="account:*", at_once=2, per_minute=60)
         """
         return self._call(
             "define_limit", queue=queue, kind=kind, resource=resource, at_once=at_once, per_minute=per_minute
         )
 
     def limits(self, queue: str, *, limit: int = 100, after: str | None = None) -> models.Limits:
-        """The limits of a queue, how far it, its kinds and its resources are used, and how many ready tasks
-        are held back. Pass its `next` as `after` for more resources.
+        """Get a queue's limits and their current usage.
+
+        Args:
+            queue: The queue's name.
+            limit: The maximum number of resources per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The `limits`, the usage of the queue, its kinds and its resources in `used`, the number of ready
+            tasks that are `held_back`, and the `next` cursor.
+
+        Raises:
+            NotFound: The queue does not exist.
         """
         return self._call("limits", queue=queue, limit=limit, after=after)
 
@@ -48,8 +76,23 @@ class LimitVerbs:
         resource: str | None = None,
         reason: str | None = None,
     ) -> models.PausedStarts:
-        """Let nothing of a queue, of a kind or of what uses a resource start for some seconds, as when a
-        provider has said "too many requests". 0 ends the pause.
+        """Keep tasks from starting for a while, for example after a provider's rate limit error.
+
+        Existing leases are not affected. Only an admin key can shorten or end a pause, or pause for more than
+        an hour.
+
+        Args:
+            queue: The queue's name.
+            seconds: The length of the pause. 0 ends the current pause.
+            kind: Pause only tasks of this kind.
+            resource: Pause only tasks that use this resource.
+            reason: Why the tasks are paused.
+
+        Returns:
+            The pause, with its end time in `paused_until`.
+
+        Raises:
+            NotFound: The queue does not exist.
         """
         return self._call(
             "pause_starts", queue=queue, seconds=seconds, kind=kind, resource=resource, reason=reason

@@ -1,4 +1,4 @@
-"""The library's methods for workspaces and lite claims. (`store.py` says how methods are.)"""
+"""`Tessera` methods for workspaces and lite claims."""
 
 from __future__ import annotations
 
@@ -11,14 +11,22 @@ from tessera import models
 from tessera.library.typed_arguments import LiteTaskFields
 
 
-class LiteVerbs:
-    """What `Tessera` can do with workspaces, and with claims that an ordered log decides. (Contract §8.)"""
+class LiteMethods:
+    """The methods of `Tessera` for workspaces (tenants) and lite claims, which an ordered log decides."""
 
     _call: Callable[..., Any]
-    _whole: Callable[[str], list[Any]]
+    _all_pages: Callable[[str], list[Any]]
 
     def define_workspace(self, workspace_id: str, name: str) -> models.Workspace:
-        """Make a workspace (`ws_…`), or give it another name. Needs an admin key, as do all definitions."""
+        """Create a workspace (a tenant), or rename an existing one. Requires admin permission.
+
+        Args:
+            workspace_id: An id that starts with "ws_".
+            name: The display name.
+
+        Returns:
+            The workspace.
+        """
         return self._call("define_workspace", workspace_id=workspace_id, name=name)
 
     def define_role(
@@ -31,9 +39,24 @@ class LiteVerbs:
         lease_seconds: int | UnsetType | None = UNSET,
         accounts: Iterable[str] | UnsetType = UNSET,
     ) -> models.Role:
-        """Make a role (`role_…`) of a workspace, or change what is given of it. Its claims go to `topic_id`,
-        by default to a topic of the store's own log; `accounts` are those whose messages count there. A lease
-        of None is the queue's.
+        """Create a role in a workspace, or update the given settings. Requires admin permission.
+
+        Args:
+            workspace_id: The workspace's id.
+            role_id: An id that starts with "role_".
+            name: The display name.
+            topic_id: The log topic that receives the role's claims. Defaults to a new topic in the store's
+                own log, and cannot be changed later.
+            lease_seconds: The duration of the role's leases. None uses the queue's setting.
+            accounts: The accounts whose messages in the topic are valid.
+
+        Returns:
+            The role.
+
+        Raises:
+            NotFound: The workspace does not exist.
+            InvalidState: The role already has a different topic.
+            IdempotencyConflict: Another role uses the topic.
         """
         return self._call(
             "define_role",
@@ -45,7 +68,19 @@ class LiteVerbs:
         )
 
     def assign_queue(self, workspace_id: str, queue_id: str) -> models.WorkspaceQueue:
-        """Give a defined queue that has had no task to a workspace, for good."""
+        """Assign a queue to a workspace permanently. Requires admin permission.
+
+        Args:
+            workspace_id: The workspace's id.
+            queue_id: The name of an existing queue that has never had a task.
+
+        Returns:
+            The assignment.
+
+        Raises:
+            NotFound: The workspace or queue does not exist.
+            InvalidState: The queue has had tasks or belongs to another workspace.
+        """
         return self._call("assign_queue", workspace_id=workspace_id, queue_id=queue_id)
 
     def define_agent(
@@ -57,8 +92,20 @@ class LiteVerbs:
         *,
         active: bool | UnsetType = UNSET,
     ) -> models.Agent:
-        """Make an agent (`agt_…`) of a workspace, active and without roles or capabilities unless they are
-        given; or change those of them that are given.
+        """Create an agent in a workspace, or update the given settings. Requires admin permission.
+
+        Args:
+            workspace_id: The workspace's id.
+            agent_id: An id that starts with "agt_".
+            role_ids: The agent's roles. A new agent has none.
+            capabilities: The agent's capabilities. A new agent has none.
+            active: If False, the agent cannot claim tasks. A new agent is active.
+
+        Returns:
+            The agent.
+
+        Raises:
+            NotFound: The workspace or a role does not exist.
         """
         return self._call(
             "define_agent",
@@ -70,9 +117,31 @@ class LiteVerbs:
     def define_lite_task(
         self, spec: Mapping[str, Any] | None = None, /, **fields: Unpack[LiteTaskFields]
     ) -> str:
-        """Put a task on a workspace's queue; its id. Needs `workspace_id`, `queue_id`, `title`, `brief` (a
-        text) and `required_role_id`; takes `input` (any JSON), `required_capabilities`, `priority`, `task_id`
-        and `depends_on`; `spec` is the same as a dict.
+        """Add a task to a workspace's queue. Requires admin permission.
+
+        `workspace_id`, `queue_id`, `title`, `brief` and `required_role_id` are required.
+
+        Args:
+            spec: The same fields as a dict. Keyword arguments take precedence.
+            **fields: Any of the following.
+                workspace_id: The workspace's id.
+                queue_id: The name of one of the workspace's queues.
+                title: A label for the task.
+                brief: A description of the work, as text.
+                required_role_id: The role that an agent needs to claim the task.
+                input: Any JSON value to pass along with the brief.
+                required_capabilities: The capabilities that an agent needs to claim the task.
+                priority: From -1,000 to 1,000. Higher priorities are claimed first. Default: 0.
+                task_id: Your own id for the task. If the queue already has a task with this id, nothing
+                    changes.
+                depends_on: The ids of tasks that must end before this one starts.
+
+        Returns:
+            The task's id.
+
+        Raises:
+            NotFound: The workspace, queue, role or a dependency does not exist.
+            IdempotencyConflict: The `task_id` is already used in another queue.
         """
         return self._call("define_lite_task", **{**(spec or {}), **fields}).task_id
 
@@ -84,8 +153,19 @@ class LiteVerbs:
         role_ids: Iterable[str] | None = None,
         lease_seconds: int | None = None,
     ) -> models.ClaimAnswer:
-        """Contend for the next task of a workspace's queue: `Claimed` with a lease and the proof that it was
-        won, `NoTasks`, or `Rejected` with a reason; each has a `status`. The same key gives the same answer.
+        """Compete for the next task in a workspace's queue. The order of messages in the log picks the
+        winner.
+
+        Args:
+            queue_id: The queue's name.
+            agent_id: The claiming agent's id.
+            idempotency_key: A unique key for this attempt. Repeating it returns the same response.
+            role_ids: The roles to claim in. Defaults to all of the agent's roles.
+            lease_seconds: The duration of the lease. Defaults to the role's setting, then to the queue's.
+
+        Returns:
+            `Claimed` with the lease and the proof of the win, `NoTasks`, or `Rejected` with a reason. Each
+            has a `status`.
         """
         return self._call(
             "claim_next",
@@ -104,7 +184,22 @@ class LiteVerbs:
         role_ids: Iterable[str] | None = None,
         lease_seconds: int | None = None,
     ) -> models.ClaimAnswer:
-        """The same for one task, which may be `Missed`. `not_found` if there is no such task."""
+        """Compete for a specific task in a workspace. The order of messages in the log picks the winner.
+
+        Args:
+            task_id: The task's id.
+            agent_id: The claiming agent's id.
+            idempotency_key: A unique key for this attempt. Repeating it returns the same response.
+            role_ids: The roles to claim in. Defaults to all of the agent's roles.
+            lease_seconds: The duration of the lease. Defaults to the role's setting, then to the queue's.
+
+        Returns:
+            `Claimed` with the lease and the proof of the win, `Missed` if the task went to another agent, or
+            `Rejected` with a reason. Each has a `status`.
+
+        Raises:
+            NotFound: The task does not exist.
+        """
         return self._call(
             "claim_task",
             task_id=task_id,
@@ -115,15 +210,37 @@ class LiteVerbs:
         )
 
     def workspaces(self) -> list[models.Workspace]:
-        """The workspaces that exist for the caller, by id."""
-        return self._whole("workspaces")
+        """List all workspaces visible to the caller.
+
+        Returns:
+            The workspaces, sorted by id.
+        """
+        return self._all_pages("workspaces")
 
     def workspaces_page(self, *, limit: int = 100, after: str | None = None) -> models.Workspaces:
-        """A page of them, at most 1,000; pass its `next` as `after` for the page that follows."""
+        """List one page of the workspaces visible to the caller, sorted by id.
+
+        Args:
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The `workspaces` and the `next` cursor, which is None on the last page.
+        """
         return self._call("workspaces", limit=limit, after=after)
 
     def workspace(self, workspace_id: str) -> models.WorkspaceView:
-        """One workspace with its roles, queues and agents."""
+        """Get a workspace.
+
+        Args:
+            workspace_id: The workspace's id.
+
+        Returns:
+            The workspace with its roles, queues and agents.
+
+        Raises:
+            NotFound: The workspace does not exist or is not visible to the caller.
+        """
         return self._call("workspace", workspace_id=workspace_id)
 
     def claims(
@@ -136,8 +253,21 @@ class LiteVerbs:
         after: str | None = None,
         task_id: str | None = None,
     ) -> models.Claims:
-        """A page of claims, won or not, oldest first; pass its `next` as `after` for the page that
-        follows.
+        """List one page of lite claims, both won and lost, oldest first.
+
+        Args:
+            workspace_id: Only claims in this workspace.
+            topic_id: Only claims in this topic.
+            state: Only claims in this state: "reserved", "claimed", "missed" or "void".
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+            task_id: Only claims for this task.
+
+        Returns:
+            The `claims` and the `next` cursor, which is None on the last page.
+
+        Raises:
+            NotFound: The workspace does not exist or is not visible to the caller.
         """
         return self._call(
             "claims",
@@ -152,27 +282,54 @@ class LiteVerbs:
     def topic_messages(
         self, role_id: str, workspace_id: str | None = None, *, after: int = 0, limit: int = 100
     ) -> models.TopicMessages:
-        """Rows of a role's topic in the log, as a mirror node shows them; pass `next` as `after` for more.
-        `workspace_id` says whose role it is, if several workspaces have one of that id.
+        """Read one page of a role's topic in the ordered log, in the format of a mirror node.
+
+        Args:
+            role_id: The role's id.
+            workspace_id: The role's workspace. Needed only if several workspaces have a role with this id.
+            after: Return messages whose sequence number is greater than this.
+            limit: The maximum number of messages, up to 1,000.
+
+        Returns:
+            The `messages`, and the `next` cursor to pass as `after`.
+
+        Raises:
+            NotFound: The role does not exist.
         """
         return self._call(
             "topic_messages", role_id=role_id, workspace_id=workspace_id, after=after, limit=limit
         )
 
     def workspace_secret(self, workspace_id: str) -> str:
-        """The secret that a workspace's ids are hidden under in the log, in hex; for the owner alone."""
+        """Get the secret with which a workspace's ids are concealed in the ordered log.
+
+        Args:
+            workspace_id: The workspace's id.
+
+        Returns:
+            The secret in hex.
+
+        Raises:
+            NotFound: The workspace does not exist.
+            InvalidRequest: The store is a remote service. This operation needs direct access.
+            ScopeDenied: The store was opened with an API key.
+        """
         found: models.WorkspaceSecret = self._call("workspace_secret", workspace_id=workspace_id)
         return found.secret
 
     def recover_claims(self) -> models.Recovered:
-        """Finish the claims that were left between two steps a minute ago or earlier. A service does so by
-        itself.
+        """Finish lite claims that were interrupted at least a minute ago.
+
+        A running service does this automatically. Requires admin permission.
+
+        Returns:
+            The numbers of claims that are now `claimed`, `missed` or `void`, and of proofs `verified`.
         """
         return self._call("recover_claims")
 
 
 def _given(**fields: Any) -> dict[str, Any]:
-    """The fields that somebody gave, as the wire has them."""
+    """Drop unset fields and convert iterables to lists."""
     return {
         name: list(value) if isinstance(value, Iterable) else value
         for name, value in fields.items()

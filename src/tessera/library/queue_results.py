@@ -1,4 +1,4 @@
-"""What became of the tasks of a queue: for each the outcome that stands."""
+"""The final outcome of each task in a queue, as returned by `Tessera.queue_results`."""
 
 from __future__ import annotations
 
@@ -12,8 +12,10 @@ from tessera.queue.models import Result, TaskView
 
 
 class TaskResult(Struct, frozen=True):
-    """What became of a task. A task that is not done may have an `error`, and an `output` beside it. The work
-    of a dead or cancelled one may have gone on since, as the task `requeued_as`.
+    """A task with its latest output or error.
+
+    A task that is not done may have both an `error` and an `output`. If a dead or cancelled task was
+    requeued, `requeued_as` is the id of its successor.
     """
 
     task_id: str
@@ -28,20 +30,18 @@ class TaskResult(Struct, frozen=True):
 
 
 class QueueResults(Struct, frozen=True):
-    """A page of them; `next` is the cursor of the page that follows, None at the end."""
+    """One page of task results. `next` is the cursor of the following page, or None on the last page."""
 
     results: list[TaskResult]
     next: str | None
 
 
 def result_of(task: TaskView, line: TaskLine | None, submits: Sequence[Result]) -> TaskResult:
-    """What became of a task, by its line in the short list and its last submit; a lapse or a cancellation may
-    have come after that.
-    """
+    """Combine a task, its summary and its last result. The task may have expired or been cancelled since."""
     last = submits[-1] if submits else None
     error = task.last_error if task.state == "dead" else task.cancel_reason or task.last_error
     if last is not None and last.ok:
-        error = last.error  # of an output that is damaged
+        error = last.error  # set if the stored output is corrupt
     return TaskResult(
         task_id=task.task_id,
         title=task.kind if line is None else line.title,

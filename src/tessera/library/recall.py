@@ -1,4 +1,4 @@
-"""The library's methods for finding what is known. (`store.py` says how methods are.)"""
+"""`Tessera` methods for searching records, objects and reflexes."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from tessera import models
 from tessera.core.errors import InvalidRequest
 
 
-class RecallVerbs:
-    """What `Tessera` can do to find records and objects, and what was learned."""
+class RecallMethods:
+    """The methods of `Tessera` that search stored knowledge. A "noun" is a searchable record or object."""
 
     _call: Callable[..., Any]
 
@@ -19,16 +19,35 @@ class RecallVerbs:
     def search_nouns(
         self, query: str, store: str | None = None, bucket: str | None = None, *, limit: int = 10
     ) -> list[models.NounScent]:
-        """Records and objects that have the words of a query, in any language, the best first, each told in
-        at most 150 tokens. `store` looks among its records only, `bucket` among its objects only, both in
-        both.
+        """Search the text of records and objects ("nouns"), in any language.
+
+        Args:
+            query: The words to search for. There are no operators.
+            store: Search only this record store.
+            bucket: Search only this bucket. With both `store` and `bucket`, both are searched.
+            limit: The maximum number of matches, up to 100.
+
+        Returns:
+            The matches, best first. Each has a `ref` and a summary of at most 150 tokens.
+
+        Raises:
+            NotFound: The bucket does not exist.
         """
         found: models.Nouns = self._call("search_nouns", query=query, store=store, bucket=bucket, limit=limit)
         return found.nouns
 
     def noun(self, ref: str, *, home: str | None = None) -> models.Noun:
-        """What is known of the noun that a scent's `ref` names, and its last versions. `home` (`store` or
-        `bucket`) says which is meant where both have one of that name.
+        """Get the metadata of a record or object found by `search_nouns`.
+
+        Args:
+            ref: The `ref` of a search result: "STORE/KEY" or "BUCKET/KEY".
+            home: "store" or "bucket". Needed only if a store and a bucket have the same name.
+
+        Returns:
+            The title, size, content type and latest versions, without the text.
+
+        Raises:
+            NotFound: The record or object does not exist.
         """
         return self._call("noun", home=home, **_halves(ref))
 
@@ -41,14 +60,34 @@ class RecallVerbs:
         version: int | None = None,
         home: str | None = None,
     ) -> models.NounText:
-        """Some of a noun's text, from a byte on, at most 65,536 of them; pass its `next` as `first` to go on.
-        What is no text is refused: `get_object` gives bytes.
+        """Read a byte range of the text of a record or object.
+
+        Args:
+            ref: The `ref` of a search result: "STORE/KEY" or "BUCKET/KEY".
+            first: The byte offset to start at.
+            length: The maximum number of bytes, up to 65,536.
+            version: The version to read. Defaults to the latest.
+            home: "store" or "bucket". Needed only if a store and a bucket have the same name.
+
+        Returns:
+            The `text`, and the `next` offset to pass as `first`, which is None at the end.
+
+        Raises:
+            NotFound: The record, object or version does not exist.
+            InvalidRequest: The object is not text. Use `get_object` to read its bytes.
         """
         return self._call("read_noun", first=first, length=length, version=version, home=home, **_halves(ref))
 
     def match_reflex(self, query: str, *, limit: int = 10) -> models.Recalled:
-        """What was learned for something like it (`matches`, the records of `tessera.reflexes`), and tasks
-        like it that came to a dead end (`warnings`), the most alike first.
+        """Look up saved advice ("reflexes") and past failures that resemble a planned piece of work.
+
+        Args:
+            query: A description of the work.
+            limit: The maximum number of results, up to 100.
+
+        Returns:
+            Records from the store `tessera.reflexes` in `matches`, and similar dead tasks in `warnings`, most
+            similar first.
         """
         return self._call("match_reflex", query=query, limit=limit)
 
@@ -56,5 +95,5 @@ class RecallVerbs:
 def _halves(ref: str) -> dict[str, str]:
     place, slash, key = str(ref).partition("/")
     if not slash:
-        raise InvalidRequest("ref: a store or bucket, a slash and a key, as search_nouns gives it")
+        raise InvalidRequest("ref: expected STORE/KEY or BUCKET/KEY, as returned by search_nouns")
     return {"place": place, "key": key}

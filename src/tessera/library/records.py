@@ -1,4 +1,4 @@
-"""The library's methods for records and feeds. (`store.py` says how methods are.)"""
+"""`Tessera` methods for records and feeds."""
 
 from __future__ import annotations
 
@@ -8,69 +8,169 @@ from typing import Any
 from tessera import models
 
 
-class RecordVerbs:
-    """What `Tessera` can do with documents that are kept and documents that are followed."""
+class RecordMethods:
+    """The methods of `Tessera` for versioned JSON documents (records) and append-only streams (feeds)."""
 
     _call: Callable[..., Any]
-    _whole: Callable[[str], list[Any]]
+    _all_pages: Callable[[str], list[Any]]
 
     # Records
 
     def put_record(
         self, store: str, key: str, value: Any, expected_version: int | None = None
     ) -> models.RecordVersion:
-        """Write a JSON value as the next version of a record, if its latest is `expected_version`; None
-        expects that the key does not exist. Otherwise `version_conflict`, with `current_version`.
+        """Write the next version of a record (compare-and-swap). Earlier versions are kept.
+
+        Args:
+            store: The record store's name. It is created on the first write.
+            key: The record's key.
+            value: Any JSON value of up to 1 MiB.
+            expected_version: The record's current version, or None if the record must not exist yet.
+
+        Returns:
+            The new version.
+
+        Raises:
+            VersionConflict: The current version is not `expected_version`. The error's
+                `extra["current_version"]` has the actual one.
+
+        Example:
+            record = store.put_record("settings", "mail", {"batch": 10})
+            store.put_record("settings", "mail", {"batch": 20}, record.version)
         """
         return self._call("put_record", store=store, key=key, value=value, expected_version=expected_version)
 
     def put_records(self, writes: Iterable[Mapping[str, Any]]) -> list[models.RecordVersion]:
-        """Write 1 to 100 of them (`store`, `key`, `value`, `expected_version`), across stores, all or
-        none.
+        """Write 1 to 100 records atomically, in one record store or several.
+
+        Args:
+            writes: One dict per record, with `store`, `key`, `value` and `expected_version` as in
+                `put_record`.
+
+        Returns:
+            The new versions, in the order given.
+
+        Raises:
+            VersionConflict: A record is not at its expected version. Nothing was written.
         """
         written: models.Written = self._call("put_records", writes=list(writes))
         return written.records
 
     def get_record(self, store: str, key: str, version: int | None = None) -> models.RecordVersion:
-        """A record's latest version, or a given one; `not_found` if there is none."""
+        """Read a record.
+
+        Args:
+            store: The record store's name.
+            key: The record's key.
+            version: The version to read. Defaults to the latest.
+
+        Returns:
+            The record's `value` and `version`.
+
+        Raises:
+            NotFound: The record or version does not exist.
+        """
         return self._call("get_record", store=store, key=key, version=version)
 
     def record_history(self, store: str, key: str, *, limit: int = 100, after: int = 0) -> models.History:
-        """A page of a record's versions, oldest first; pass its `next` as `after` to go on."""
+        """List one page of a record's versions, oldest first.
+
+        Args:
+            store: The record store's name.
+            key: The record's key.
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The `versions` and the `next` cursor, which is None on the last page.
+
+        Raises:
+            NotFound: The record does not exist.
+        """
         return self._call("record_history", store=store, key=key, limit=limit, after=after)
 
     def stores(self) -> list[str]:
-        """The names of the stores that hold a record, sorted."""
-        return self._whole("stores")
+        """List all record stores.
+
+        Returns:
+            The sorted names of the stores that contain a record.
+        """
+        return self._all_pages("stores")
 
     def stores_page(self, *, limit: int = 100, after: str | None = None) -> models.Stores:
-        """A page of them, at most 1,000; pass its `next` as `after` for the page that follows."""
+        """List one page of record store names, sorted.
+
+        Args:
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The `stores` and the `next` cursor, which is None on the last page.
+        """
         return self._call("stores", limit=limit, after=after)
 
     def list_records(
         self, store: str, prefix: str = "", limit: int = 100, *, after: str | None = None
     ) -> models.Records:
-        """A page of the records whose keys begin with `prefix`, taken literally, in their latest versions."""
+        """List one page of a store's records in their latest versions, sorted by key.
+
+        Args:
+            store: The record store's name.
+            prefix: Only keys that start with this literal text.
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The `records` and the `next` cursor, which is None on the last page.
+        """
         return self._call("list_records", store=store, prefix=prefix, limit=limit, after=after)
 
     # Feeds
 
     def feeds(self) -> list[models.FeedHead]:
-        """Every feed, by name, with the cursor of its last item."""
-        return self._whole("feeds")
+        """List all feeds.
+
+        Returns:
+            The feeds, sorted by name, each with the cursor of its last item.
+        """
+        return self._all_pages("feeds")
 
     def feeds_page(self, *, limit: int = 100, after: str | None = None) -> models.Feeds:
-        """A page of them, at most 1,000; pass its `next` as `after` for the page that follows."""
+        """List one page of feeds, sorted by name.
+
+        Args:
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The `feeds` and the `next` cursor, which is None on the last page.
+        """
         return self._call("feeds", limit=limit, after=after)
 
     def publish_feed(self, feed: str, payload: Any) -> models.Published:
-        """Append a JSON value to a feed and return its cursor; the first one makes the feed."""
+        """Append an item to a feed.
+
+        Args:
+            feed: The feed's name. It is created with its first item.
+            payload: Any JSON value.
+
+        Returns:
+            The item's `cursor` and publication time.
+        """
         return self._call("publish_feed", feed=feed, payload=payload)
 
     def poll_feed(
         self, feed: str, after: int = 0, *, limit: int = 100, wait_seconds: float = 0
     ) -> models.FeedPage:
-        """The items of a feed after a cursor, at most 10,000; pass its `next` as `after` to go on. With
-        `wait_seconds` (0 to 30) an empty answer is given only when nothing has come in that time.
+        """Read a feed's items in order. A feed that does not exist yet is treated as empty.
+
+        Args:
+            feed: The feed's name.
+            after: Return items after this cursor. 0 starts at the beginning.
+            limit: The maximum number of items, up to 10,000.
+            wait_seconds: How long to wait for an item if there is none, from 0 to 30.
+
+        Returns:
+            The `items`, and the `next` cursor to pass as `after`.
         """
         return self._call("poll_feed", feed=feed, after=after, limit=limit, wait=wait_seconds)

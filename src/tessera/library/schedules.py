@@ -1,4 +1,4 @@
-"""The library's methods for schedules. (`tessera.py` says how methods are.)"""
+"""`Tessera` methods for schedules."""
 
 from __future__ import annotations
 
@@ -9,48 +9,119 @@ from tessera import models
 from tessera.library.typed_arguments import ScheduleSettings
 
 
-class ScheduleVerbs:
-    """What `Tessera` can do with tasks that are due again and again."""
+class ScheduleMethods:
+    """The methods of `Tessera` for recurring tasks."""
 
     _call: Callable[..., Any]
-    _whole: Callable[..., Any]
+    _all_pages: Callable[..., Any]
 
     # Schedules
 
     def define_schedule(self, name: str, **settings: Unpack[ScheduleSettings]) -> models.Schedule:
-        """Enqueue a task again and again, or change what is given of a schedule that exists. `task` has the
-        fields of `enqueue`. It is due by `cron` (`"0 3 * * 1"` is Mondays at 03:00) on the clocks of
-        `timezone` ("UTC"), or `every_seconds`, counted from 1970.
+        """Create a schedule that enqueues a recurring task, or update the given settings.
 
-        `missed` says which slots get a task late if no service or worker ran: "none", the "last" (default) or
-        "all", at most 100. `overlap` says what becomes of a slot whose predecessor has not ended: the new
-        task may "wait" for its end (default), the slot may "skip", the old task be "cancel"led, or both run
-        ("allow"). `paused` stops it, or lets it go on with the next slot.
+        A new schedule needs `task` and either `cron` or `every_seconds`. Requires admin permission.
+
+        Args:
+            name: The schedule's name.
+            **settings: Any of the following.
+                task: The task to enqueue, as a dict with the fields of `enqueue`.
+                cron: A five-field cron expression. For example, "0 3 * * 1" is Mondays at 03:00.
+                timezone: The time zone of `cron`, such as "Europe/Berlin". Default: "UTC".
+                every_seconds: A fixed interval, aligned to the Unix epoch.
+                missed: Which runs to make up after a time in which no service or worker was running: "none",
+                    "last" (default) or "all" (at most 100).
+                overlap: What to do if the previous task has not ended: "wait" for it (default), "skip" this
+                    run, "cancel" the previous task, or "allow" both.
+                paused: If True, no tasks are enqueued.
+
+        Returns:
+            The schedule, with its next run time in `next_at`.
+
+        Raises:
+            NotFound: The task's queue does not exist.
+
+        Example:
+            task = {"queue": "reports", "kind": "weekly", "brief": {}}
+            store.define_schedule("weekly-report", task=task, cron="0 3 * * 1")
         """
         return self._call("define_schedule", name=name, **settings)
 
     def pause_schedule(self, name: str) -> models.Schedule:
-        """Make no tasks by a schedule until it is resumed."""
+        """Stop a schedule from enqueuing tasks until it is resumed. Requires admin permission.
+
+        Args:
+            name: The schedule's name.
+
+        Returns:
+            The paused schedule.
+
+        Raises:
+            NotFound: The schedule does not exist.
+        """
         return self._call("define_schedule", name=name, paused=True)
 
     def resume_schedule(self, name: str) -> models.Schedule:
-        """Go on with the next slot. Those that have passed meanwhile get no task."""
+        """Resume a paused schedule at its next run time. Runs missed during the pause are skipped.
+
+        Requires admin permission.
+
+        Args:
+            name: The schedule's name.
+
+        Returns:
+            The resumed schedule.
+
+        Raises:
+            NotFound: The schedule does not exist.
+        """
         return self._call("define_schedule", name=name, paused=False)
 
     def schedules(self) -> list[models.Schedule]:
-        """Every schedule, by name: when its next slot is, and which task it made last."""
-        return self._whole("schedules")
+        """List all schedules.
+
+        Returns:
+            The schedules, sorted by name, each with its next run time and latest task.
+        """
+        return self._all_pages("schedules")
 
     def schedules_page(self, *, limit: int = 100, after: str | None = None) -> models.Schedules:
-        """A page of them, at most 1,000; pass its `next` as `after` for the page that follows."""
+        """List one page of schedules, sorted by name.
+
+        Args:
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The `schedules` and the `next` cursor, which is None on the last page.
+        """
         return self._call("schedules", limit=limit, after=after)
 
     def run_schedule(self, name: str) -> str:
-        """Make a schedule's task now, beside its slots; its id. If the schedule skips slots while a task of
-        its own has not ended, that task's id.
+        """Enqueue a schedule's task now, in addition to its regular runs. Requires admin permission.
+
+        Args:
+            name: The schedule's name.
+
+        Returns:
+            The new task's id. If `overlap` is "skip" and the previous task has not ended, nothing is enqueued
+            and that task's id is returned.
+
+        Raises:
+            NotFound: The schedule does not exist.
         """
         return self._call("run_schedule", name=name).task_id
 
     def remove_schedule(self, name: str) -> models.Schedule:
-        """Make no more tasks by a schedule. Those that were made stay."""
+        """Delete a schedule. Tasks that it has already enqueued are kept. Requires admin permission.
+
+        Args:
+            name: The schedule's name.
+
+        Returns:
+            The deleted schedule.
+
+        Raises:
+            NotFound: The schedule does not exist.
+        """
         return self._call("remove_schedule", name=name)

@@ -1,8 +1,8 @@
-"""The store in your own process: one method per verb, synchronous, safe from any thread.
+"""The `Tessera` class, and its methods for queues, tasks and leases.
 
-Arguments travel as JSON and are checked by the same models as a request over HTTP, so what one door refuses
-the other does too. Answers are the models of the wire, with documents (briefs, outputs, inputs) as Python
-values. Every refusal is a `TesseraError` with a `code`.
+Arguments are encoded as JSON and validated by the same models as HTTP requests, so every interface accepts
+and rejects the same input. Responses are the models in `tessera.models`, with JSON documents (briefs,
+outputs, inputs) decoded to Python values.
 """
 
 from __future__ import annotations
@@ -17,73 +17,125 @@ from tessera.core import limits
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import TesseraError, from_problem
 from tessera.core.loggers import logger
-from tessera.library.blobs import BlobVerbs
-from tessera.library.export import ExportVerbs
-from tessera.library.handover import HandoverVerbs
+from tessera.library.blobs import BlobMethods
+from tessera.library.export import ExportMethods
+from tessera.library.handover import HandoverMethods
 from tessera.library.json_to_python import with_values
-from tessera.library.keys import KeyVerbs
-from tessera.library.limits import LimitVerbs
-from tessera.library.lite import LiteVerbs
+from tessera.library.keys import KeyMethods
+from tessera.library.limits import LimitMethods
+from tessera.library.lite import LiteMethods
 from tessera.library.queue_results import QueueResults, result_of
-from tessera.library.recall import RecallVerbs
-from tessera.library.records import RecordVerbs
-from tessera.library.retention import RetentionVerbs
-from tessera.library.schedules import ScheduleVerbs
-from tessera.library.triage import TriageVerbs
+from tessera.library.recall import RecallMethods
+from tessera.library.records import RecordMethods
+from tessera.library.retention import RetentionMethods
+from tessera.library.schedules import ScheduleMethods
+from tessera.library.triage import TriageMethods
 from tessera.library.typed_arguments import QueueSettings, TaskFields
-from tessera.library.upkeep import UpkeepVerbs
+from tessera.library.upkeep import MaintenanceMethods
 
 
 class Door(Protocol):
-    """Where verbs are carried out: this process's store, or a service somewhere."""
+    """The transport that runs operations: a store in this process, or a connection to a service."""
 
     def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
-        """Run the verb that the surface lists under this name; return its answer or raise its refusal. `body`
-        is for verbs that take bytes.
+        """Run an operation.
+
+        Args:
+            verb: The operation's name, as listed in `tessera.surface.SURFACE`.
+            ask: The request, encoded as JSON.
+            body: The content, for operations that upload bytes.
+
+        Returns:
+            The response model, with JSON documents still encoded.
+
+        Raises:
+            TesseraError: The operation failed.
         """
 
     def as_key(self, secret: str) -> Door:
-        """The same door for the holder of a key."""
+        """Return a transport to the same store that authenticates with an API key.
+
+        Args:
+            secret: The API key.
+
+        Returns:
+            A transport that shares this one's connections.
+        """
 
     def close(self) -> None:
-        """Let go of the store."""
+        """Close the connections to the store."""
 
 
 class Tessera(
-    ScheduleVerbs,
-    LimitVerbs,
-    HandoverVerbs,
-    KeyVerbs,
-    RecordVerbs,
-    BlobVerbs,
-    LiteVerbs,
-    RecallVerbs,
-    TriageVerbs,
-    RetentionVerbs,
-    ExportVerbs,
-    UpkeepVerbs,
+    ScheduleMethods,
+    LimitMethods,
+    HandoverMethods,
+    KeyMethods,
+    RecordMethods,
+    BlobMethods,
+    LiteMethods,
+    RecallMethods,
+    TriageMethods,
+    RetentionMethods,
+    ExportMethods,
+    MaintenanceMethods,
 ):
-    """An open store. Opened directly on a file it has all rights; `as_key` gives the view of a key."""
+    """An open store, with one method per operation. Create one with `tessera.open`.
+
+    A store is safe to use from several threads, and works as a context manager. Opened directly on a file or
+    database it has all permissions; `as_key` restricts it to those of an API key. Durations are in seconds,
+    and timestamps are RFC 3339 strings in UTC.
+
+    All errors are subclasses of `TesseraError`, defined in `tessera.errors`. Each method lists its specific
+    errors. In addition, any method can raise:
+
+    - `InvalidRequest` if an argument has the wrong type or is out of range.
+    - `Unauthorized` if the API key is missing, unknown, expired or revoked.
+    - `Forbidden` or `ScopeDenied` if the API key does not permit the operation.
+    - `Unavailable` or `RateLimited` if the store cannot serve the request right now.
+
+    Example:
+        with tessera.open("tessera.db") as store:
+            store.define_queue("mail")
+            store.enqueue(queue="mail", kind="send", brief={"to": "ada@example.com"})
+            lease = store.claim("mail", "worker-1")
+            key = f"{lease.task_id}:{lease.fencing_token}"
+            store.submit(lease.task_id, lease.fencing_token, {"sent": True}, key)
+    """
 
     def __init__(self, door: Door) -> None:
+        """Wrap a transport. Applications should call `tessera.open` instead.
+
+        Args:
+            door: The transport that runs the operations.
+        """
         self._door = door
 
     @property
     def door(self) -> Door:
-        """Where its verbs are carried out."""
+        """The transport that runs this store's operations."""
         return self._door
 
     def as_key(self, secret: str) -> Tessera:
-        """The same store with only the rights of a key. Its verbs raise `unauthorized` for an unknown one."""
+        """Return a view of this store that has only an API key's permissions.
+
+        The key is checked on each operation, which raises `Unauthorized` if it is not valid.
+
+        Args:
+            secret: The API key.
+
+        Returns:
+            A store that shares this one's connections. Closing either closes both.
+        """
         return Tessera(self._door.as_key(secret))
 
     def close(self) -> None:
-        """Let go of the store; nothing that was answered is lost."""
+        """Close the store. Every acknowledged write is already durable."""
         self._door.close()
 
     def __reduce__(self) -> NoReturn:
-        """An open store belongs to its process."""
-        raise TypeError("an open store is neither copied nor pickled: open it again where it is needed")
+        """Prevent copying and pickling, because connections belong to one process."""
+        raise TypeError("an open store cannot be copied or pickled; open it again where it is needed")
 
     def __enter__(self) -> Tessera:
         return self
@@ -94,56 +146,175 @@ class Tessera(
     # Queues
 
     def define_queue(self, name: str, **settings: Unpack[QueueSettings]) -> models.QueueConfig:
-        """Make a queue, or change the settings that are given; the others keep their values, or get their
-        defaults: `heartbeat_seconds` 60 (1 to 600), `miss_limit` 3 heartbeats (1 to 10), `lease_seconds` 600
-        (1 to 3,600), `max_attempts` 3 (1 to 20), `backoff_base_seconds` 30 and `backoff_cap_seconds` 900 (0
-        to 30 days), `weight` 1, `paused` False. (Specification §4.)
+        """Create a queue, or update the given settings of an existing one.
+
+        Omitted settings keep their current value, or get their default in a new queue. Live leases keep their
+        hard deadline. Requires admin permission.
+
+        Args:
+            name: The queue's name.
+            **settings: Any of the following.
+                heartbeat_seconds: How often workers must send a heartbeat, from 1 to 600. Default: 60.
+                miss_limit: The number of missed heartbeats after which a lease expires, from 1 to 10.
+                    Default: 3.
+                lease_seconds: The maximum duration of a lease despite heartbeats, from 1 to 3,600. Default:
+                    600.
+                max_attempts: The number of failures after which a task is dead (dead-lettered), from 1 to 20.
+                    Default: 3.
+                backoff_base_seconds: The longest delay before the first retry, doubled after each further
+                    failure. Up to 30 days. Default: 30.
+                backoff_cap_seconds: The longest delay before any retry. Up to 30 days. Default: 900.
+                weight: The queue's share of claims that name several queues, from 1 to 1,000. Default: 1.
+                paused: If True, no tasks can be claimed. Default: False.
+
+        Returns:
+            The queue's complete settings.
+
+        Example:
+            store.define_queue("mail", max_attempts=5, lease_seconds=120)
         """
         return self._call("define_queue", name=name, **settings)
 
     def pause_queue(self, name: str) -> models.QueueConfig:
-        """Give no more leases from a queue; all else goes on."""
+        """Stop a queue's tasks from being claimed. Running tasks and enqueuing are not affected.
+
+        Args:
+            name: The queue's name.
+
+        Returns:
+            The queue's settings.
+
+        Raises:
+            NotFound: The queue does not exist.
+        """
         return self._call("pause_queue", name=name)
 
     def resume_queue(self, name: str) -> models.QueueConfig:
-        """Give leases from a paused queue again."""
+        """Allow a paused queue's tasks to be claimed again.
+
+        Args:
+            name: The queue's name.
+
+        Returns:
+            The queue's settings.
+
+        Raises:
+            NotFound: The queue does not exist.
+        """
         return self._call("resume_queue", name=name)
 
     def queues(self) -> list[models.QueueConfig]:
-        """Every queue with its settings, by name."""
-        return self._whole("queues")
+        """List all queues.
+
+        Returns:
+            The settings of each queue, sorted by name.
+        """
+        return self._all_pages("queues")
 
     def queues_page(self, *, limit: int = 100, after: str | None = None) -> models.Queues:
-        """A page of them, at most 1,000; pass its `next` as `after` for the page that follows."""
+        """List one page of queues, sorted by name.
+
+        Args:
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The `queues` and the `next` cursor, which is None on the last page.
+        """
         return self._call("queues", limit=limit, after=after)
 
     def backlog(self, name: str) -> models.Backlog:
-        """What is left to do in a queue: how many tasks are ready, leased, waiting for others, and parked."""
+        """Count a queue's unfinished tasks.
+
+        Args:
+            name: The queue's name.
+
+        Returns:
+            The numbers of `ready`, `leased`, `waiting` (for other tasks) and `parked` tasks.
+
+        Raises:
+            NotFound: The queue does not exist.
+        """
         return self._call("backlog", name=name)
 
     # Tasks
 
     def enqueue(self, spec: Mapping[str, Any] | None = None, /, **fields: Unpack[TaskFields]) -> str:
-        """Put a task on a queue; its id. Needs `queue`, `kind` and `brief` (a dict of up to 1 MiB as JSON);
-        takes `effect_class` ("read"), `priority` (0, from -1,000 to 1,000; high goes first), `task_id` (one
-        that the queue has changes nothing), `depends_on` (ids), `delay_seconds` (0 to 30 days), `title`
-        (left out, it comes from the brief), `uses` (resources that limits may be about), `alone` (those
-        that no other task may use meanwhile) and `traceparent`; `spec` is the same as a dict. Refuses a
-        queue or dependency that does not exist with `not_found`. (Specification §5.2.)
+        """Add a task to a queue.
+
+        `queue`, `kind` and `brief` are required. To make the call idempotent, pass a `task_id` or a
+        `unique_key`.
+
+        Args:
+            spec: The same fields as a dict. Keyword arguments take precedence.
+            **fields: Any of the following.
+                queue: The name of an existing queue.
+                kind: The type of work. Workers choose tasks and handlers by kind.
+                brief: The task's input: a dict of up to 1 MiB as JSON.
+                title: A label for task lists. Derived from the brief by default.
+                priority: From -1,000 to 1,000. Higher priorities are claimed first. Default: 0.
+                effect_class: What the task may change: "read" (default), "write-internal", "write-repo" or
+                    "public".
+                task_id: Your own id for the task. If the queue already has a task with this id, nothing
+                    changes.
+                depends_on: The ids of up to 100 tasks that must end before this one starts.
+                delay_seconds: How long to wait before the task can be claimed, up to 30 days.
+                cancel_after_seconds: Cancel the task if it has not ended after this long. Default: never.
+                unique_key: A deduplication key. While another task in the queue holds it, no task is created.
+                unique_until: When the task gives up its `unique_key`: once "claimed", or once "ended"
+                    (default).
+                unique_seconds: How long the task keeps its `unique_key` after it succeeds.
+                uses: Resources that the task uses, such as "account:acme", for concurrency and rate limits.
+                alone: Resources on which the task holds an exclusive lock while it runs.
+                traceparent: A W3C trace context for the task.
+
+        Returns:
+            The id of the new task, or of the existing task with the same `task_id` or `unique_key`.
+
+        Raises:
+            NotFound: The queue or a dependency does not exist.
+            IdempotencyConflict: The `task_id` is already used in another queue.
+
+        Example:
+            fetch = store.enqueue(queue="docs", kind="fetch", brief={"page": 7})
+            store.enqueue(queue="docs", kind="index", brief={}, depends_on=[fetch])
         """
         return self._call("enqueue", **{**(spec or {}), **fields}).task_id
 
     def enqueue_batch(self, tasks: Iterable[Mapping[str, Any]]) -> list[str]:
-        """Put up to 1,000 tasks on queues, all or none. A later one may depend on an earlier one."""
+        """Add up to 1,000 tasks atomically: either all are added or none.
+
+        Args:
+            tasks: One dict per task, with the fields of `enqueue`. A task can depend on an earlier task in
+                the batch that has a `task_id`.
+
+        Returns:
+            The task ids, in the order given.
+
+        Raises:
+            NotFound: A queue or a dependency does not exist.
+            IdempotencyConflict: A `task_id` is already used in another queue.
+            InvalidRequest: The batch has the same `task_id` twice with different briefs.
+        """
         return self._call("enqueue_batch", tasks=_listed(tasks)).task_ids
 
     def task(self, task_id: str, *, wait_seconds: float = 0, follow: bool = False) -> models.TaskView:
-        """Return one task.
+        """Get a task, optionally waiting for it to end.
 
         Args:
             task_id: The task's id.
             wait_seconds: Wait up to this long (0 to 30) for the task to be done, dead or cancelled.
             follow: If the task was requeued, return the task that currently continues its work.
+
+        Returns:
+            The task in its current state, even if the wait timed out. Use `results` for its output.
+
+        Raises:
+            NotFound: The task does not exist.
+
+        Example:
+            if store.task(task_id, wait_seconds=30).state == "done":
+                print(store.results(task_id)[-1].output)
         """
         return self._call("task", task_id=task_id, wait=wait_seconds, **_if_asked(follow=follow))
 
@@ -156,11 +327,37 @@ class Tessera(
         limit: int = 100,
         after: str | None = None,
     ) -> models.Tasks:
-        """A page of tasks, oldest first; pass its `next` as `after` for the page that follows."""
+        """List one page of tasks, oldest first.
+
+        A page may be shorter than `limit` if its briefs are large.
+
+        Args:
+            queue: Only tasks in this queue.
+            state: Only tasks in this state: "ready", "leased", "waiting", "done", "dead" or "cancelled".
+            kind: Only tasks of this kind.
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The `tasks` and the `next` cursor, which is None on the last page.
+
+        Raises:
+            NotFound: The queue does not exist.
+        """
         return self._call("tasks", queue=queue, state=state, kind=kind, limit=limit, after=after)
 
     def results(self, task_id: str) -> list[models.Result]:
-        """Every submit of a task, oldest first."""
+        """List every result submitted for a task, including failures.
+
+        Args:
+            task_id: The task's id.
+
+        Returns:
+            The results, oldest first. The last result of a done task has its `output`.
+
+        Raises:
+            NotFound: The task does not exist.
+        """
         return self._call("results", task_id=task_id).results
 
     def queue_results(
@@ -172,26 +369,54 @@ class Tessera(
         limit: int = 100,
         after: str | None = None,
     ) -> QueueResults:
-        """A page of what became of a queue's tasks, oldest first; pass its `next` as `after` for the page
-        that follows. Each task is asked for by itself: a page of a service costs a request for each.
+        """List one page of a queue's tasks with their final output or error, oldest first.
+
+        This makes one extra request per task.
+
+        Args:
+            queue: The queue's name.
+            state: Only tasks in this state.
+            kind: Only tasks of this kind.
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The `results` and the `next` cursor, which is None on the last page.
+
+        Raises:
+            NotFound: The queue does not exist.
         """
         page = self.tasks(queue, state, kind, limit=limit, after=after)
-        short = self.overview(queue, state, kind, limit=limit, after=after)
-        lines = {line.task_id: line for line in short.tasks}
+        overview = self.overview(queue, state, kind, limit=limit, after=after)
+        lines = {line.task_id: line for line in overview.tasks}
         results = [
             result_of(task, lines.get(task.task_id), self.results(task.task_id)) for task in page.tasks
         ]
         return QueueResults(results, page.next)
 
     def cancel(self, task_id: str, reason: str) -> models.TaskView:
-        """End a task, and every unfinished descendant with it."""
+        """Cancel a task and all of its unfinished descendants.
+
+        A worker that holds one of these tasks gets `StaleLease` on its next heartbeat or submit.
+
+        Args:
+            task_id: The task's id.
+            reason: Why the task is cancelled, up to 8 KiB.
+
+        Returns:
+            The cancelled task.
+
+        Raises:
+            NotFound: The task does not exist.
+            InvalidState: The task has already ended.
+        """
         return self._call("cancel", task_id=task_id, reason=reason)
 
     def requeue(self, task_id: str, *, downstream: bool = False, from_scratch: bool = False) -> str:
         """Run a dead task again, as a successor that takes its place in the workflow.
 
-        A warning is logged for each parent or dependent that no longer waits, and if a child or
-        dependency of the successor has failed too.
+        A warning is logged for each parent or dependent that no longer waits, and if a child or dependency of
+        the successor has failed too. Requires admin permission.
 
         Args:
             task_id: The dead task's id.
@@ -202,8 +427,9 @@ class Tessera(
             The successor's id. While the successor is unfinished, another call returns the same id.
 
         Raises:
-            InvalidState: The task is not dead, another task holds its unique key, or retention has removed
-                an input that it needs.
+            NotFound: The task does not exist.
+            InvalidState: The task is not dead, another task holds its unique key, or retention has removed an
+                input that it needs.
         """
         options = _if_asked(downstream=downstream, from_scratch=from_scratch)
         successor = self._call("requeue", task_id=task_id, **options)
@@ -224,11 +450,33 @@ class Tessera(
         wait_seconds: float = 0,
         handover: bool = False,
     ) -> models.Lease | None:
-        """The next lease, or None when nothing is ready, nor becomes so within `wait_seconds` (0 to 30).
-        Several queues are served in proportion to their weight. The same idempotency key gives the same lease
-        while it lives. With `handover` the lease brings what others pass on: notes, answers, a checkpoint.
+        """Lease the next ready task: highest priority first, then oldest.
+
+        The lease is the exclusive right to work on the task until `expires_at`. Extend it with `heartbeat`,
+        and end it with `submit`, `split`, `park` or `release`. `Worker` does all of this for you.
+
+        Args:
+            queue: The queue to claim from. Several queues are served in proportion to their `weight`.
+            worker: The worker's name, which is recorded in the lease and the event log.
+            kinds: Claim only tasks of these kinds.
+            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key holds.
+            idempotency_key: Makes the request safe to repeat: the same key returns the same lease while it is
+                live.
+            wait_seconds: How long to wait for a task, from 0 to 30.
+            handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
+
+        Returns:
+            The lease, or None if no task became ready within `wait_seconds`.
+
+        Raises:
+            NotFound: A queue does not exist.
+
+        Example:
+            lease = store.claim("mail", "worker-1", wait_seconds=20)
+            if lease is not None:
+                print(lease.task_id, lease.brief)
         """
-        answer = self.claim_or_wait(
+        response = self.claim_or_wait(
             queue,
             worker,
             kinds,
@@ -237,7 +485,7 @@ class Tessera(
             wait_seconds=wait_seconds,
             handover=handover,
         )
-        return answer if isinstance(answer, models.Lease) else None
+        return response if isinstance(response, models.Lease) else None
 
     def claim_or_wait(
         self,
@@ -250,7 +498,24 @@ class Tessera(
         wait_seconds: float = 0,
         handover: bool = False,
     ) -> models.Lease | models.Empty:
-        """The same, but an empty answer says when to come back."""
+        """Lease the next ready task like `claim`, or find out when to try again.
+
+        Args:
+            queue: The queue to claim from. Several queues are served in proportion to their `weight`.
+            worker: The worker's name, which is recorded in the lease and the event log.
+            kinds: Claim only tasks of these kinds.
+            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key holds.
+            idempotency_key: Makes the request safe to repeat: the same key returns the same lease while it is
+                live.
+            wait_seconds: How long to wait for a task, from 0 to 30.
+            handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
+
+        Returns:
+            The lease, or `Empty` with `retry_after_seconds` if no task is ready.
+
+        Raises:
+            NotFound: A queue does not exist.
+        """
         return self._call(
             "claim",
             worker=worker,
@@ -274,8 +539,26 @@ class Tessera(
         wait_seconds: float = 0,
         handover: bool = False,
     ) -> list[models.Lease]:
-        """Up to `limit` leases (at most 100), or none. The same idempotency key gives those that live on."""
-        answer = self.claim_batch_or_wait(
+        """Lease several ready tasks in one request.
+
+        Args:
+            queue: The queue to claim from. Several queues are served in proportion to their `weight`.
+            worker: The worker's name, which is recorded in the lease and the event log.
+            limit: The maximum number of tasks, from 1 to 100.
+            kinds: Claim only tasks of these kinds.
+            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key holds.
+            idempotency_key: Makes the request safe to repeat: the same key returns those of its leases that
+                are still live.
+            wait_seconds: How long to wait for a task, from 0 to 30.
+            handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
+
+        Returns:
+            The leases. The list is empty if no task became ready within `wait_seconds`.
+
+        Raises:
+            NotFound: A queue does not exist.
+        """
+        response = self.claim_batch_or_wait(
             queue,
             worker,
             limit,
@@ -285,7 +568,7 @@ class Tessera(
             wait_seconds=wait_seconds,
             handover=handover,
         )
-        return answer.leases if isinstance(answer, models.Leases) else []
+        return response.leases if isinstance(response, models.Leases) else []
 
     def claim_batch_or_wait(
         self,
@@ -299,7 +582,25 @@ class Tessera(
         wait_seconds: float = 0,
         handover: bool = False,
     ) -> models.Leases | models.Empty:
-        """The same, but an empty answer says when to come back."""
+        """Lease several ready tasks like `claim_batch`, or find out when to try again.
+
+        Args:
+            queue: The queue to claim from. Several queues are served in proportion to their `weight`.
+            worker: The worker's name, which is recorded in the lease and the event log.
+            limit: The maximum number of tasks, from 1 to 100.
+            kinds: Claim only tasks of these kinds.
+            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key holds.
+            idempotency_key: Makes the request safe to repeat: the same key returns those of its leases that
+                are still live.
+            wait_seconds: How long to wait for a task, from 0 to 30.
+            handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
+
+        Returns:
+            `Leases`, or `Empty` with `retry_after_seconds` if no task is ready.
+
+        Raises:
+            NotFound: A queue does not exist.
+        """
         return self._call(
             "claim_batch",
             worker=worker,
@@ -322,11 +623,25 @@ class Tessera(
         checkpoint: Any = None,
         renew: bool = False,
     ) -> models.Lease:
-        """Keep a lease alive, never past its hard deadline. One that has lapsed, or another token than the
-        latest, is `stale_lease`: stop the work, it is no longer yours. `progress` (a line) and `fraction` (0
-        to 1) are shown in lists; `checkpoint`, any JSON of up to 64 KiB, is what the next attempt can go on
-        from. For work that takes longer than a lease may last, `renew` gives a new lease at once, with a new
-        deadline and a new token: use that one from then on.
+        """Extend a lease, up to its hard deadline, and optionally report progress.
+
+        Call this at least every `lease.heartbeat_seconds`.
+
+        Args:
+            task_id: The leased task's id.
+            fencing_token: The lease's `fencing_token`.
+            progress: A one-line status, shown in task lists.
+            fraction: The completed share of the work, from 0 to 1.
+            checkpoint: Any JSON value of up to 64 KiB from which the next attempt can resume.
+            renew: Replace the lease with one that has a new hard deadline and a new fencing token, for work
+                that takes longer than the queue's `lease_seconds`. Use the new token from then on.
+
+        Returns:
+            The lease with its new `expires_at`.
+
+        Raises:
+            NotFound: The task does not exist.
+            StaleLease: The lease has ended or the token is outdated. Stop working on the task.
         """
         return self._call(
             "heartbeat",
@@ -347,9 +662,31 @@ class Tessera(
         ok: bool = True,
         error: str | None = None,
     ) -> models.Receipt:
-        """Hand in what came of a lease: `output` is any JSON of up to 1 MiB; with `ok` False the task is
-        tried again, or dead after too many failures, and `error` says why. The same key again returns the
-        first receipt and stores nothing. A lease that has ended is `stale_lease`. (Specification §5.4.)
+        """Submit a task's result and end the lease.
+
+        A successful result completes the task. After a failure the task is retried with backoff, or is dead
+        once it reaches the queue's `max_attempts`.
+
+        Args:
+            task_id: The leased task's id.
+            fencing_token: The lease's `fencing_token`.
+            output: Any JSON value of up to 1 MiB.
+            idempotency_key: A unique key for this result, conventionally "TASK_ID:FENCING_TOKEN". Repeating
+                it returns the first receipt and stores nothing.
+            ok: False if the attempt failed.
+            error: What went wrong, up to 8 KiB.
+
+        Returns:
+            A receipt with the task's new `state` and the result's hash.
+
+        Raises:
+            NotFound: The task does not exist.
+            StaleLease: The lease has ended or the token is outdated. Nothing was stored.
+            IdempotencyConflict: The idempotency key was already used for another task.
+
+        Example:
+            key = f"{lease.task_id}:{lease.fencing_token}"
+            store.submit(lease.task_id, lease.fencing_token, {"pages": 12}, key)
         """
         return self._call(
             "submit",
@@ -362,12 +699,40 @@ class Tessera(
         )
 
     def submit_batch(self, submits: Iterable[Mapping[str, Any]]) -> list[models.Receipt | TesseraError]:
-        """Hand in up to 100 outcomes, each standing alone: its receipt, or its refusal as a value."""
+        """Submit up to 100 results. Each succeeds or fails independently.
+
+        Args:
+            submits: One dict per result, with the arguments of `submit`.
+
+        Returns:
+            A receipt or a `TesseraError` for each result, in the order given. These errors are returned, not
+            raised.
+        """
         results = self._call("submit_batch", submits=_listed(submits)).results
-        return [from_problem(one) if isinstance(one, dict) else one for one in results]
+        return [from_problem(result) if isinstance(result, dict) else result for result in results]
 
     def split(self, task_id: str, fencing_token: int, children: Iterable[Mapping[str, Any]]) -> list[str]:
-        """Turn a task into children and let it wait for them. Returns their ids, in the order given."""
+        """Split a leased task into child tasks and end the lease.
+
+        The task waits until every child has ended. It can then be claimed again, with the children's outputs
+        in `lease.children`.
+
+        Args:
+            task_id: The leased task's id.
+            fencing_token: The lease's `fencing_token`.
+            children: 1 to 100 dicts, each with a `brief`. The keys `kind`, `queue`, `effect_class`,
+                `priority`, `uses` and `alone` default to the parent's. A child may also have a `task_id`, a
+                `title`, and `after`: the indexes of earlier children to wait for.
+
+        Returns:
+            The children's ids, in the order given.
+
+        Raises:
+            NotFound: The task or a child's queue does not exist.
+            StaleLease: The lease has ended or the token is outdated.
+            InvalidRequest: A child's id is in use, `after` is invalid, or tasks would nest too deeply.
+            ScopeDenied: A child's effect class is broader than its parent's.
+        """
         return self._call(
             "split", task_id=task_id, fencing_token=fencing_token, children=_listed(children)
         ).children
@@ -381,8 +746,24 @@ class Tessera(
         *,
         input_schema: Mapping[str, Any] | None = None,
     ) -> models.TaskView:
-        """Give a lease back, without a failure, until somebody resumes the task or `resume_within` seconds
-        have passed.
+        """End a lease and let the task wait for input, without counting a failure.
+
+        Provide the input with `resume` or `answer`. The next lease has it in `lease.inputs`.
+
+        Args:
+            task_id: The leased task's id.
+            fencing_token: The lease's `fencing_token`.
+            reason: The question, or a description of what the task is waiting for.
+            resume_within: Resume automatically after this many seconds, with the input `{"timed_out": true}`.
+                By default the task waits indefinitely.
+            input_schema: A JSON Schema that the input must satisfy.
+
+        Returns:
+            The parked task.
+
+        Raises:
+            NotFound: The task does not exist.
+            StaleLease: The lease has ended or the token is outdated.
         """
         return self._call(
             "park",
@@ -394,14 +775,45 @@ class Tessera(
         )
 
     def resume(self, task_id: str, input: Any, park: int | None = None) -> models.TaskView:
-        """Supply what a parked task waits for."""
+        """Provide the input that a parked task is waiting for, and make the task ready.
+
+        The API key that parked the task cannot resume it, unless it is an admin key.
+
+        Args:
+            task_id: The parked task's id.
+            input: Any JSON value.
+            park: The task's `parks` count when you read the question. Prevents answering a later question by
+                mistake.
+
+        Returns:
+            The resumed task.
+
+        Raises:
+            NotFound: The task does not exist.
+            InvalidState: The task is not parked, or `park` is not its current park.
+            InvalidRequest: The input does not satisfy the task's `input_schema`.
+        """
         return self._call("resume", task_id=task_id, input=input, park=park)
 
     def read_lease(
         self, task_id: str, fencing_token: int, part: str, first: int = 0, length: int = 4096
     ) -> models.LeaseText:
-        """Some of the JSON text of a part (`brief`, `children`, `dependencies` or `inputs`) of a lease that
-        you hold, from a byte on, at most 65,536 of them; pass its `next` as `first` to go on.
+        """Read a byte range of one part of a live lease, as JSON text.
+
+        Args:
+            task_id: The leased task's id.
+            fencing_token: The lease's `fencing_token`.
+            part: "brief", "children", "dependencies", "inputs", "instructions", "notes", "questions" or
+                "checkpoint".
+            first: The byte offset to start at.
+            length: The maximum number of bytes, up to 65,536.
+
+        Returns:
+            The `text`, and the `next` offset to pass as `first`, which is None at the end.
+
+        Raises:
+            NotFound: The task does not exist.
+            StaleLease: The lease has ended or the token is outdated.
         """
         return self._call(
             "read_lease", task_id=task_id, fencing_token=fencing_token, part=part, first=first, length=length
@@ -416,8 +828,23 @@ class Tessera(
         pause_seconds: float = 0,
         resource: str | None = None,
     ) -> models.TaskView:
-        """Give a lease back unharmed: no failure is counted. For `pause_seconds` nothing starts that uses
-        the same resources, or `resource`: for when a provider has said "too many requests".
+        """End a lease and put the task back in its queue, without counting a failure.
+
+        Args:
+            task_id: The leased task's id.
+            fencing_token: The lease's `fencing_token`.
+            delay_seconds: How long to wait before the task can be claimed again.
+            pause_seconds: Also keep tasks that use the same resources from starting for this long, for
+                example after a provider's rate limit error.
+            resource: Pause only this resource. Defaults to the task's resources, or to its kind if it has
+                none.
+
+        Returns:
+            The released task.
+
+        Raises:
+            NotFound: The task does not exist.
+            StaleLease: The lease has ended or the token is outdated.
         """
         return self._call(
             "release",
@@ -428,15 +855,39 @@ class Tessera(
         )
 
     def reap(self) -> int:
-        """Settle everything that has fallen due: lapses, retries, parks. Returns how many there were."""
+        """Process all overdue work: expired leases, due retries, timed-out parks and due schedules.
+
+        A running service does this automatically. Requires admin permission.
+
+        Returns:
+            The number of expired leases, retries and parks that were processed.
+        """
         return self._call("reap").reaped
 
     # Model jobs
 
     def register_job(self, task_id: str, fencing_token: int, job_id: str, model: str) -> models.Job:
-        """Note under a live lease that a model works on the task."""
+        """Record that a model call (a job) was started for a leased task, so that its cost can be tracked.
+
+        Repeating the call with the same arguments changes nothing.
+
+        Args:
+            task_id: The leased task's id.
+            fencing_token: The lease's `fencing_token`.
+            job_id: An id for the job, such as the provider's response id.
+            model: The model's name.
+
+        Returns:
+            The job.
+
+        Raises:
+            NotFound: The task does not exist.
+            StaleLease: The lease has ended or the token is outdated.
+            IdempotencyConflict: The job id is already registered with different details.
+        """
         fields = dict(task_id=task_id, fencing_token=fencing_token, job_id=job_id, model=model)
-        return models.Job(**asdict(self._call("register_job", **fields)))  # new or known, the same
+        # the same type for new and existing jobs
+        return models.Job(**asdict(self._call("register_job", **fields)))
 
     def update_job(
         self,
@@ -445,60 +896,123 @@ class Tessera(
         usage: Mapping[str, Any] | None = None,
         cost_usd: float | None = None,
     ) -> models.Job:
-        """Note what the model lane says of a job. One cancelled under its live lease fails its task."""
+        """Record a model job's status, usage or cost. Omitted values are unchanged.
+
+        Marking a job as cancelled while its lease is live fails the attempt.
+
+        Args:
+            job_id: The id given to `register_job`.
+            status: "queued", "in_progress", "completed", "failed", "cancelled" or "incomplete".
+            usage: A JSON object, such as token counts.
+            cost_usd: The cost in US dollars.
+
+        Returns:
+            The job. Its status is "cancel_requested" if the job should be stopped.
+
+        Raises:
+            NotFound: The job does not exist.
+            InvalidState: The job has already ended with a different status.
+        """
         return self._call("update_job", job_id=job_id, status=status, usage=usage, cost_usd=cost_usd)
 
     def jobs(self, task_id: str | None = None, *, limit: int = 100, after: str | None = None) -> models.Jobs:
-        """A page of jobs, oldest first, of one task or of all; pass its `next` as `after` for more."""
+        """List one page of model jobs, oldest first.
+
+        Args:
+            task_id: Only this task's jobs.
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The `jobs` and the `next` cursor, which is None on the last page.
+
+        Raises:
+            NotFound: The task does not exist.
+        """
         return self._call("jobs", task_id=task_id, limit=limit, after=after)
 
-    # Looks
+    # Monitoring
 
     def counts(self, recount: bool = False) -> models.Counts:
-        """Every queue's counts; with `recount` also those counted from the tasks, and whether they agree."""
+        """Count each queue's tasks by state.
+
+        Args:
+            recount: Also count the task rows and compare them with the stored counters. This is slower.
+
+        Returns:
+            The counts by queue name in `queues`. With `recount`, `agree` is True if both counts match.
+        """
         return self._call("counts", recount=recount)
 
     def health(self) -> models.Health:
-        """Whether the store answers, and what waits in it."""
+        """Check that the store responds. Needs no API key.
+
+        Returns:
+            The store's version and time, and the backlog of each queue.
+        """
         return self._call("health")
 
     def alerts(self, *, limit: int = 100, after: str | None = None) -> models.Alerts:
-        """A page of what people are told of and what is not over, oldest first; pass its `next` as `after`
-        for more.
+        """List one page of open alerts, oldest first. Requires admin permission.
+
+        Args:
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+
+        Returns:
+            The `alerts` and the `next` cursor, which is None on the last page.
         """
         return self._call("alerts", limit=limit, after=after)
 
     def dismiss_alert(self, alert_id: str) -> models.Alert:
-        """End an alert that needs nobody any more; what it is about stays as it is."""
+        """Close an alert without changing the tasks or queues that caused it. Requires admin permission.
+
+        Args:
+            alert_id: The alert's id.
+
+        Returns:
+            The closed alert.
+
+        Raises:
+            NotFound: The alert does not exist.
+        """
         return self._call("dismiss_alert", alert_id=alert_id)
 
     def events(self, after: int = 0, limit: int = 100) -> list[models.Event]:
-        """A page of the log: up to 10,000 lines after a `seq`."""
+        """Read the event log. Requires admin permission.
+
+        Args:
+            after: Return events whose `seq` is greater than this.
+            limit: The maximum number of events, up to 10,000.
+
+        Returns:
+            The events in order. Pass the last `seq` as `after` to continue.
+        """
         return self._call("events", after=after, limit=limit).events
 
-    def _call(self, verb: str, **fields: Any) -> Any:
-        return with_values(self._door.call(verb, strict_json(fields)))
+    def _call(self, operation: str, **fields: Any) -> Any:
+        return with_values(self._door.call(operation, strict_json(fields)))
 
-    def _whole(self, verb: str) -> list[Any]:
-        """A list from all its pages; the answer's field has the verb's name."""
-        page = self._call(verb, limit=limits.PAGE_MAX)
-        whole = getattr(page, verb)
+    def _all_pages(self, operation: str) -> list[Any]:
+        """Fetch every page of a list operation, whose response field has the operation's name."""
+        page = self._call(operation, limit=limits.PAGE_MAX)
+        items = getattr(page, operation)
         while page.next is not None:
-            page = self._call(verb, limit=limits.PAGE_MAX, after=page.next)
-            whole += getattr(page, verb)
-        return whole
+            page = self._call(operation, limit=limits.PAGE_MAX, after=page.next)
+            items += getattr(page, operation)
+        return items
 
 
 def _listed(items: Iterable[Any] | None) -> Any:
-    """A list for JSON; a lone string, and what is no list at all, is left for the model to refuse."""
+    """Convert an iterable to a list. Strings and non-iterables are left for the model to reject."""
     return list(items) if isinstance(items, Iterable) and not isinstance(items, str) else items
 
 
 def _if_asked(**fields: Any) -> dict[str, Any]:
-    """The fields that are set: a service of an earlier version knows none of them."""
+    """Keep only the fields that are set, because an older service rejects fields that it does not know."""
     return {name: value for name, value in fields.items() if value}
 
 
 def _one_or_more(queue: str | Iterable[str]) -> dict[str, Any]:
-    """One queue by its name, or several."""
+    """Return the `queue` or `queues` field of a claim request."""
     return {"queue": queue} if isinstance(queue, str) else {"queues": _listed(queue)}

@@ -1,4 +1,4 @@
-"""The library's methods for many tasks at once. (`store.py` says how methods are.)"""
+"""`Tessera` methods for searching tasks and changing them in bulk."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from tessera.core.limits import TASKS_PER_CHANGE_MAX
 from tessera.library.typed_arguments import TaskFilterFields
 
 
-class TriageVerbs:
-    """What `Tessera` can do for whoever looks after a swarm."""
+class TriageMethods:
+    """The methods of `Tessera` for operators: search, bulk changes, workers and costs."""
 
     _call: Callable[..., Any]
 
@@ -24,18 +24,54 @@ class TriageVerbs:
         after: str | None = None,
         **which: Unpack[TaskFilterFields],
     ) -> models.FoundTasks:
-        """A page of tasks in a few words each; `sort` has the `newest` first, the `oldest`, those that
-        `changed` last, or the highest `priority`. They are found by `queue`, `kind`, `state`,
-        `effect_class`, `worker`, a part of the last `error`, words of the `text` of brief, output, error and
-        notes, the `cause` of a failure, `min_priority` and `max_priority`, and by when they changed last:
-        `since` and `until` (RFC 3339).
-        `unresolved` leaves out dead tasks whose work goes on. Pass `next` as `after` for the page that
-        follows.
+        """Search for tasks and return one page of summaries.
+
+        One call examines at most 10,000 tasks, so a page can be short or empty and still have a `next`
+        cursor.
+
+        Args:
+            sort: "newest", "oldest", "changed" (most recently changed first) or "priority" (highest first).
+            limit: The maximum number of items per page, up to 1,000.
+            after: The `next` cursor of the previous page.
+            **which: Any of the following filters. A task must match all that are given.
+                queue: Only tasks in this queue.
+                state: Only tasks in this state: "ready", "leased", "waiting", "done", "dead" or "cancelled".
+                kind: Only tasks of this kind.
+                effect_class: Only tasks of this effect class.
+                worker: Only tasks that this worker holds or last submitted a result for.
+                error: Text that the last error contains, ignoring case.
+                text: Words that occur in the brief, output, error or notes.
+                cause: The `cause` of a group returned by `failures`.
+                since: Only tasks last changed at or after this time (RFC 3339).
+                until: Only tasks last changed at or before this time (RFC 3339).
+                unresolved: Exclude dead tasks that were requeued or dismissed.
+                min_priority: The lowest priority to include.
+                max_priority: The highest priority to include.
+
+        Returns:
+            The `tasks` and the `next` cursor, which is None on the last page.
+
+        Raises:
+            NotFound: The queue does not exist.
+
+        Example:
+            page = store.find_tasks(queue="mail", state="dead", error="timeout", unresolved=True)
+            store.requeue_tasks(task.task_id for task in page.tasks)
         """
         return self._call("find_tasks", sort=sort, limit=limit, after=after, **which)
 
     def count_tasks(self, **which: Unpack[TaskFilterFields]) -> int:
-        """How many tasks `find_tasks` would find."""
+        """Count the tasks that match a search.
+
+        Args:
+            **which: The filters of `find_tasks`, such as `queue`, `state`, `kind`, `error` and `since`.
+
+        Returns:
+            The total number of matching tasks.
+
+        Raises:
+            NotFound: The queue does not exist.
+        """
         part = self._call("count_tasks", **which)
         count = part.count
         while part.next is not None:
@@ -44,13 +80,23 @@ class TriageVerbs:
         return int(count)
 
     def failures(self, queue: str | None = None) -> list[models.FailureGroup]:
-        """Dead tasks whose work nobody has requeued, by what went wrong, the largest group first."""
+        """Group dead tasks by the cause of their failure. Requeued and dismissed tasks are excluded.
+
+        Args:
+            queue: Only tasks in this queue.
+
+        Returns:
+            The groups, largest first. Pass a group's `cause` to `find_tasks` to list its tasks.
+
+        Raises:
+            NotFound: The queue does not exist.
+        """
         part = self._call("failures", queue=queue)
         groups = part.failures
         while part.next is not None:
             part = self._call("failures", queue=queue, beyond=part.next)
             groups += part.failures
-        from tessera.triage.causes import merged  # here, for few programs ask
+        from tessera.triage.causes import merged  # imported lazily: few programs need it
 
         return merged(groups)
 
@@ -65,6 +111,8 @@ class TriageVerbs:
     ) -> models.Requeued:
         """Requeue any number of dead or cancelled tasks, in any order, 200 per transaction.
 
+        Requires admin permission.
+
         Args:
             task_ids: The tasks' ids.
             change_id: Add the tasks to this earlier change, so that `undo_change` covers both.
@@ -73,10 +121,10 @@ class TriageVerbs:
             progress: Called after each transaction with the number of tasks handled so far.
 
         Returns:
-            The successors' ids by the old ids, the reason for each task that was passed over, the
-            `change_id`, and `warnings` about tasks that still miss a result.
+            The successors' ids by the old ids in `requeued`, the reason for each skipped task in
+            `passed_over`, the `change_id`, and `warnings` about tasks that still lack a result.
         """
-        from tessera.triage.bulk_requeue import BulkRequeue  # here, since few programs need it
+        from tessera.triage.bulk_requeue import BulkRequeue  # imported lazily: few programs need it
 
         bulk = BulkRequeue(_listed_ids(task_ids), change_id, downstream=downstream, from_scratch=from_scratch)
         while (request := bulk.next_request()) is not None:
@@ -88,20 +136,31 @@ class TriageVerbs:
     def cancel_tasks(
         self, task_ids: Iterable[str], reason: str, *, change_id: str | None = None, unstarted: bool = False
     ) -> models.CancelledTasks:
-        """End tasks and their unfinished descendants, however many: 200 in a transaction. With `unstarted`
-        those stay that somebody has ever claimed. The answer is like that of `requeue_tasks`.
+        """Cancel any number of tasks and their unfinished descendants, 200 per transaction.
+
+        Requires admin permission.
+
+        Args:
+            task_ids: The tasks' ids.
+            reason: Why the tasks are cancelled.
+            change_id: Add the tasks to this earlier change, so that `undo_change` covers both.
+            unstarted: Skip tasks that have ever been claimed.
+
+        Returns:
+            The `cancelled` ids, the number of cancelled `descendants`, the reason for each skipped task in
+            `passed_over`, and the `change_id` for `undo_change`.
         """
         cancelled: list[str] = []
         passed_over: dict[str, str] = {}
         descendants = 0
-        for some in _batches(task_ids):
-            answer = self._call(
-                "cancel_tasks", task_ids=some, reason=reason, change_id=change_id, unstarted=unstarted
+        for batch in _batches(task_ids):
+            response = self._call(
+                "cancel_tasks", task_ids=batch, reason=reason, change_id=change_id, unstarted=unstarted
             )
-            change_id = answer.change_id
-            cancelled += answer.cancelled
-            descendants += answer.descendants
-            passed_over |= answer.passed_over
+            change_id = response.change_id
+            cancelled += response.cancelled
+            descendants += response.descendants
+            passed_over |= response.passed_over
         return models.CancelledTasks(
             change_id=change_id or "", cancelled=cancelled, descendants=descendants, passed_over=passed_over
         )
@@ -109,16 +168,26 @@ class TriageVerbs:
     def dismiss_tasks(
         self, task_ids: Iterable[str], *, dismissed: bool = True, change_id: str | None = None
     ) -> models.Dismissed:
-        """Note of dead tasks that they need nobody, however many; with `dismissed` False that they need
-        somebody again. The answer is like that of `requeue_tasks`.
+        """Mark any number of dead tasks as needing no action, which hides them from `failures`.
+
+        Requires admin permission.
+
+        Args:
+            task_ids: The tasks' ids.
+            dismissed: False removes the mark.
+            change_id: Add the tasks to this earlier change, so that `undo_change` covers both.
+
+        Returns:
+            The changed ids in `dismissed`, the reason for each skipped task in `passed_over`, and the
+            `change_id` for `undo_change`.
         """
         done: list[str] = []
         passed_over: dict[str, str] = {}
-        for some in _batches(task_ids):
-            answer = self._call("dismiss_tasks", task_ids=some, dismissed=dismissed, change_id=change_id)
-            change_id = answer.change_id
-            done += answer.dismissed
-            passed_over |= answer.passed_over
+        for batch in _batches(task_ids):
+            response = self._call("dismiss_tasks", task_ids=batch, dismissed=dismissed, change_id=change_id)
+            change_id = response.change_id
+            done += response.dismissed
+            passed_over |= response.passed_over
         return models.Dismissed(change_id=change_id or "", dismissed=done, passed_over=passed_over)
 
     def edit_tasks(
@@ -134,17 +203,34 @@ class TriageVerbs:
         undo: str | None = None,
         change_id: str | None = None,
     ) -> models.Edited:
-        """Change tasks that are ready or waiting, however many: their brief, title, priority or queue, the
-        seconds from now until they may start (0: at once) or end by themselves (0: never). What is left out
-        stays. `undo` takes back the edits of an earlier change instead. The answer is like that of
-        `requeue_tasks`.
+        """Edit any number of ready or waiting tasks. Omitted fields are unchanged.
+
+        Requires admin permission.
+
+        Args:
+            task_ids: The tasks' ids.
+            brief: The new input.
+            title: The new title.
+            priority: The new priority.
+            queue: The queue to move the tasks to.
+            delay_seconds: Seconds from now until the tasks can be claimed. 0 removes the delay.
+            cancel_after_seconds: Seconds from now until the tasks are cancelled. 0 means never.
+            undo: Instead of editing, revert the edits of the change with this id.
+            change_id: Add the tasks to this earlier change, so that `undo_change` covers both.
+
+        Returns:
+            The `edited` ids, the reason for each skipped task in `passed_over`, and the `change_id` for
+            `undo_change`.
+
+        Raises:
+            NotFound: The target queue does not exist.
         """
         done: list[str] = []
         passed_over: dict[str, str] = {}
-        for some in _batches(task_ids):
-            answer = self._call(
+        for batch in _batches(task_ids):
+            response = self._call(
                 "edit_tasks",
-                task_ids=some,
+                task_ids=batch,
                 brief=brief,
                 title=title,
                 priority=priority,
@@ -154,14 +240,20 @@ class TriageVerbs:
                 undo=undo,
                 change_id=change_id,
             )
-            change_id = answer.change_id
-            done += answer.edited
-            passed_over |= answer.passed_over
+            change_id = response.change_id
+            done += response.edited
+            passed_over |= response.passed_over
         return models.Edited(change_id=change_id or "", edited=done, passed_over=passed_over)
 
     def change(self, change_id: str) -> models.Change:
-        """What a change has done: the new tasks by the ids of those that were requeued, the cancelled, the
-        dismissed and the edited.
+        """Get the tasks affected by a bulk change. Requires admin permission.
+
+        Args:
+            change_id: The id returned by `requeue_tasks`, `cancel_tasks`, `dismiss_tasks` or `edit_tasks`.
+
+        Returns:
+            The successors' ids by the old ids in `requeued`, and the `cancelled`, `dismissed` and `edited`
+            ids.
         """
         part = self._call("change", change_id=change_id)
         requeued, cancelled, dismissed = part.requeued, part.cancelled, part.dismissed
@@ -182,31 +274,43 @@ class TriageVerbs:
         )
 
     def undo_change(self, change_id: str) -> models.Undone:
-        """Cancel the new tasks of a change that nobody has claimed, put the work of those that it has
-        cancelled on their queues again, recall the dismissed ones, and give the edited ones back what they
-        had.
+        """Revert a bulk change as far as possible. Requires admin permission.
+
+        This cancels the change's successors that have not been claimed, requeues the tasks that it cancelled,
+        and reverts its dismissals and edits. It uses several transactions.
+
+        Args:
+            change_id: The id returned by `requeue_tasks`, `cancel_tasks`, `dismiss_tasks` or `edit_tasks`.
+
+        Returns:
+            The `cancelled`, `requeued`, `recalled` (no longer dismissed) and `restored` (unedited) tasks, and
+            the reason for each skipped task in `passed_over`.
         """
         done = self.change(change_id)
-        taken = self.cancel_tasks(done.requeued.values(), f"undone: {change_id}", unstarted=True)
-        again = self.requeue_tasks(done.cancelled)
+        cancellation = self.cancel_tasks(done.requeued.values(), f"undone: {change_id}", unstarted=True)
+        requeue = self.requeue_tasks(done.cancelled)
         recalled = self.dismiss_tasks(done.dismissed, dismissed=False)
         restored = self.edit_tasks(done.edited, undo=change_id)
         return models.Undone(
-            cancelled=taken.cancelled,
-            requeued=again.requeued,
+            cancelled=cancellation.cancelled,
+            requeued=requeue.requeued,
             recalled=recalled.dismissed,
             passed_over={
-                **taken.passed_over,
-                **again.passed_over,
+                **cancellation.passed_over,
+                **requeue.passed_over,
                 **recalled.passed_over,
                 **restored.passed_over,
             },
             restored=restored.edited,
-            warnings=again.warnings,
+            warnings=requeue.warnings,
         )
 
     def workers(self) -> list[models.WorkerView]:
-        """Who holds which tasks, since when, and whose lease has lapsed within the last hour; by name."""
+        """List the workers that hold a task or had a lease expire within the last hour.
+
+        Returns:
+            The workers, sorted by name, with the tasks that they hold and since when.
+        """
         page = self.workers_page()
         found = page.workers
         while page.next is not None:
@@ -215,21 +319,40 @@ class TriageVerbs:
         return list(found)
 
     def workers_page(self, beyond: str | None = None) -> models.Workers:
-        """Up to 1,000 of them; pass its `next` as `beyond` for the page that follows."""
+        """List up to 1,000 workers that hold a task or had a lease expire within the last hour.
+
+        Args:
+            beyond: The `next` cursor of the previous page.
+
+        Returns:
+            The `workers` and the `next` cursor, which is None on the last page.
+        """
         return self._call("workers", beyond=beyond)
 
     def costs(self, queue: str | None = None, since: str | None = None) -> models.Costs:
-        """What model jobs have cost, by queue, worker, model and day; `since` is RFC 3339."""
+        """Sum the cost of model jobs.
+
+        Args:
+            queue: Only jobs in this queue.
+            since: Only jobs from this time on (RFC 3339).
+
+        Returns:
+            `total_usd`, and the cost by queue, worker, model and day. `whole` is False if only the newest
+            50,000 jobs were counted.
+
+        Raises:
+            NotFound: The queue does not exist.
+        """
         return self._call("costs", queue=queue, since=since)
 
 
 def _listed_ids(task_ids: Iterable[str]) -> list[str]:
     if isinstance(task_ids, str):
-        raise InvalidRequest("task_ids: a list of ids")
+        raise InvalidRequest("task_ids: expected a list of ids, not a string")
     return list(task_ids)
 
 
 def _batches(task_ids: Iterable[str]) -> list[list[str]]:
-    """Ids in as many lists as transactions are needed."""
+    """Split task ids into batches that each fit in one transaction."""
     ids = _listed_ids(task_ids)
-    return [ids[place : place + TASKS_PER_CHANGE_MAX] for place in range(0, len(ids), TASKS_PER_CHANGE_MAX)]
+    return [ids[start : start + TASKS_PER_CHANGE_MAX] for start in range(0, len(ids), TASKS_PER_CHANGE_MAX)]

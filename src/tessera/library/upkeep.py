@@ -1,4 +1,4 @@
-"""The library's methods for a store as a whole. (`store.py` says how methods are.)"""
+"""`Tessera` methods for maintaining a whole store."""
 
 from __future__ import annotations
 
@@ -12,42 +12,71 @@ from tessera.core.progress import Tell, quietly
 
 
 class Keeper(Protocol):
-    """Who looks after a store on its own machine."""
+    """The maintenance operations that need direct access to the store's file or database."""
 
     def verify(self, tell: Tell, roots: Sequence[str] = ()) -> models.Verified:
-        """Everything that the store claims about itself, computed again."""
+        """Recompute and check all derived data in the store."""
 
     def backup(self, file: str, *, force: bool, unsound: bool, tell: Tell) -> models.BackedUp:
-        """A copy of the store, checked."""
+        """Write a verified copy of the store."""
 
     def make_topic(self) -> models.MadeTopic:
-        """A topic for a role, on the network that lite claims go to."""
+        """Create a topic for a role on the network that orders lite claims."""
 
     def verify_topics(self, topic_id: str | None, mirror: str | None, tell: Tell) -> models.TopicsVerified:
-        """The topics of lite claims, followed from their first rows and compared with the claims."""
+        """Replay the topics of lite claims from their first message and compare them with the stored
+        claims.
+        """
 
     def new_epoch(self) -> models.Epoch:
-        """From now on nothing counts that was handed out before."""
+        """Invalidate all outstanding leases and fencing tokens."""
 
 
-class UpkeepVerbs:
-    """What a store's owner can do on its machine."""
+class MaintenanceMethods:
+    """The methods of `Tessera` for verification, backup, export and import."""
 
     _door: Any
 
     def verify(self, *, tell: Tell = quietly, roots: Iterable[str] = ()) -> models.Verified:
-        """Compute receipts, hashes, counts, chains, leases and the log again, all of one instant, while
-        others work. What is wrong is in the answer. `roots` are signed roots that you kept: the receipts of
-        removed tasks must still lead to them.
+        """Check the store's integrity by recomputing receipts, hashes, counts, chains, leases and the event
+        log.
+
+        The check reads one consistent snapshot, and other processes can keep working.
+
+        Args:
+            tell: A progress callback, called as `tell(step, done, total)`.
+            roots: Signed roots that you saved earlier. The receipts of removed tasks must still match them.
+
+        Returns:
+            A report. Problems are listed in it rather than raised.
+
+        Raises:
+            InvalidRequest: The store is a remote service. This operation needs direct access.
+            ScopeDenied: The store was opened with an API key.
         """
         return self._keeper().verify(tell, list(roots))
 
     def backup(
         self, file: str | PathLike[str], *, force: bool = False, unsound: bool = False, tell: Tell = quietly
     ) -> models.BackedUp:
-        """Copy the store into a file, as of one instant, while others work; the copy is verified before it
-        gets its name. An existing file is replaced only with `force`; a store with something wrong in it is
-        copied only with `unsound`. `tessera.restore` brings it back.
+        """Write a consistent snapshot of the store to a file, while other processes keep working.
+
+        The copy is verified before it gets its final name. Restore it with `tessera.restore`.
+
+        Args:
+            file: The path of the backup.
+            force: Replace an existing file.
+            unsound: Keep the backup even if verification finds problems.
+            tell: A progress callback, called as `tell(step, done, total)`.
+
+        Returns:
+            A description of the backup.
+
+        Raises:
+            InvalidRequest: The file exists and `force` is not set, or the store is a remote service or on
+                PostgreSQL (use `pg_dump` there).
+            ScopeDenied: The store was opened with an API key.
+            Unavailable: Verification found problems and `unsound` is not set.
         """
         return self._keeper().backup(fsdecode(file), force=force, unsound=unsound, tell=tell)
 
@@ -59,14 +88,25 @@ class UpkeepVerbs:
         blobs: bool | None = None,
         tell: Tell = quietly,
     ) -> Iterator[dict[str, Any]]:
-        """Yield the lines of an export as dictionaries. Others may work meanwhile.
+        """Export the store, or some of its queues, while other processes keep working.
 
-        Without `queues`, export the whole store: queues with their tasks, records, feeds, buckets, objects
-        and blobs. `records=False` omits records, and `blobs=False` omits blobs and objects. With `queues`,
-        export only these: `records=True` adds all records, and `blobs=True` the blobs that are referred to.
+        Without `queues`, the export has queues with their tasks, records, feeds, buckets, objects and blobs.
+        Requires admin permission.
 
-        Check the last line: `left_out` names what could not be exported, and `not_exported` counts the data
-        that was not asked for or that no export contains, such as keys.
+        Args:
+            queues: Export only these queues.
+            records: Include all records. Defaults to True for the whole store and False with `queues`.
+            blobs: Include blobs and objects or, with `queues`, the blobs that they refer to. Defaults to True
+                for the whole store and False with `queues`.
+            tell: A progress callback, called as `tell(step, done, total)`.
+
+        Returns:
+            An iterator over the export's lines, as dicts. Check the last line: `left_out` names what could
+            not be exported, and `not_exported` counts data that was not requested or that no export contains,
+            such as API keys.
+
+        Raises:
+            NotFound: A queue does not exist.
         """
         from tessera.upkeep.export_lines import exported
 
@@ -82,32 +122,59 @@ class UpkeepVerbs:
     def import_lines(
         self, lines: Iterable[Mapping[str, Any]], *, tell: Callable[[int], None] = lambda lines: None
     ) -> models.Imported:
-        """Import the lines of an export. Ids, receipts and idempotency keys stay; what is there already stays
-        as it is, so an import that was cut short is begun again. Its queues give no leases before the end.
-        `tell` is called with the number of lines that are done. The import is complete only if
-        `passed_over` is empty.
+        """Import an export, preserving ids, receipts and idempotency keys. Requires admin permission.
+
+        Existing data is left unchanged, so an interrupted import can simply be run again. The imported
+        queues' tasks cannot be claimed until the import has finished.
+
+        Args:
+            lines: The lines produced by `export`.
+            tell: A progress callback that receives the number of lines processed.
+
+        Returns:
+            The numbers of `imported` and already `known` entries. The import is complete only if
+            `passed_over` is empty.
         """
         from tessera.upkeep.import_lines import imported
 
         return imported(self, lines, tell)
 
     def make_topic(self) -> str:
-        """Make a topic on the network that lite claims go to, for a role to use; its id. Refused with
-        `invalid_request` where they go to the store's own log, which makes its topics by itself.
+        """Create a topic for a role on the network that orders lite claims.
+
+        Returns:
+            The topic's id, to pass to `define_role`.
+
+        Raises:
+            InvalidRequest: Claims use the store's own log, which creates topics automatically, or the store
+                is a remote service.
+            ScopeDenied: The store was opened with an API key.
         """
         return self._keeper().make_topic().topic_id
 
     def verify_topics(
         self, topic_id: str | None = None, *, mirror: str | None = None, tell: Tell = quietly
     ) -> models.TopicsVerified:
-        """Follow the topics of lite claims, or one, from their first rows: recompute running hashes and
-        winners, and compare every claim. The rows are read from the store's log, or from a mirror node by its
-        URL. What is wrong is in the answer. `tell(topic, done, of)` hears how far it is, in rows.
+        """Replay the ordered log of lite claims, recomputing hashes and winners and comparing every claim.
+
+        Args:
+            topic_id: Check only this topic.
+            mirror: The URL of a mirror node to read from. Defaults to the store's configured log.
+            tell: A progress callback, called as `tell(topic, done, total)` with numbers of messages.
+
+        Returns:
+            A report. Problems are listed in it rather than raised.
+
+        Raises:
+            InvalidRequest: The store is a remote service. This operation needs direct access.
+            ScopeDenied: The store was opened with an API key.
         """
         return self._keeper().verify_topics(topic_id, mirror, tell)
 
     def _keeper(self) -> Keeper:
         keeper = getattr(self._door, "keeper", None)
         if keeper is None:
-            raise InvalidRequest("this is done on the store's own machine: open its file")
+            raise InvalidRequest(
+                "this operation needs direct access to the store; open its file instead of a URL"
+            )
         return keeper()
