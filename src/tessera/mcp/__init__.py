@@ -1,1 +1,1 @@
-"""The Model Context Protocol for servers that have tools: its messages, and the way over stdin and stdout."""
+"""A Model Context Protocol (MCP) server: the protocol, the stdio transport and Tessera's tools."""

@@ -1,7 +1,7 @@
-"""The messages of the Model Context Protocol, as a server answers them that has tools and nothing else.
+"""Model Context Protocol messages, for a server that offers only tools.
 
-There are two kinds of revision. Those with a handshake begin with `initialize`. In the stateless ones each
-request says in its `_meta` which revision it speaks. One server answers both.
+The server supports both kinds of protocol revision: those that start with an `initialize` handshake, and
+stateless ones, in which each request names its revision in `_meta`.
 
 Why: docs/decisions/clients-and-workers.md#mcp-without-its-sdk
 """
@@ -20,7 +20,7 @@ from tessera.core.names import VERSION
 from tessera.core.text_decoding import without_mark
 
 STATELESS: Final = ("2026-07-28",)
-HANDSHAKE: Final = ("2025-11-25", "2025-06-18", "2025-03-26", "2024-11-05")  # the newest first
+HANDSHAKE: Final = ("2025-11-25", "2025-06-18", "2025-03-26", "2024-11-05")  # newest first
 REVISIONS: Final = (*STATELESS, *HANDSHAKE)
 
 PARSE_ERROR: Final = -32700
@@ -37,13 +37,13 @@ LISTEN: Final = "subscriptions/listen"
 _META: Final = "io.modelcontextprotocol/"
 _VERSION: Final = f"{_META}protocolVersion"
 _CAPABILITIES: Final = f"{_META}clientCapabilities"
-_LIST_MS: Final = 3_600_000  # how long a client may keep the list of tools, which changes with the version
+_LIST_MS: Final = 3_600_000  # how long clients may cache the tool list, which changes only on upgrade
 
 _encode = msgspec.json.Encoder().encode
 
 
 class Fault(Exception):
-    """An error of the protocol, which answers a message instead of a result. It repeats no value."""
+    """A JSON-RPC error response. Its message never repeats a value from the request."""
 
     def __init__(self, code: int, message: str, data: Any = None) -> None:
         super().__init__(message)
@@ -52,7 +52,7 @@ class Fault(Exception):
 
 
 class Meta(Struct, frozen=True):
-    """What a message says of itself beside its parameters."""
+    """The `_meta` parameter of a message."""
 
     version: Any = msgspec.field(name=_VERSION, default=UNSET)
     capabilities: dict[str, Any] | UnsetType = msgspec.field(name=_CAPABILITIES, default=UNSET)
@@ -60,7 +60,7 @@ class Meta(Struct, frozen=True):
 
 
 class Message(Struct, frozen=True):
-    """A request, or without an id a notification."""
+    """A JSON-RPC request, or a notification if it has no id."""
 
     jsonrpc: Literal["2.0"]
     method: str
@@ -69,11 +69,11 @@ class Message(Struct, frozen=True):
 
     @property
     def is_request(self) -> bool:
-        """Whether it waits for an answer."""
+        """True if the message expects a response."""
         return self.id is not UNSET
 
     def param(self, name: str, kind: Any, default: Any = UNSET) -> Any:
-        """One of its parameters. One that is missing without a default, or of another kind, is a fault."""
+        """Decode a parameter. Raise `Fault` if it has the wrong type, or is missing and has no default."""
         value = UNSET if self.params is UNSET else self.params.get(name, UNSET)
         if value is UNSET:
             if default is UNSET:
@@ -82,40 +82,40 @@ class Message(Struct, frozen=True):
         try:
             return msgspec.json.decode(value, type=kind)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-            raise Fault(INVALID_PARAMS, f"params.{name} is of a wrong type") from error
+            raise Fault(INVALID_PARAMS, f"params.{name} has the wrong type") from error
 
     def meta(self) -> Meta:
-        """Its `_meta`; one without it has an empty one."""
+        """Return the message's `_meta`, or an empty one."""
         return self.param("_meta", Meta | None, None) or Meta()
 
     @property
     def cancels(self) -> int | str | None:
-        """The id of the request that it cancels, if it does."""
+        """The id of the request that this message cancels, or None."""
         if self.method != CANCELLED or self.is_request:
             return None
-        with suppress(Fault):  # what is wrong with a notification nobody is told
+        with suppress(Fault):  # errors in a notification get no response
             return self.param("requestId", int | str)
         return None
 
     @property
     def is_stateless(self) -> bool:
-        """Whether it says itself which revision it speaks, as `initialize` does not."""
+        """True if the message names its own protocol revision and is not `initialize`."""
         return self.method != "initialize" and self.meta().version is not UNSET
 
 
 class Result(Struct, frozen=True):
-    """What a tool came to: a text for the model, and as a JSON document what its output schema promises."""
+    """A tool's result: text for the model, and structured content that matches the output schema."""
 
-    text: str | None  # None: the document says it all
+    text: str | None  # None if there is only structured content
     structured: Any = UNSET
     is_error: bool = False
 
 
-Call = Callable[[str, dict[str, Any]], Awaitable[Result]]  # a tool by its name, and its arguments
+Call = Callable[[str, dict[str, Any]], Awaitable[Result]]  # takes a tool's name and arguments
 
 
 def read(body: bytes) -> Message:
-    """The message in a text. Anything else is a fault."""
+    """Parse a JSON-RPC message. Raise `Fault` if it is invalid."""
     try:
         return msgspec.json.decode(without_mark(body), type=Message)
     except msgspec.ValidationError as error:
@@ -123,25 +123,25 @@ def read(body: bytes) -> Message:
     except RecursionError as error:
         raise Fault(PARSE_ERROR, "the body is nested too deeply") from error
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise Fault(PARSE_ERROR, lone_surrogate(error, body) or "the body is no JSON") from error
+        raise Fault(PARSE_ERROR, lone_surrogate(error, body) or "the body is not valid JSON") from error
 
 
 def error(fault: Fault, id: int | str | UnsetType | None = None) -> bytes:
-    """The answer that a fault is, to a message with this id."""
-    said = {"code": fault.code, "message": str(fault)}
+    """Encode a fault as the error response to the request with this id."""
+    details = {"code": fault.code, "message": str(fault)}
     if fault.data is not None:
-        said["data"] = fault.data
-    return _encode({"jsonrpc": "2.0", "id": None if id is UNSET else id, "error": said})
+        details["data"] = fault.data
+    return _encode({"jsonrpc": "2.0", "id": None if id is UNSET else id, "error": details})
 
 
 def unsupported(version: str) -> Fault:
-    """The fault of a message in a revision that is not spoken here."""
+    """Return the fault for an unsupported protocol revision."""
     data = {"supported": REVISIONS, "requested": version}
     return Fault(UNSUPPORTED_VERSION, "Unsupported protocol version", data)
 
 
 def check_stateless(meta: Meta) -> None:
-    """Refuse a request of the stateless kind whose `_meta` does not say what it must."""
+    """Raise `Fault` if a stateless request's `_meta` lacks a required field."""
     missing = [
         name
         for name, value in ((_VERSION, meta.version), (_CAPABILITIES, meta.capabilities))
@@ -150,13 +150,11 @@ def check_stateless(meta: Meta) -> None:
     if missing:
         raise Fault(INVALID_PARAMS, f"params._meta must have {' and '.join(missing)}")
     if not isinstance(meta.version, str):
-        raise Fault(INVALID_PARAMS, f"params._meta: {_VERSION} is no string")
+        raise Fault(INVALID_PARAMS, f"params._meta: {_VERSION} is not a string")
 
 
 class Server:
-    """What a client is told of a server, and the answers to its requests. `tools` gives the list of tools, a
-    JSON array, when it is asked for.
-    """
+    """An MCP server's metadata and request dispatch. `tools` returns the tool list as a JSON array."""
 
     def __init__(self, name: str, title: str, instructions: str, tools: Callable[[], Raw]) -> None:
         self._info = {"name": name, "title": title, "version": VERSION}
@@ -164,22 +162,22 @@ class Server:
         self._tools = tools
 
     async def answer(self, request: Message, call: Call, *, stateless: bool) -> bytes:
-        """The answer to a request. Raises a `Fault`, or what `call` raises."""
+        """Return the response to a request. Raise `Fault`, or whatever `call` raises."""
         result = await (self._stateless(request, call) if stateless else self._handshake(request, call))
         return _encode({"jsonrpc": "2.0", "id": request.id, "result": result})
 
     async def _handshake(self, request: Message, call: Call) -> dict[str, Any]:
         match request.method:
             case "initialize":
-                asked = request.param("protocolVersion", str)
-                version = asked if asked in HANDSHAKE else HANDSHAKE[0]
+                requested = request.param("protocolVersion", str)
+                version = requested if requested in HANDSHAKE else HANDSHAKE[0]
                 return {**self._about, "protocolVersion": version, "serverInfo": self._info}
             case "ping":
                 return {}
             case "tools/list":
                 return self._list(request)
             case "tools/call":
-                return await _called(request, call)
+                return await _call_tool(request, call)
         raise Fault(METHOD_NOT_FOUND, "Method not found")
 
     async def _stateless(self, request: Message, call: Call) -> dict[str, Any]:
@@ -189,7 +187,7 @@ class Server:
             case "tools/list":
                 result = {**self._list(request), "ttlMs": _LIST_MS, "cacheScope": "public"}
             case "tools/call":
-                result = await _called(request, call)
+                result = await _call_tool(request, call)
             case _:
                 raise Fault(METHOD_NOT_FOUND, "Method not found")
         return {**result, "resultType": "complete", "_meta": {f"{_META}serverInfo": self._info}}
@@ -199,9 +197,9 @@ class Server:
         return {"tools": self._tools()}
 
 
-async def _called(request: Message, call: Call) -> dict[str, Any]:
+async def _call_tool(request: Message, call: Call) -> dict[str, Any]:
     name = request.param("name", str)
-    came = await call(name, request.param("arguments", dict[str, Any] | None, None) or {})
-    content = [] if came.text is None else [{"type": "text", "text": came.text}]
-    said: dict[str, Any] = {"content": content, "isError": came.is_error}
-    return said if came.structured is UNSET else {**said, "structuredContent": came.structured}
+    result = await call(name, request.param("arguments", dict[str, Any] | None, None) or {})
+    content = [] if result.text is None else [{"type": "text", "text": result.text}]
+    response: dict[str, Any] = {"content": content, "isError": result.is_error}
+    return response if result.structured is UNSET else {**response, "structuredContent": result.structured}

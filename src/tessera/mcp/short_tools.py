@@ -1,9 +1,8 @@
-"""The short form of the tools, which `tessera mcp install` sets up: what a model needs, told once and in few
-words. To add a tool, add a row to `_ROWS`.
+"""The compact tool set that `tessera mcp install` configures. To add a tool, add a row to `_ROWS`.
 
-A result is structured content alone. Clients show a model the first kilobytes of a long one, or its
-beginning and its end. So a lease begins with what every call on it needs, and what is too long for it is read
-in pieces.
+Descriptions and schemas are minimal to save tokens, and results are not duplicated as text. Clients show a
+model only the first few kilobytes of a long result, or its start and end. A lease therefore starts with the
+fields that later calls need, and its large parts are read separately in chunks.
 
 Why: docs/decisions/clients-and-workers.md#mcp-without-its-sdk
 """
@@ -21,17 +20,17 @@ from tessera import models
 from tessera.core.errors import TesseraError
 from tessera.mcp import tool_results
 from tessera.mcp.protocol import Result
-from tessera.mcp.tool_catalog import Carry, Tool, catalog, problem, tool_of
+from tessera.mcp.tool_catalog import Execute, Tool, catalog, problem, tool_of
 from tessera.mcp.tool_schemas import input_schema, output_schema, shortened
 from tessera.surface import SURFACE
 
-LEASE_BYTES_MAX: Final = 8_000  # of all its parts; Codex shows 12,000 characters of a result
-PIECE_BYTES: Final = 8_000  # of a part that is read
-NEWS_BYTES_MAX: Final = 2_000  # that a heartbeat brings
+LEASE_BYTES_MAX: Final = 8_000  # for all parts together; Codex shows 12,000 characters of a result
+CHUNK_BYTES: Final = 8_000  # default chunk size of the `read` tool
+UPDATE_BYTES_MAX: Final = 2_000  # limit on the notes and answers in a heartbeat result
 
 
 class Outcome(Struct, frozen=True, omit_defaults=True):
-    """A child or dependency, and what came of it."""
+    """A child or dependency, with its state and output."""
 
     task_id: str
     kind: str
@@ -39,15 +38,15 @@ class Outcome(Struct, frozen=True, omit_defaults=True):
     output: Raw = models.NULL
 
 
-class Asked(Struct, frozen=True, omit_defaults=True):
-    """A question about the task, and its answer if it has one."""
+class CompactQuestion(Struct, frozen=True, omit_defaults=True):
+    """A question about the task, with its answer if there is one."""
 
     question: str
     answer: Raw | UnsetType = UNSET
 
 
-class Held(Struct, frozen=True, omit_defaults=True):
-    """A lease. A part that is too long is left out, and named in `to_read` with its bytes."""
+class CompactLease(Struct, frozen=True, omit_defaults=True):
+    """A compact lease. Parts that are too large are omitted and listed in `to_read` with their sizes."""
 
     task_id: str
     fencing_token: int
@@ -59,7 +58,7 @@ class Held(Struct, frozen=True, omit_defaults=True):
     to_read: dict[str, int] = {}
     instructions: str | UnsetType = UNSET
     notes: list[str] | UnsetType = UNSET
-    questions: list[Asked] | UnsetType = UNSET
+    questions: list[CompactQuestion] | UnsetType = UNSET
     checkpoint: Raw | UnsetType = UNSET
     children: list[Outcome] | UnsetType = UNSET
     dependencies: list[Outcome] | UnsetType = UNSET
@@ -67,34 +66,32 @@ class Held(Struct, frozen=True, omit_defaults=True):
 
 
 class Claimed(Struct, frozen=True, omit_defaults=True):
-    """A lease; or null, when to ask again, and what else there is in the queue."""
+    """A claim result: a lease, or null with a retry delay and the queue's remaining task counts."""
 
-    lease: Held | None
+    lease: CompactLease | None
     retry_after_seconds: int | UnsetType = UNSET
     leased: int | UnsetType = UNSET
     waiting: int | UnsetType = UNSET
     parked: int | UnsetType = UNSET
 
 
-class Extended(Struct, frozen=True, omit_defaults=True):
-    """Until when a lease lives, its token if that is a new one, and what others have said of its task since
-    it began.
-    """
+class HeartbeatResult(Struct, frozen=True, omit_defaults=True):
+    """A heartbeat result: the new expiry, the new token if renewed, and notes and answers since the claim."""
 
     expires_at: str
     fencing_token: int | UnsetType = UNSET
     notes: list[str] = []
-    answers: list[Asked] = []
+    answers: list[CompactQuestion] = []
 
 
-class Told(Struct, frozen=True):
-    """A question's id."""
+class QuestionId(Struct, frozen=True):
+    """The id of a newly asked question."""
 
     question_id: str
 
 
 class Receipt(Struct, frozen=True, omit_defaults=True):
-    """What a submit came to, and its proof. If `replayed`, an earlier result stands: nothing was stored."""
+    """A compact receipt. If `replayed` is set, an earlier result was kept and nothing was stored."""
 
     state: str
     sha256: str
@@ -102,88 +99,87 @@ class Receipt(Struct, frozen=True, omit_defaults=True):
 
 
 class State(Struct, frozen=True):
-    """What has become of a task."""
+    """A task's new state."""
 
     state: str
 
 
 class Names(Struct, frozen=True, omit_defaults=True):
-    """Names of queues; `next` if there are more."""
+    """A page of queue names. `next` is set if there are more."""
 
     queues: list[str]
     next: str | None = None
 
 
 class Row(Struct, frozen=True):
-    """A verb as a tool in the short form."""
+    """The definition of one compact tool."""
 
-    verb: str
-    says: str
-    takes: Mapping[str, str]  # the arguments it offers; each with what its name does not say
-    gives: type[Struct] | None  # None: a text
-    shown: Callable[[Any], Struct | str]
-    name: str = ""  # the verb's, unless given
-    required: tuple[str, ...] = ()  # although the verb does not ask for it
-    filled: Callable[[dict[str, Any]], dict[str, Any]] = dict  # the arguments with what a model need not say
-    completed: Callable[[Any, dict[str, Any], Carry], Awaitable[Any]] | None = (
-        None  # an answer, after more looks
-    )
+    operation: str
+    description: str
+    takes: Mapping[str, str]  # the offered arguments, each with an optional description
+    gives: type[Struct] | None  # None for a text result
+    present: Callable[[Any], Struct | str]
+    name: str = ""  # defaults to the operation's name
+    required: tuple[str, ...] = ()  # arguments that the tool requires but the operation does not
+    fill_in: Callable[[dict[str, Any]], dict[str, Any]] = dict  # adds arguments that the model can omit
+    # Adds the results of further queries to the response.
+    enrich: Callable[[Any, dict[str, Any], Execute], Awaitable[Any]] | None = None
 
 
 class ShortTool(Tool, frozen=True):
-    """A tool of the short form."""
+    """A tool in the compact set."""
 
     short: Row
 
     def ask(self, arguments: dict[str, Any]) -> tuple[models.Model, bytes]:
-        """What the verb is asked, and the same as JSON."""
-        return super().ask(self.short.filled(arguments))
+        """Fill in default arguments, then return the validated request and its JSON encoding."""
+        return super().ask(self.short.fill_in(arguments))
 
-    async def run(self, arguments: dict[str, Any], carry: Carry) -> Result:
+    async def run(self, arguments: dict[str, Any], execute: Execute) -> Result:
         """Call the tool."""
         try:
-            answer = await carry(self, arguments)
-            if self.short.completed is not None:
-                answer = await self.short.completed(answer, arguments, carry)
-        except TesseraError as refusal:
-            return refused(refusal)
-        shown = self.short.shown(answer)
-        return Result(shown) if isinstance(shown, str) else tool_results.told_once(_encode(shown))
+            response = await execute(self, arguments)
+            if self.short.enrich is not None:
+                response = await self.short.enrich(response, arguments, execute)
+        except TesseraError as error:
+            return error_result(error)
+        shown = self.short.present(response)
+        return Result(shown) if isinstance(shown, str) else tool_results.structured_only(_encode(shown))
 
     def listed(self) -> dict[str, Any]:
-        """What a client is told of it."""
+        """Return the tool's entry in `tools/list`."""
         hints = {"readOnlyHint": True} if self.reads else {"destructiveHint": False, "openWorldHint": False}
-        told = {"name": self.name, "description": self.description, "annotations": hints}
+        entry = {"name": self.name, "description": self.description, "annotations": hints}
         gives = {} if self.short.gives is None else {"outputSchema": self.gives}
-        return {**told, "inputSchema": self.takes, **gives}
+        return {**entry, "inputSchema": self.takes, **gives}
 
 
-class ToldOnce(Tool, frozen=True):
-    """A tool without a short form, whose results are told once all the same."""
+class StructuredOnlyTool(Tool, frozen=True):
+    """A full-size tool in the compact set. Its result is structured content only, without a text copy."""
 
-    async def run(self, arguments: dict[str, Any], carry: Carry) -> Result:
+    async def run(self, arguments: dict[str, Any], execute: Execute) -> Result:
         """Call the tool."""
         try:
-            return tool_results.told_once(self.answer(await carry(self, arguments)))
-        except TesseraError as refusal:
-            return refused(refusal)
+            return tool_results.structured_only(self.answer(await execute(self, arguments)))
+        except TesseraError as error:
+            return error_result(error)
 
 
-def refused(refusal: TesseraError) -> Result:
-    """A refusal in few words: its code, why, and what to do."""
-    told = msgspec.json.decode(problem(refusal))
+def error_result(error: TesseraError) -> Result:
+    """Return a compact error result with the code, the detail and the next step."""
+    document = msgspec.json.decode(problem(error))
     for name in ("type", "title", "status", "definite"):
-        del told[name]
-    return Result(_encode(told).decode(), is_error=True)
+        del document[name]
+    return Result(_encode(document).decode(), is_error=True)
 
 
-def _held(lease: models.Lease) -> Held:
-    """A lease with as many of its parts as there is room for, the brief first."""
+def _compact_lease(lease: models.Lease) -> CompactLease:
+    """Build a compact lease with as many parts as fit, starting with the brief."""
     parts: dict[str, Any] = {
         "brief": lease.brief,
-        **_passed_on(lease),
-        "dependencies": [_outcome(one) for one in lease.dependencies],
-        "children": [_outcome(one) for one in lease.children],
+        **_handover_parts(lease),
+        "dependencies": [_outcome(item) for item in lease.dependencies],
+        "children": [_outcome(item) for item in lease.children],
     }
     room, to_read = LEASE_BYTES_MAX, {}
     for name, part in list(parts.items()):
@@ -193,7 +189,7 @@ def _held(lease: models.Lease) -> Held:
             del parts[name]
         else:
             room -= len(document)
-    return Held(
+    return CompactLease(
         lease.task_id,
         lease.fencing_token,
         lease.expires_at,
@@ -206,103 +202,109 @@ def _held(lease: models.Lease) -> Held:
     )
 
 
-def _passed_on(lease: models.Lease) -> dict[str, Any]:
-    """What others pass on with a lease, as far as there is something. A park's answer that came without its
-    question, from an earlier version, is told all the same.
+def _handover_parts(lease: models.Lease) -> dict[str, Any]:
+    """Return the non-empty parts of a lease's handover.
+
+    Resume inputs stored by an older version have no question, and are included with an empty one.
     """
-    told = lease.handover
-    if not isinstance(told, models.Handover):
+    handover = lease.handover
+    if not isinstance(handover, models.Handover):
         return {}
-    known = {one.park for one in told.questions}
-    asked = [Asked("", one.input) for one in lease.inputs if one.park not in known]
+    known = {item.park for item in handover.questions}
+    asked = [CompactQuestion("", item.input) for item in lease.inputs if item.park not in known]
     parts = {
-        "instructions": "\n\n".join(one.text or _SHOWN_BEFORE for one in told.instructions),
-        "questions": asked + [_asked(one) for one in told.questions],
-        "notes": [_note(one) for one in told.notes],
-        "checkpoint": None if bytes(told.checkpoint) == bytes(models.NULL) else told.checkpoint,
+        "instructions": "\n\n".join(item.text or _SHOWN_BEFORE for item in handover.instructions),
+        "questions": asked + [_compact_question(item) for item in handover.questions],
+        "notes": [_note(item) for item in handover.notes],
+        "checkpoint": None if bytes(handover.checkpoint) == bytes(models.NULL) else handover.checkpoint,
     }
     return {name: part for name, part in parts.items() if part}
 
 
-def _asked(one: models.Question) -> Asked:
-    return Asked(one.question, UNSET if one.answered_at is None else one.answer)
+def _compact_question(question: models.Question) -> CompactQuestion:
+    return CompactQuestion(question.question, UNSET if question.answered_at is None else question.answer)
 
 
-def _note(one: models.Note) -> str:
-    return f"{one.worker or 'somebody'}: {one.text}"
+def _note(note: models.Note) -> str:
+    return f"{note.worker or 'somebody'}: {note.text}"
 
 
-async def _with_news(lease: Any, arguments: dict[str, Any], carry: Carry) -> Any:
-    """A heartbeat's answer with the notes and answers that have come since the claim, as far as they are
-    short: the agent that asked goes on working, and calls nothing else meanwhile.
+async def _with_updates(lease: Any, arguments: dict[str, Any], execute: Execute) -> Any:
+    """Add the notes and answers received since the claim to a heartbeat result, if they are small enough.
+
+    An agent that has asked a question keeps working, and may call no other tool in the meantime.
     """
     token = lease.fencing_token if arguments.get("renew") else UNSET
     try:
-        told = await carry(_handover(), {"task_id": lease.task_id})
+        handover = await execute(_handover(), {"task_id": lease.task_id})
     except TesseraError:
-        return Extended(lease.expires_at, token)  # a service of an earlier version does not tell it
+        return HeartbeatResult(lease.expires_at, token)  # an older service has no handover operation
     notes = [
-        _note(one) for one in told.notes if one.created_at > lease.claimed_at and one.worker != lease.worker
+        _note(item)
+        for item in handover.notes
+        if item.created_at > lease.claimed_at and item.worker != lease.worker
     ]
-    answers = [_asked(one) for one in told.questions if (one.answered_at or "") > lease.claimed_at]
-    if len(_encode([notes, answers])) > NEWS_BYTES_MAX:
-        notes, answers = ["There is more than fits here: read the parts notes and questions."], []
-    return Extended(lease.expires_at, token, notes, answers)
+    answers = [
+        _compact_question(item) for item in handover.questions if (item.answered_at or "") > lease.claimed_at
+    ]
+    if len(_encode([notes, answers])) > UPDATE_BYTES_MAX:
+        notes, answers = ["Too long to show. Call read with the parts notes and questions."], []
+    return HeartbeatResult(lease.expires_at, token, notes, answers)
 
 
-def _lines(answer: models.Overview) -> str:
-    """A line for each task."""
-    lines = [_line(one) for one in answer.tasks]
-    more = [f"More: after={answer.next}"] if answer.next else []
+def _lines(response: models.Overview) -> str:
+    """Format an overview with one line per task."""
+    lines = [_line(task) for task in response.tasks]
+    more = [f"More: after={response.next}"] if response.next else []
     return "\n".join([*lines, *more]) or "No tasks."
 
 
-def _line(one: models.TaskLine) -> str:
-    """A task in a line: id, state, who and since when, title, how far, the last words."""
-    said = [
-        one.task_id,
-        f"{one.state} ({one.wait_reason})" if one.wait_reason else one.state,
-        f"{one.worker}, since {one.since[:16]}Z" if one.worker else f"since {one.since[:16]}Z",
-        one.title,
-        _how_far(one.progress),
-        f"asks ({one.question_id}): {one.open_question}" if one.open_question else None,
-        f"note: {one.last_note}" if one.last_note else None,
-        one.last_error,
-        f"requeued as {one.requeued_as}" if one.requeued_as else None,
+def _line(task: models.TaskLine) -> str:
+    """Format a task as one line: id, state, worker, title, progress, question, note and error."""
+    parts = [
+        task.task_id,
+        f"{task.state} ({task.wait_reason})" if task.wait_reason else task.state,
+        f"{task.worker}, since {task.since[:16]}Z" if task.worker else f"since {task.since[:16]}Z",
+        task.title,
+        _format_progress(task.progress),
+        f"asks ({task.question_id}): {task.open_question}" if task.open_question else None,
+        f"note: {task.last_note}" if task.last_note else None,
+        task.last_error,
+        f"requeued as {task.requeued_as}" if task.requeued_as else None,
     ]
-    return " | ".join(part for part in said if part)
+    return " | ".join(part for part in parts if part)
 
 
-def _how_far(progress: models.Progress | None) -> str:
+def _format_progress(progress: models.Progress | None) -> str:
     if progress is None:
         return ""
     share = "" if progress.fraction is None else f"{progress.fraction:.0%} "
     return f"{share}{progress.line or ''}".strip()
 
 
-def _outcome(one: models.Outcome) -> Outcome:
-    return Outcome(one.task_id, one.kind, one.state, one.output)
+def _outcome(outcome: models.Outcome) -> Outcome:
+    return Outcome(outcome.task_id, outcome.kind, outcome.state, outcome.output)
 
 
-def _claimed(answer: Any) -> Claimed:
-    return answer if isinstance(answer, Claimed) else Claimed(_held(answer))
+def _claimed(response: Any) -> Claimed:
+    return response if isinstance(response, Claimed) else Claimed(_compact_lease(response))
 
 
-async def _with_backlog(answer: Any, arguments: dict[str, Any], carry: Carry) -> Any:
-    """An empty claim with what else is in its queue, so that an agent knows whether to stay."""
-    if not isinstance(answer, models.Empty):
-        return answer
-    empty = Claimed(None, answer.retry_after_seconds)
+async def _with_backlog(response: Any, arguments: dict[str, Any], execute: Execute) -> Any:
+    """Add the queue's task counts to an empty claim, so that the agent can decide whether to wait."""
+    if not isinstance(response, models.Empty):
+        return response
+    empty = Claimed(None, response.retry_after_seconds)
     try:
-        found = [await carry(_backlog(), {"name": name}) for name in _queues(arguments)]
+        found = [await execute(_backlog(), {"name": name}) for name in _queues(arguments)]
     except TesseraError:
-        return empty  # a service of an earlier version does not tell it
+        return empty  # an older service has no backlog operation
     return Claimed(
         None,
-        answer.retry_after_seconds,
-        sum(one.leased for one in found),
-        sum(one.ready + one.waiting for one in found),
-        sum(one.parked for one in found),
+        response.retry_after_seconds,
+        sum(backlog.leased for backlog in found),
+        sum(backlog.ready + backlog.waiting for backlog in found),
+        sum(backlog.parked for backlog in found),
     )
 
 
@@ -311,89 +313,90 @@ def _queues(arguments: dict[str, Any]) -> list[str]:
 
 
 def _with_key(arguments: dict[str, Any]) -> dict[str, Any]:
-    """A submit under the one key that fits its lease, unless it has another."""
+    """Default a submit's idempotency key to `TASK_ID:FENCING_TOKEN`."""
     if arguments.get("idempotency_key") or not {"task_id", "fencing_token"} <= arguments.keys():
         return arguments
     return {**arguments, "idempotency_key": f"{arguments['task_id']}:{arguments['fencing_token']}"}
 
 
-def _piece(piece: models.LeaseText) -> str:
-    more = "the end" if piece.next is None else f"go on with first={piece.next}"
-    return f"[{piece.first} to {piece.first + piece.length} of {piece.size} bytes; {more}]\n{piece.text}"
+def _format_chunk(chunk: models.LeaseText) -> str:
+    more = "the end" if chunk.next is None else f"continue with first={chunk.next}"
+    return f"[{chunk.first} to {chunk.first + chunk.length} of {chunk.size} bytes; {more}]\n{chunk.text}"
 
 
 _LEASE: Final = {"task_id": "", "fencing_token": ""}
-_SHOWN_BEFORE: Final = "You were shown the instructions before. To see them again: read, part instructions."
+_SHOWN_BEFORE: Final = "You received these instructions before. To see them again, read part instructions."
 _ROWS: Final = (
     Row(
-        "queues", "List queues.", {"after": "next of the page before"}, Names,
-        lambda answer: Names([queue.name for queue in answer.queues], answer.next),
+        "queues", "List queues.", {"after": "the previous page's next"}, Names,
+        lambda response: Names([queue.name for queue in response.queues], response.next),
     ),
     Row(
         "claim",
-        "Take the next task of a queue. Do what the lease's brief asks, then submit, split or park. children "
-        "and dependencies are earlier tasks' results; notes, questions and checkpoint come from others who "
-        "worked on it. Parts in to_read are long: get them with read. lease null: nothing to do now. If "
-        "leased or waiting is not 0, call again with wait_seconds 25. Else stop.",
+        "Lease the next task in a queue. Do what its brief asks, then submit, split or park. children and "
+        "dependencies hold earlier tasks' results; notes, questions and checkpoint come from other workers. "
+        "Get the parts listed in to_read with read. If lease is null and leased or waiting is above 0, call "
+        "again with wait_seconds 25; otherwise stop.",
         {
-            "queue": "", "worker": "your name, always the same", "kinds": "only these",
+            "queue": "", "worker": "a stable name for you", "kinds": "only these",
             "wait_seconds": "up to 25", "idempotency_key": "",
         },
-        Claimed, _claimed, required=("queue",), completed=_with_backlog,
-        filled=lambda arguments: {**arguments, "handover": True},
+        Claimed, _claimed, required=("queue",), enrich=_with_backlog,
+        fill_in=lambda arguments: {**arguments, "handover": True},
     ),
     Row(
-        "read_lease", "Read a part of the lease that is named in to_read, piece by piece.",
-        {**_LEASE, "part": "", "first": "the byte to start at", "length": ""}, None, _piece, name="read",
-        filled=lambda arguments: {"length": PIECE_BYTES, **arguments},
+        "read_lease", "Read a lease part listed in to_read, in chunks.",
+        {**_LEASE, "part": "", "first": "byte offset", "length": ""}, None, _format_chunk, name="read",
+        fill_in=lambda arguments: {"length": CHUNK_BYTES, **arguments},
     ),
     Row(
         "heartbeat",
-        "Keep the lease during long work, at least every heartbeat_seconds. Gives new notes and answers.",
+        "Extend the lease, at least every heartbeat_seconds. Returns new notes and answers.",
         {
-            **_LEASE, "progress": "what you are at", "fraction": "done, 0 to 1",
-            "checkpoint": "any JSON that the next worker needs should you fail",
-            "renew": "if expires_at stops rising; gives a new fencing_token",
+            **_LEASE, "progress": "one-line status", "fraction": "done, 0 to 1",
+            "checkpoint": "any JSON for the next attempt to resume from",
+            "renew": "if expires_at stops rising; returns a new fencing_token",
         },
-        Extended, lambda extended: extended, completed=_with_news,
+        HeartbeatResult, lambda extended: extended, enrich=_with_updates,
     ),
     Row(
-        "note", "Tell others what to know about a task or a queue.",
+        "note", "Add a note for others to a task or a queue.",
         {"text": "", "task_id": "", "queue": "", "worker": ""}, None, lambda note: "Noted.",
     ),
     Row(
-        "ask", "Ask a person and work on. heartbeat brings the answer.",
-        {**_LEASE, "question": "", "answer_schema": ""}, Told, lambda asked: Told(asked.question_id),
+        "ask", "Ask a person and keep working. heartbeat returns the answer.",
+        {**_LEASE, "question": "", "answer_schema": ""}, QuestionId,
+        lambda question: QuestionId(question.question_id),
     ),
     Row(
-        "answer", "Answer a question of overview.", {"question_id": "", "answer": "any JSON"}, None,
+        "answer", "Answer a question from overview.", {"question_id": "", "answer": "any JSON"}, None,
         lambda _: "Answered.",
     ),
     Row(
-        "overview", "See tasks with state, worker, progress, questions, notes.",
+        "overview", "List tasks with state, worker, progress, questions, notes.",
         {"queue": "", "state": "", "after": ""}, None, _lines,
     ),
     Row(
         "submit",
-        "End the lease with the task's output. If you failed: ok false and error; it is tried again.",
+        "End the lease with the task's output. On failure set ok false and error; it is retried.",
         {**_LEASE, "output": "any JSON", "ok": "", "error": "", "idempotency_key": ""}, Receipt,
-        lambda receipt: Receipt(receipt.state, receipt.sha256, receipt.replayed), filled=_with_key,
+        lambda receipt: Receipt(receipt.state, receipt.sha256, receipt.replayed), fill_in=_with_key,
     ),
     Row(
-        "release", "End the lease and give the task back undone, without a failure.",
-        {**_LEASE, "pause_seconds": "if a provider refuses"}, State,
+        "release", "End the lease and return the task to its queue, without a failure.",
+        {**_LEASE, "pause_seconds": "after a rate limit"}, State,
         lambda task: State(task.state),
     ),
     Row(
-        "split", "End the lease by making smaller tasks of it. It comes back with their outputs.",
+        "split", "End the lease and create subtasks. The task resumes with their outputs.",
         {
             **_LEASE, "children": "", "children.brief": "an object", "children.kind": "",
-            "children.after": "positions of earlier ones to wait for",
+            "children.after": "indexes of earlier children to wait for",
         },
-        models.Children, lambda answer: answer,
+        models.Children, lambda response: response,
     ),
     Row(
-        "park", "End the lease with a question to a person. The task comes back with the answer.",
+        "park", "End the lease with a question to a person. The task resumes with the answer.",
         {**_LEASE, "reason": "the question", "input_schema": "JSON Schema of the answer"}, State,
         lambda task: State(task.state),
     ),
@@ -408,39 +411,39 @@ _encode = msgspec.json.Encoder().encode
 
 @cache
 def short_catalog(wide: bool) -> dict[str, Tool]:
-    """The tools of the short form by name; `wide` adds those of the wide set that have no short form."""
+    """Return the compact tools by name. With `wide`, add the wide set's tools that have no compact form."""
     tools = {tool.name: tool for tool in map(_tool, _ROWS)}
     more = [tool_of(SURFACE[name]) for name in catalog(wide) if name not in tools]
-    return {**tools, **{tool.name: ToldOnce(**structs.asdict(tool)) for tool in more}}
+    return {**tools, **{tool.name: StructuredOnlyTool(**structs.asdict(tool)) for tool in more}}
 
 
 @cache
 def _backlog() -> Tool:
-    """The look behind an empty claim; no client is offered it."""
-    return _tool(Row("backlog", "", {"name": ""}, models.Backlog, lambda answer: answer))
+    """Return the internal tool that fetches the backlog after an empty claim."""
+    return _tool(Row("backlog", "", {"name": ""}, models.Backlog, lambda response: response))
 
 
 @cache
 def _handover() -> Tool:
-    """The look behind a heartbeat; no client is offered it."""
-    return _tool(Row("handover", "", {"task_id": ""}, models.Handover, lambda answer: answer))
+    """Return the internal tool that fetches the handover after a heartbeat."""
+    return _tool(Row("handover", "", {"task_id": ""}, models.Handover, lambda response: response))
 
 
 def _tool(row: Row) -> ShortTool:
-    verb = SURFACE[row.verb]
+    operation = SURFACE[row.operation]
     takes = input_schema(
-        verb.ask, {name: text for name, text in row.takes.items() if text}, frozenset(row.required)
+        operation.ask, {name: text for name, text in row.takes.items() if text}, frozenset(row.required)
     )
     gives = {} if row.gives is None else shortened(output_schema(row.gives))
     return ShortTool(
-        verb,
-        row.name or row.verb,
+        operation,
+        row.name or row.operation,
         "",
-        row.says,
+        row.description,
         shortened(takes, row.takes.keys()),
         gives,
-        verb.reads,
-        verb.reads or row.verb in ("heartbeat", "submit"),
+        operation.reads,
+        operation.reads or row.operation in ("heartbeat", "submit"),
         False,
         frozenset(),
         row,

@@ -1,4 +1,4 @@
-"""A server over stdin and stdout: one message to a line."""
+"""The MCP stdio transport: one JSON-RPC message per line."""
 
 from __future__ import annotations
 
@@ -14,25 +14,27 @@ from msgspec import UNSET
 from tessera.mcp import protocol
 from tessera.mcp.protocol import CALL, INTERNAL_ERROR, Call, Fault, Message, Server
 
-LINES_MAX: Final = 16  # that have been read ahead
-_ENDED: Final = Fault(INTERNAL_ERROR, "stdin ended before this was answered")
+LINES_MAX: Final = 16  # read-ahead limit
+_ENDED: Final = Fault(INTERNAL_ERROR, "stdin was closed before the request completed")
 
 
 async def serve(server: Server, call: Call) -> None:
-    """Answer what comes until stdin ends. Tools are called side by side. A call that its client cancels is
-    cancelled here and stays without an answer; one that is open when stdin ends is cancelled with an error.
+    """Serve requests until stdin is closed. Tool calls run concurrently.
+
+    A call that the client cancels gets no response. A call that is still running when stdin closes is
+    cancelled and gets an error response.
     """
-    wire, sys.stdout = sys.stdout.buffer, sys.stderr  # whatever else is printed must not come between
+    wire, sys.stdout = sys.stdout.buffer, sys.stderr  # keep stray prints out of the protocol stream
     lines: asyncio.Queue[bytes] = asyncio.Queue(LINES_MAX)
     loop = asyncio.get_running_loop()
-    # The thread may read until the process ends: one of the loop's own would keep the process from ending.
+    # Use a daemon thread: a blocked read in the loop's executor would keep the process from exiting.
     Thread(target=_read, args=(loop, lines), name="tessera-mcp-stdin", daemon=True).start()
     await _Session(server, call, wire).run(lines)
 
 
 def _read(loop: asyncio.AbstractEventLoop, lines: asyncio.Queue[bytes]) -> None:
-    """Put the lines of stdin into the queue, and at its end an empty one."""
-    with open(sys.stdin.fileno(), "rb", closefd=False) as stdin, suppress(RuntimeError):  # the loop has ended
+    """Put each line of stdin into the queue, followed by empty bytes at end of file."""
+    with open(sys.stdin.fileno(), "rb", closefd=False) as stdin, suppress(RuntimeError):  # the loop is closed
         while True:
             line = stdin.readline()
             asyncio.run_coroutine_threadsafe(lines.put(line), loop).result()
@@ -41,7 +43,7 @@ def _read(loop: asyncio.AbstractEventLoop, lines: asyncio.Queue[bytes]) -> None:
 
 
 class _Session:
-    """One client, from its first message to its last."""
+    """The state of one client connection."""
 
     def __init__(self, server: Server, call: Call, wire: BinaryIO) -> None:
         self._server = server
@@ -51,11 +53,11 @@ class _Session:
         self._open: dict[int | str, asyncio.Task[None]] = {}
 
     async def run(self, lines: asyncio.Queue[bytes]) -> None:
-        """Read to the end."""
+        """Handle messages until end of file."""
         try:
             while line := await lines.get():
                 if line.strip():
-                    await self._take(line)
+                    await self._handle_line(line)
         finally:
             tasks = list(self._open.values())
             unanswered = [id for id, task in self._open.items() if not task.cancelling()]
@@ -63,9 +65,9 @@ class _Session:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
             for id in unanswered:
-                self._put(protocol.error(_ENDED, id))
+                self._write_blocking(protocol.error(_ENDED, id))
 
-    async def _take(self, line: bytes) -> None:
+    async def _handle_line(self, line: bytes) -> None:
         try:
             message = protocol.read(line)
         except Fault as fault:
@@ -75,22 +77,22 @@ class _Session:
             if (cancelled := message.cancels) in self._open:
                 self._open[cancelled].cancel()
         elif message.method == CALL:
-            task = asyncio.create_task(self._called(message, message.id))
+            task = asyncio.create_task(self._handle_call(message, message.id))
             self._open[message.id] = task
             task.add_done_callback(partial(self._forget, message.id))
         else:
-            await self._write(await self._answer(message))
+            await self._write(await self._respond(message))
 
-    async def _called(self, request: Message, id: int | str) -> None:
-        answer = await self._answer(request)
-        self._forget(id, asyncio.current_task())  # what is answered is cancelled no more
-        await self._write(answer)
+    async def _handle_call(self, request: Message, id: int | str) -> None:
+        response = await self._respond(request)
+        self._forget(id, asyncio.current_task())  # a finished call can no longer be cancelled
+        await self._write(response)
 
     def _forget(self, id: int | str, task: asyncio.Task[None] | None) -> None:
         if self._open.get(id) is task:
             self._open.pop(id, None)
 
-    async def _answer(self, request: Message) -> bytes:
+    async def _respond(self, request: Message) -> bytes:
         try:
             if request.is_stateless:
                 self._check(request)
@@ -105,9 +107,9 @@ class _Session:
             raise protocol.unsupported(meta.version)
 
     async def _write(self, document: bytes) -> None:
-        await asyncio.to_thread(self._put, document)
+        await asyncio.to_thread(self._write_blocking, document)
 
-    def _put(self, document: bytes) -> None:
-        with self._writing, suppress(BrokenPipeError):  # if nobody reads any more, stdin ends next
+    def _write_blocking(self, document: bytes) -> None:
+        with self._writing, suppress(BrokenPipeError):  # the client has gone, so stdin will close next
             self._wire.write(document + b"\n")
             self._wire.flush()

@@ -1,4 +1,4 @@
-"""Which verbs are tools, and everything that a client is told of each."""
+"""The full-size MCP tools, built from the table of operations."""
 
 from __future__ import annotations
 
@@ -20,23 +20,25 @@ from tessera.queue import waitable
 from tessera.queue.models import NEWER, Claim, Empty, Lease, TaskView
 from tessera.surface import SURFACE, Row
 
-_REPEATABLE: Final = frozenset({"heartbeat", "submit"})  # twice the same does no more than once
-_ENDING: Final = frozenset({"cancel"})  # what cannot be undone
+_REPEATABLE: Final = frozenset({"heartbeat", "submit"})  # idempotent
+_DESTRUCTIVE: Final = frozenset({"cancel"})  # irreversible
 _encode = msgspec.json.Encoder().encode
 
 
 class Claimed(Model, frozen=True):
-    """A claim's answer as a tool gives it: a lease, or null and when to come back."""
+    """A claim result: a lease, or null with a retry delay."""
 
     lease: Lease | None
     retry_after_seconds: int | UnsetType = UNSET
 
 
-Carry = Callable[["Tool", dict[str, Any]], Awaitable[Any]]  # carries out a tool's verb with these arguments
+Execute = Callable[
+    ["Tool", dict[str, Any]], Awaitable[Any]
+]  # runs a tool's operation with the given arguments
 
 
 class Tool(Struct, frozen=True):
-    """One verb as a tool."""
+    """An operation exposed as an MCP tool."""
 
     row: Row
     name: str
@@ -46,32 +48,36 @@ class Tool(Struct, frozen=True):
     gives: Schema
     reads: bool
     repeatable: bool
-    ending: bool
-    hidden: frozenset[str]  # fields of the verb that the tool does not have
+    destructive: bool
+    hidden: frozenset[str]  # request fields that the tool does not offer
 
     def ask(self, arguments: dict[str, Any]) -> tuple[Model, bytes]:
-        """What the verb is asked, and the same as JSON. Refuses unknown and wrong arguments with
-        `invalid_request`, and repeats nothing of them but their names.
+        """Validate arguments and return the request and its JSON encoding.
+
+        Raise `InvalidRequest` for unknown or invalid arguments. The message names them but never repeats
+        their values.
         """
         if newer := self.hidden & arguments.keys():
             raise InvalidRequest(f"Unknown field '{min(newer)}'")
         document = strict_json(arguments)
-        for name in waitable.FIELDS:  # first, for a verb's own bound is wider
+        for name in waitable.FIELDS:  # checked first, because the operation's own limit is higher
             if isinstance(wait := arguments.get(name), int | float) and wait > TOOL_WAIT_SECONDS_MAX:
                 raise InvalidRequest(f"{name}: at most {TOOL_WAIT_SECONDS_MAX} seconds over MCP")
         return decode(document, self.row.ask), document
 
-    async def run(self, arguments: dict[str, Any], carry: Carry) -> Result:
-        """Call the tool. A refusal is a result for the model to read. It is no structured content: that is
-        promised to fit the tool's output schema.
+    async def run(self, arguments: dict[str, Any], execute: Execute) -> Result:
+        """Call the tool.
+
+        An error is returned as text for the model to read, because structured content must match the tool's
+        output schema.
         """
         try:
-            return tool_results.told_twice(self.answer(await carry(self, arguments)))
-        except TesseraError as refusal:
-            return Result(problem(refusal).decode(), is_error=True)
+            return tool_results.structured_and_text(self.answer(await execute(self, arguments)))
+        except TesseraError as error:
+            return Result(problem(error).decode(), is_error=True)
 
     def listed(self) -> dict[str, Any]:
-        """What a client is told of it."""
+        """Return the tool's entry in `tools/list`."""
         return {
             "name": self.name,
             "title": self.title,
@@ -80,14 +86,14 @@ class Tool(Struct, frozen=True):
             "outputSchema": self.gives,
             "annotations": {
                 "readOnlyHint": self.reads,
-                "destructiveHint": self.ending,
+                "destructiveHint": self.destructive,
                 "idempotentHint": self.repeatable,
                 "openWorldHint": False,
             },
         }
 
     def answer(self, answer: Any) -> bytes:
-        """The result's JSON: what a service answers over HTTP; a claim's says in words that there is none."""
+        """Encode a response as over HTTP, except that a claim is wrapped so that its lease can be null."""
         if issubclass(self.row.ask, Claim):
             if isinstance(answer, Empty):
                 answer = Claimed(None, answer.retry_after_seconds)
@@ -99,26 +105,29 @@ class Tool(Struct, frozen=True):
         return _encode(answer)
 
 
-def problem(refusal: TesseraError) -> bytes:
-    """A refusal's problem document, with what to do next. Of what is unforeseen no detail leaves."""
-    if type(refusal) is TesseraError:
-        refusal = TesseraError()
-    document = refusal.problem()
-    document.setdefault("next", tool_texts.NEXT.get(refusal.code, tool_texts.NEXT_ELSE))
+def problem(error: TesseraError) -> bytes:
+    """Encode an error as a problem document with a `next` step. Internal errors lose their detail."""
+    if type(error) is TesseraError:
+        error = TesseraError()
+    document = error.problem()
+    document.setdefault("next", tool_texts.NEXT.get(error.code, tool_texts.NEXT_ELSE))
     return _encode(document)
 
 
 @cache
 def catalog(wide: bool) -> dict[str, Tool]:
-    """The tools by name: the seven of a worker, or with them those for enqueuing, looking and sharing."""
+    """Return the seven worker tools by name. With `wide`, add those for enqueuing, querying and sharing."""
     rows = (row for row in SURFACE.values() if row.tool == "core" or (wide and row.tool))
     return {row.name: tool_of(row, NEWER.get(row.name, frozenset())) for row in rows}
 
 
 def tool_of(row: Row, hidden: frozenset[str] = frozenset()) -> Tool:
-    """A verb as a tool that takes all fields but the `hidden` ones. What it gives stays as released."""
+    """Build the tool for an operation, without the `hidden` request fields.
+
+    The output schema omits the fields in `NEWER`, so that it stays as it was released.
+    """
     name = row.name
-    answer = Claimed if issubclass(row.ask, Claim) else row.answer
+    response = Claimed if issubclass(row.ask, Claim) else row.answer
     required = frozenset({row.header} if row.header is not None and row.needs_header else ())
     takes = input_schema(row.ask, tool_texts.FIELDS.get(name, {}), required, hidden)
     for wait in waitable.FIELDS:
@@ -130,9 +139,9 @@ def tool_of(row: Row, hidden: frozenset[str] = frozenset()) -> Tool:
         tool_texts.TITLES[name],
         tool_texts.DESCRIPTIONS[name],
         takes,
-        output_schema(answer, NEWER.get(name, frozenset())),
+        output_schema(response, NEWER.get(name, frozenset())),
         row.reads,
         row.reads or name in _REPEATABLE,
-        name in _ENDING,
+        name in _DESTRUCTIVE,
         hidden,
     )

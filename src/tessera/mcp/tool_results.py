@@ -1,4 +1,4 @@
-"""What a tool answers, as clients of MCP can read it."""
+"""Build tool results that MCP clients can parse."""
 
 from __future__ import annotations
 
@@ -9,24 +9,25 @@ from msgspec import Raw
 
 from tessera.mcp.protocol import Result
 
-LEVELS_MAX: Final = 150  # of structured content: many clients' parsers give up from 200 on, all in all
+LEVELS_MAX: Final = 150  # many clients' parsers fail at 200 levels, including the message's envelope
 
 
-def told_twice(document: bytes) -> Result:
-    """A document as structured content and as text. What lies too deep is null in the structure, while the
-    text has it all.
+def structured_and_text(document: bytes) -> Result:
+    """Return a document as both text and structured content.
+
+    Values that are nested too deeply become null in the structured content. The text is complete.
     """
     text = document.decode()
     return Result(text, _cut(json.loads(text), LEVELS_MAX) if is_deep(document) else Raw(document))
 
 
-def told_once(document: bytes) -> Result:
-    """A document as structured content alone, unless it nests too deeply for that."""
-    return told_twice(document) if is_deep(document) else Result(None, Raw(document))
+def structured_only(document: bytes) -> Result:
+    """Return a document as structured content only, adding the text if it is nested too deeply."""
+    return structured_and_text(document) if is_deep(document) else Result(None, Raw(document))
 
 
 def is_deep(document: bytes) -> bool:
-    """Whether a document nests more levels than clients read."""
+    """Return True if a document is nested more deeply than clients can parse."""
     if document.count(b"{") + document.count(b"[") <= LEVELS_MAX:
         return False
     value = json.loads(document)

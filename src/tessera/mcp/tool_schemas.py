@@ -1,7 +1,7 @@
-"""JSON Schemas of models, as small as they can be: a model pays for every byte of them.
+"""Compact JSON Schemas for MCP tools, in which every byte costs tokens.
 
-Arguments that may be left out are not offered as null, though null is taken; answers show null where it may
-come. No schema allows a field that its model does not have.
+Optional arguments are not declared nullable, although null is accepted. Output fields are declared nullable
+where null can occur. Full-size schemas allow no additional properties.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from tessera.core.models import Model
 
 Schema = dict[str, Any]
 
-_LOOK_AHEAD: Final = r"(?!\n)"  # Python's `$` needs it; not every validator of schemas has it
+_LOOK_AHEAD: Final = r"(?!\n)"  # needed for Python's `$`, but unsupported by some schema validators
 
 
 def input_schema(
@@ -24,55 +24,59 @@ def input_schema(
     required: frozenset[str],
     hidden: frozenset[str] = frozenset(),
 ) -> Schema:
-    """What a tool takes. `texts` describe fields by their name; `required` are those that the tool asks for
-    although the model does not; `hidden` are those of the model that the tool does not have.
+    """Return a tool's input schema.
+
+    `texts` has descriptions by field name, `required` the fields that only the tool requires, and `hidden`
+    the model's fields that the tool does not offer.
     """
-    return _Writer(texts, required, hidden, asked=True).object(model)
+    return _Writer(texts, required, hidden, is_input=True).object(model)
 
 
 def output_schema(model: type[Struct], hidden: frozenset[str] = frozenset()) -> Schema:
-    """What a tool gives, without the `hidden` fields."""
-    return _Writer({}, frozenset(), hidden, asked=False).object(model)
+    """Return a tool's output schema, without the `hidden` fields."""
+    return _Writer({}, frozenset(), hidden, is_input=False).object(model)
 
 
 def shortened(schema: Schema, offered: Collection[str] | None = None, where: str = "") -> Schema:
-    """A schema in few words: types and names, without bounds. Of what a tool takes only the `offered` fields
-    are told, and that there are no others; what it gives may have more fields one day.
+    """Reduce a schema to names, types and descriptions, without bounds.
+
+    For an input schema, pass the `offered` fields: only these are kept and no others are allowed. An output
+    schema stays open, so that fields can be added later.
     """
     short: Schema = {name: schema[name] for name in ("type", "description", "enum") if name in schema}
     if "enum" in schema:
-        short["type"] = "string"  # clients guess where there is no type
+        short["type"] = "string"  # clients guess when the type is missing
     if "anyOf" in schema:
         short = shortened(schema["anyOf"][0], offered, where)
         return {**short, "type": [short["type"], "null"]} if "type" in short else short
     if "items" in schema:
         short["items"] = shortened(schema["items"], offered, where)
     if "properties" in schema:
-        told = {
+        properties = {
             name: shortened(field, offered, f"{where}{name}.")
             for name, field in schema["properties"].items()
             if offered is None or f"{where}{name}" in offered
         }
-        short["properties"] = told
+        short["properties"] = properties
         if offered is not None:
-            short["required"] = [name for name in schema.get("required", ()) if name in told]
+            short["required"] = [name for name in schema.get("required", ()) if name in properties]
             short["additionalProperties"] = False
     return short
 
 
 class _Writer:
-    """Writes one schema."""
+    """A builder for one JSON Schema."""
 
     def __init__(
-        self, texts: Mapping[str, str], required: frozenset[str], hidden: frozenset[str], asked: bool
+        self, texts: Mapping[str, str], required: frozenset[str], hidden: frozenset[str], is_input: bool
     ) -> None:
         self._texts = texts
         self._required = required
         self._hidden = hidden
-        self._asked = asked
+        self._is_input = is_input
 
     def object(self, model: type[Any], where: str = "") -> Schema:
-        """The schema of a struct, whole: nothing in it points elsewhere. `where` begins its texts' names."""
+        """Return a struct's schema with nested types inlined. `where` is the prefix of its field paths."""
         info = inspect.type_info(model)
         assert isinstance(info, inspect.StructType)
         properties = {}
@@ -82,17 +86,17 @@ class _Writer:
             properties[field.encode_name] = schema = self._of(field.type, f"{path}.")
             if text := self._texts.get(path):
                 schema["description"] = text
-            if self._asked and isinstance(field.default, str | int | float) and field.default:
-                schema["default"] = field.default  # that nothing, null and 0 mean nothing is plain
-        written = {"type": "object", "properties": properties, "additionalProperties": False}
+            if self._is_input and isinstance(field.default, str | int | float) and field.default:
+                schema["default"] = field.default  # empty, null and zero defaults are implied
+        result = {"type": "object", "properties": properties, "additionalProperties": False}
         required = [field.encode_name for field in fields if self._is_required(field)]
-        return {**written, "required": required} if required else written
+        return {**result, "required": required} if required else result
 
     def _is_required(self, field: inspect.Field) -> bool:
-        if self._asked:
+        if self._is_input:
             return field.required or field.encode_name in self._required
         hidden = field.default is NODEFAULT and field.default_factory is NODEFAULT and not field.required
-        return not hidden  # a default that msgspec does not tell is UNSET; an answer shows every other field
+        return not hidden  # msgspec reports no default for UNSET; all other fields are always present
 
     def _of(self, kind: inspect.Type, where: str) -> Schema:
         match kind:
@@ -118,16 +122,16 @@ class _Writer:
         raise TypeError(f"no schema for {kind}")
 
     def _union(self, kind: inspect.UnionType, where: str) -> Schema:
-        kinds = [one for one in kind.types if not isinstance(one, inspect.NoneType)]
+        kinds = [member for member in kind.types if not isinstance(member, inspect.NoneType)]
         (only,) = kinds
         schema = self._of(only, where)
-        if self._asked or not any(isinstance(one, inspect.NoneType) for one in kind.types):
+        if self._is_input or not any(isinstance(member, inspect.NoneType) for member in kind.types):
             return schema
         return {"anyOf": [schema, {"type": "null"}]}
 
 
 def bounds(kind: inspect.ListType | inspect.StrType | inspect.IntType | inspect.FloatType) -> Schema:
-    """What a list, a string or a number of a model is held to, as JSON Schema says it."""
+    """Return the constraints of a list, string or number as JSON Schema keywords."""
     match kind:
         case inspect.ListType():
             return _given(minItems=kind.min_length or None, maxItems=kind.max_length)

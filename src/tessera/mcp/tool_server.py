@@ -1,4 +1,4 @@
-"""The tools as a server of MCP offers them: their list, and how one is called, whoever carries it out."""
+"""List and call Tessera's MCP tools, independently of the transport and the store."""
 
 from __future__ import annotations
 
@@ -13,49 +13,51 @@ from tessera.mcp import tool_texts
 from tessera.mcp.protocol import INVALID_PARAMS, Fault, Result, Server
 
 if TYPE_CHECKING:
-    from tessera.mcp.tool_catalog import Carry, Tool
+    from tessera.mcp.tool_catalog import Execute, Tool
 
 Form = Literal["core", "all", "short", "short-all"]
-# Not for an agent that somebody else has claimed a task for, and whose last words become the output.
+# Tools to hide from an agent whose task was claimed for it and whose final message becomes the output.
 CLAIMERS_TOOLS: Final = frozenset(("queues", "claim", "submit", "release", "resume"))
 
 
 def form(*, wide: bool, short: bool) -> Form:
-    """Which tools are served: a worker's or more, in their first form or in the short one."""
+    """Return the name of the tool set: core or wide, in full size or compact."""
     if short:
         return "short-all" if wide else "short"
     return "all" if wide else "core"
 
 
 def server(form: Form, without: frozenset[str] = frozenset()) -> Server:
-    """The server that offers the tools, except for those named."""
+    """Return the MCP server for a tool set, omitting the tools in `without`."""
     is_short = form.startswith("short")
-    told = tool_texts.SHORT_INSTRUCTIONS if is_short else tool_texts.INSTRUCTIONS
+    instructions = tool_texts.SHORT_INSTRUCTIONS if is_short else tool_texts.INSTRUCTIONS
     if without:
-        told = tool_texts.HELD_INSTRUCTIONS
-    return Server("tessera", "Tessera", told, lambda: _listed(form, without))
+        instructions = tool_texts.HELD_INSTRUCTIONS
+    return Server("tessera", "Tessera", instructions, lambda: _listed(form, without))
 
 
 async def call(
-    form: Form, name: str, arguments: dict[str, Any], carry: Carry, without: frozenset[str] = frozenset()
+    form: Form, name: str, arguments: dict[str, Any], execute: Execute, without: frozenset[str] = frozenset()
 ) -> Result:
-    """What a tool comes to. `carry` carries out its verb, or raises the refusal."""
+    """Call a tool by name. `execute` runs its operation and raises `TesseraError` on failure."""
     tool = None if name in without else _tools(form).get(name)
     if tool is None:
-        raise Fault(INVALID_PARAMS, "there is no such tool: tools/list names all")
-    return await tool.run(arguments, carry)
+        raise Fault(INVALID_PARAMS, "unknown tool; call tools/list for the available tools")
+    return await tool.run(arguments, execute)
 
 
 def tool_list(form: Form) -> str:
-    """The list of tools as a client gets it, one tool to a line. `make docs` keeps it in a file: to make it
-    takes all models and verbs, and a client that starts should not wait for them.
+    """Generate the tool list as JSON, one tool per line.
+
+    `make docs` saves it to a file, because generating it imports every model and operation, which would slow
+    down startup.
     """
     tools = (msgspec.json.encode(tool.listed()).decode() for tool in _tools(form).values())
     return "[" + ",\n".join(tools) + "]\n"
 
 
 def list_file(form: Form) -> Path:
-    """Where that list is kept."""
+    """Return the path of a tool set's generated list."""
     return Path(__file__).with_name(f"{form}.json")
 
 
@@ -65,7 +67,7 @@ def _listed(form: Form, without: frozenset[str]) -> Raw:
     if without:
         tools = msgspec.json.decode(listed, type=list[dict[str, Any]])
         listed = msgspec.json.encode([tool for tool in tools if tool["name"] not in without])
-    return Raw(listed.replace(b"\n", b""))  # a message over stdio is one line
+    return Raw(listed.replace(b"\n", b""))  # a stdio message must be a single line
 
 
 def _tools(form: Form) -> dict[str, Tool]:

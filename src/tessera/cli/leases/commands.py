@@ -1,4 +1,4 @@
-"""The life of a lease, one command per verb: claim, heartbeat, submit, split, park, resume, release."""
+"""Commands for a lease's lifecycle: claim, heartbeat, submit, split, park, resume and release."""
 
 from __future__ import annotations
 
@@ -27,22 +27,22 @@ PARTS: Final = (
     "effect_classes",
     multiple=True,
     type=options.EFFECT,
-    help="Take only this effect class; may be repeated.",
+    help="Claim only tasks of this effect class. Repeatable.",
 )
-@click.option(
-    "--limit", type=int, metavar="N", help="Take up to N tasks at once, at most 100; the answer is a list."
-)
+@click.option("--limit", type=int, metavar="N", help="Claim up to N tasks (at most 100) and print a list.")
 @click.option(
     "--wait",
     "wait_seconds",
     type=options.Seconds(min=0, max=30),
     default=0,
     metavar="SECONDS",
-    help="Wait up to 30 seconds for a task. Left out: do not wait.",
+    help="How long to wait for a task. Default: 0.",
 )
-@click.option("--idempotency-key", metavar="KEY", help="The same key gives the same lease while it lives.")
 @click.option(
-    "--handover", is_flag=True, help="Show what others pass on: instructions, notes, answers, a checkpoint."
+    "--idempotency-key", metavar="KEY", help="Repeating a key returns the same lease while it is live."
+)
+@click.option(
+    "--handover", is_flag=True, help="Include instructions, notes, answers and the last checkpoint."
 )
 @options.prints
 @options.takes_store
@@ -58,9 +58,11 @@ def claim(
     idempotency_key: str | None,
     handover: bool,
 ) -> None:
-    """Take the next task of one or more queues. Finding nothing is no failure: it says when to come back.
+    """Lease the next task from one or more queues.
 
-    Several queues are served in proportion to their weight.
+    Prints the task and the fencing token that heartbeat, submit, split, park and release need. If no task is
+    ready, prints when to try again and exits with code 0. Several queues are served in proportion to their
+    weight.
 
     \b
     Example:
@@ -69,24 +71,24 @@ def claim(
     """
     from tessera import models
 
-    asked: dict[str, Any] = {
+    request: dict[str, Any] = {
         "kinds": kinds or None,
         "effect_classes": effect_classes or None,
         "idempotency_key": idempotency_key,
         "wait_seconds": wait_seconds,
         "handover": handover,
     }
-    answer: models.Lease | models.Leases | models.Empty
+    response: models.Lease | models.Leases | models.Empty
     if limit is None:
-        answer = store.claim_or_wait(queues, worker, **asked)
+        response = store.claim_or_wait(queues, worker, **request)
     else:
-        answer = store.claim_batch_or_wait(queues, worker, limit, **asked)
-    if isinstance(answer, models.Empty):
+        response = store.claim_batch_or_wait(queues, worker, limit, **request)
+    if isinstance(response, models.Empty):
         nothing: dict[str, object] = {"lease": None} if limit is None else {"leases": []}
-        say(answer, wire={**nothing, "retry_after_seconds": answer.retry_after_seconds})
+        say(response, wire={**nothing, "retry_after_seconds": response.retry_after_seconds})
         _explain_empty(store, queues)
     else:
-        say(answer)
+        say(response)
 
 
 def _explain_empty(store: Tessera, queues: Sequence[str]) -> None:
@@ -97,7 +99,7 @@ def _explain_empty(store: Tessera, queues: Sequence[str]) -> None:
         try:
             backlog = store.backlog(queue)
         except TesseraError:
-            return  # a service of an earlier version does not tell it
+            return  # an older service has no backlog operation
         if backlog.held_back:
             click.echo(f"{queue}: {held_back(backlog.held_back)}: tessera limits show {queue}", err=True)
         for effect, count in (backlog.needs_effects or {}).items():
@@ -108,42 +110,42 @@ def _explain_empty(store: Tessera, queues: Sequence[str]) -> None:
 @click.command()
 @options.task
 @options.token
-@click.option("--progress", metavar="TEXT", help="What you are at, in a line; lists show it.")
-@click.option("--fraction", type=float, metavar="0..1", help="How much of the work is done.")
+@click.option("--progress", metavar="TEXT", help="A one-line status, shown in task lists.")
+@click.option("--fraction", type=float, metavar="0..1", help="The completed share of the work.")
 @click.option(
     "--checkpoint",
     type=options.DOCUMENT,
     metavar="JSON",
-    help="What the next attempt can go on from; may be @FILE or -.",
+    help="State from which the next attempt can resume. Accepts @FILE or -.",
 )
-@click.option(
-    "--renew", is_flag=True, help="Go on under a new lease, with a new token: for work longer than a lease."
-)
+@click.option("--renew", is_flag=True, help="Get a new lease and token, to work past the hard deadline.")
 @options.prints
 @options.takes_store
-def heartbeat(store: Tessera, say: Any, task_id: str, fencing_token: int, **told: Any) -> None:
-    """Keep a lease alive, never past its hard deadline, and tell how far you are.
+def heartbeat(store: Tessera, say: Any, task_id: str, fencing_token: int, **progress: Any) -> None:
+    """Extend a lease and report progress.
+
+    Heartbeats extend a lease only up to its hard deadline. Use --renew for longer work.
 
     \b
     Example:
       tessera heartbeat t_0198c2 1 --progress "page 12 of 30" --fraction 0.4
       tessera heartbeat t_0198c2 1 --renew --checkpoint '{"page": 12}'
     """
-    say(store.heartbeat(task_id, fencing_token, **told))
+    say(store.heartbeat(task_id, fencing_token, **progress))
 
 
 @click.command()
 @options.task
 @options.token
 @click.argument("part", type=click.Choice(PARTS))
-@click.option("--first", type=int, default=0, metavar="N", help="The first byte, counted from 0.")
-@click.option("--length", type=int, default=4096, show_default=True, help="How many bytes, at most 65536.")
+@click.option("--first", type=int, default=0, metavar="N", help="The byte offset to start at. Default: 0.")
+@click.option("--length", type=int, default=4096, show_default=True, help="Bytes to read, at most 65536.")
 @options.prints
 @options.takes_store
 def read_lease(
     store: Tessera, say: Any, task_id: str, fencing_token: int, part: str, first: int, length: int
 ) -> None:
-    """Read what came with a lease, piece by piece.
+    """Read a large part of a lease in chunks.
 
     \b
     Example:
@@ -157,10 +159,14 @@ def read_lease(
 @options.token
 @click.argument("output", type=options.DOCUMENT, required=False, default="null")
 @click.option(
-    "--idempotency-key", metavar="KEY", help='The same key returns the first receipt. Left out: "TASK:TOKEN".'
+    "--idempotency-key",
+    metavar="KEY",
+    help='Repeating a key returns the first receipt. Default: "TASK:TOKEN".',
 )
-@click.option("--failed", is_flag=True, help="The work failed: the task is retried, or dead after too many.")
-@click.option("--error", metavar="TEXT", help="What went wrong; goes with --failed.")
+@click.option(
+    "--failed", is_flag=True, help="Report a failure. The task is retried until it runs out of attempts."
+)
+@click.option("--error", metavar="TEXT", help="The error message. Requires --failed.")
 @options.prints
 @options.takes_store
 @click.pass_context
@@ -175,18 +181,20 @@ def submit(
     failed: bool,
     error: str | None,
 ) -> None:
-    """Hand in what came of a lease. OUTPUT is JSON, @FILE, or - for standard input.
+    """Submit a task's result.
+
+    OUTPUT is JSON, @FILE, or - for standard input.
 
     \b
     Example:
       tessera submit t_0198c2 1 '{"pages": 12}'
       tessera submit t_0198c2 1 --failed --error "compiler crashed"
     """
-    left_out = ctx.get_parameter_source("output") is click.core.ParameterSource.DEFAULT
+    omitted = ctx.get_parameter_source("output") is click.core.ParameterSource.DEFAULT
     if error is not None and not failed:
-        raise click.UsageError("--error goes with --failed", ctx)
-    if left_out and not failed:
-        raise click.UsageError("OUTPUT is missing; write null to hand in nothing", ctx)
+        raise click.UsageError("--error requires --failed", ctx)
+    if omitted and not failed:
+        raise click.UsageError("OUTPUT is missing; pass null to submit no output", ctx)
     key = idempotency_key or f"{task_id}:{fencing_token}"
     say(store.submit(task_id, fencing_token, output, key, ok=not failed, error=error))
 
@@ -198,10 +206,11 @@ def submit(
 @options.prints
 @options.takes_store
 def split(store: Tessera, say: Any, task_id: str, fencing_token: int, children: Any) -> None:
-    """Turn a task into children and let it wait for them. CHILDREN is a JSON list, @FILE, or -.
+    """Split a task into child tasks and wait for them.
 
-    Each child is an object with a brief and, where it differs from the parent's, a kind, queue, effect_class,
-    priority or task_id. `after` lists the indexes of earlier children that it waits for.
+    CHILDREN is a JSON list, @FILE, or - for standard input. Each child is an object with a brief. Its kind,
+    queue, effect_class and priority default to the parent's. It may also have a task_id, and `after`: the
+    indexes of earlier children to wait for.
 
     \b
     Example:
@@ -222,34 +231,40 @@ def split(store: Tessera, say: Any, task_id: str, fencing_token: int, children: 
     "--resume-within",
     type=options.SECONDS,
     metavar="SECONDS",
-    help='Come back by itself after this long, with the input {"timed_out": true}.',
+    help='Resume automatically after this long, with the input {"timed_out": true}.',
 )
 @click.option(
     "--input-schema",
     type=options.DOCUMENT,
     metavar="JSON",
-    help="A JSON Schema that the input must satisfy; may be @FILE or -.",
+    help="A JSON Schema that the input must satisfy. Accepts @FILE or -.",
 )
 @options.prints
 @options.takes_store
-def park(store: Tessera, say: Any, task_id: str, fencing_token: int, reason: str, **terms: Any) -> None:
-    """Give a lease back until somebody supplies what is missing. No failure is counted.
+def park(store: Tessera, say: Any, task_id: str, fencing_token: int, reason: str, **settings: Any) -> None:
+    """Suspend a task until it receives input.
+
+    Ends the lease without counting a failure. REASON is the question to answer with `tessera resume`.
 
     \b
     Example:
       tessera park t_0198c2 1 "which licence?" --resume-within 86400
     """
-    say(store.park(task_id, fencing_token, reason, **options.given(**terms)))
+    say(store.park(task_id, fencing_token, reason, **options.given(**settings)))
 
 
 @click.command()
 @options.task
 @click.argument("input", type=options.DOCUMENT)
-@click.option("--park", type=int, metavar="N", help="Answer the task's Nth park and no other.")
+@click.option(
+    "--park", type=int, metavar="N", help="Fail unless this is the Nth time that the task is parked."
+)
 @options.prints
 @options.takes_store
 def resume(store: Tessera, say: Any, task_id: str, input: Any, park: int | None) -> None:
-    """Supply what a parked task waits for. INPUT is JSON, @FILE, or - for standard input.
+    """Provide the input that a parked task is waiting for.
+
+    INPUT is JSON, @FILE, or - for standard input.
 
     \b
     Example:
@@ -267,7 +282,7 @@ def resume(store: Tessera, say: Any, task_id: str, input: Any, park: int | None)
     type=options.SECONDS,
     default=0,
     metavar="SECONDS",
-    help="Let nobody claim it before this long. Left out: at once.",
+    help="Wait this long before the task can be claimed again. Default: 0.",
 )
 @click.option(
     "--pause",
@@ -275,19 +290,19 @@ def resume(store: Tessera, say: Any, task_id: str, input: Any, park: int | None)
     type=options.SECONDS,
     default=0,
     metavar="SECONDS",
-    help="Let nothing start for this long that uses the same.",
+    help="Also keep tasks that use the same resources from starting for this long.",
 )
 @click.option(
-    "--resource", metavar="NAME", help="Pause only this. Left out: what the task uses, or its kind."
+    "--resource", metavar="NAME", help="Pause only this resource. Default: the task's resources, or its kind."
 )
 @options.prints
 @options.takes_store
 def release(
     store: Tessera, say: Any, task_id: str, fencing_token: int, delay_seconds: float, **pause: Any
 ) -> None:
-    """Give a lease back unharmed: no failure is counted.
+    """Release a task without counting a failure.
 
-    If a provider has said "too many requests", --pause keeps others from asking it as well.
+    After a provider's rate limit error, use --pause to hold back other tasks that use the same provider.
 
     \b
     Example:

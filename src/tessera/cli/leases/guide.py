@@ -1,4 +1,4 @@
-"""`tessera guide`: the one page that a worker needs, printed, or put where agent programs look for skills."""
+"""`tessera guide`: print the one-page worker guide, or install it as an agent skill."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from typing import Any, Final
 
 import click
 
-# Where an agent program looks for skills, below a project's folder and below the user's. opencode reads both.
+# Skill directories, relative to the project or the home directory. opencode reads both.
 SKILLS: Final = {"claude": Path(".claude/skills"), "codex": Path(".agents/skills")}
 
 
 @click.command()
 def guide() -> None:
-    """Print what a worker has to know, on one page for agents and people.
+    """Print the one-page guide for workers and agents.
 
     \b
     Example:
@@ -26,16 +26,16 @@ def guide() -> None:
 
 
 def change_skill(client: str, name: str, path: Path | None, *, remove: bool, yes: bool, say: Any) -> None:
-    """Put the guide in as a skill of that name, or take it out again, at the user's word."""
+    """Install or remove the guide as a skill, after asking for confirmation."""
     from tessera.cli.common.agent_files import change, remove_file
     from tessera.core.guide import skill
 
     if path is None:
-        path, below = (SKILLS[client] / name / "SKILL.md").absolute(), Path.cwd()
+        path, root = (SKILLS[client] / name / "SKILL.md").absolute(), Path.cwd()
     else:
         path = path.absolute()
-        below = path.parent.parent
+        root = path.parent.parent
     if remove:
-        remove_file(path, below, yes=yes, say=say)
+        remove_file(path, root, yes=yes, say=say)
     else:
         change(path, skill(name), yes=yes, say=say)

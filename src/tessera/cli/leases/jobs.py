@@ -1,4 +1,4 @@
-"""`tessera jobs`: the work that a lease's holder has given to a model."""
+"""`tessera jobs`: record the model calls made for a task, with their usage and cost."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tessera.cli.common import options
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
-# What a model lane may say; that a job was asked to stop is Tessera's own word.
+# The statuses that a caller can set. Only Tessera sets `cancel_requested`.
 STATUSES: Final = ("queued", "in_progress", "completed", "failed", "cancelled", "incomplete")
 
 job = click.argument("job_id", metavar="JOB_ID")
@@ -19,7 +19,9 @@ job = click.argument("job_id", metavar="JOB_ID")
 
 @click.group()
 def jobs() -> None:
-    """Note the model jobs of a lease, update and list them.
+    """Record and list LLM usage and cost.
+
+    A job is one model call or agent run made for a leased task.
 
     \b
     Example:
@@ -31,11 +33,13 @@ def jobs() -> None:
 @options.task
 @options.token
 @job
-@click.option("--model", required=True, metavar="NAME", help="The model that works on it.")
+@click.option("--model", required=True, metavar="NAME", help="The model that runs the job.")
 @options.prints
 @options.takes_store
 def register(store: Tessera, say: Any, task_id: str, fencing_token: int, job_id: str, model: str) -> None:
-    """Note, under a live lease, that a model works on the task. The same again changes nothing.
+    """Register a model job for a leased task.
+
+    Repeating the command with the same arguments changes nothing.
 
     \b
     Example:
@@ -46,30 +50,32 @@ def register(store: Tessera, say: Any, task_id: str, fencing_token: int, job_id:
 
 @jobs.command()
 @job
-@click.option("--status", type=click.Choice(STATUSES), help="What the model lane says of it.")
+@click.option("--status", type=click.Choice(STATUSES), help="The job's status at the model provider.")
 @click.option(
     "--usage",
     type=options.DOCUMENT,
     metavar="JSON",
-    help="What it has used, a JSON object; may be @FILE or -.",
+    help="Usage, such as token counts, as a JSON object. Accepts @FILE or -.",
 )
-@click.option("--cost-usd", type=options.Dollars(min=0), metavar="USD", help="What it has cost.")
+@click.option("--cost-usd", type=options.Dollars(min=0), metavar="USD", help="The cost in US dollars.")
 @options.prints
 @options.takes_store
-def update(store: Tessera, say: Any, job_id: str, **news: Any) -> None:
-    """Note what has become of a job; what is left out stays. Shows `cancel_requested` if it should stop.
+def update(store: Tessera, say: Any, job_id: str, **changes: Any) -> None:
+    """Update a job's status, usage or cost.
 
-    A job that is cancelled under its live lease fails its task, as a failed submit would. A job that was
-    asked to stop ends as `incomplete` after an hour without a report; later reports still record its cost.
+    Omitted values are unchanged. The output shows the status `cancel_requested` if the job should be stopped.
+    Such a job ends as `incomplete` after an hour without an update; later updates still record its cost.
+
+    Marking a job as cancelled while its lease is live fails the attempt, like `tessera submit --failed`.
 
     \b
     Example:
       tessera jobs update resp_68af --status completed --usage '{"output_tokens": 812}' --cost-usd 0.0153
     """
-    given = options.given(**news)
+    given = options.given(**changes)
     if not given:
         ctx = click.get_current_context()
-        raise click.UsageError("nothing to note: give --status, --usage or --cost-usd", ctx)
+        raise click.UsageError("nothing to update; specify --status, --usage or --cost-usd", ctx)
     say(store.update_job(job_id, **given))
 
 
@@ -79,7 +85,7 @@ def update(store: Tessera, say: Any, job_id: str, **news: Any) -> None:
 @options.prints
 @options.takes_store
 def list_(store: Tessera, say: Any, task_id: str | None, limit: int, after: str | None) -> None:
-    """List a page of jobs, oldest first, of one task or of all.
+    """List the model jobs of one task or of all tasks, oldest first.
 
     \b
     Example:

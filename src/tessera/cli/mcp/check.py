@@ -1,12 +1,12 @@
-"""Whether an agent would get its tools: the store is there, and the key counts."""
+"""Check that an agent could use the MCP tools: the store is reachable and the API key is valid."""
 
 from __future__ import annotations
 
 from tessera.core.errors import TesseraError, Unauthorized, Unavailable
 
 
-def trouble(url: str, key: str | None) -> str | None:
-    """What is wrong with the store or the key that an agent is to use, and what to do; None if nothing is."""
+def find_problem(url: str, key: str | None) -> str | None:
+    """Describe the problem with the store or the API key and how to fix it, or return None if both work."""
     import tessera
     from tessera.app import existing
     from tessera.core.store_urls import is_service
@@ -17,11 +17,11 @@ def trouble(url: str, key: str | None) -> str | None:
             return None
         with tessera.Client(url, key, retries=0) as service:
             service.queues_page(limit=1)
-    except Unavailable as refusal:
-        return f"{refusal.detail} (is the service running? `tessera serve` starts one)"
-    except Unauthorized as refusal:
-        advice = "make a key with `tessera keys issue`, and set TESSERA_KEY where the agent starts"
-        return f"{refusal.detail} ({advice})"
-    except TesseraError as refusal:
-        return refusal.detail
+    except Unavailable as error:
+        return f"{error.detail} (if no service is running, start one with `tessera serve`)"
+    except Unauthorized as error:
+        advice = "create a key with `tessera keys issue` and set TESSERA_KEY in the agent's environment"
+        return f"{error.detail} ({advice})"
+    except TesseraError as error:
+        return error.detail
     return None

@@ -1,4 +1,4 @@
-"""`tessera mcp`: the tools of a worker for an agent that speaks MCP."""
+"""`tessera mcp`: install and serve the worker tools for MCP clients."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ key_file = click.option(
     envvar="TESSERA_KEY_FILE",
     metavar="FILE",
     type=click.Path(exists=True, dir_okay=False),
-    help="Act under the key that this file holds.  [default: the key in TESSERA_KEY]",
+    help="Read the API key from this file.  [default: use TESSERA_KEY]",
 )
 
 
 @click.group()
 def mcp() -> None:
-    """Give an agent the tools of a worker, over MCP.
+    """Give an agent the worker tools over MCP.
 
     \b
     Example:
@@ -34,29 +34,31 @@ def mcp() -> None:
 @mcp.command()
 @click.argument("client", type=click.Choice(["claude", "codex"]))
 @click.option(
-    "--name", default="tessera", metavar="NAME", show_default=True, help="What the client calls the server."
+    "--name", default="tessera", metavar="NAME", show_default=True, help="The server's name in the client."
 )
 @click.option(
     "--settings",
     "path",
     type=click.Path(path_type=Path),
     metavar="FILE",
-    help="The client's file. Left out: ./.mcp.json, or ~/.codex/config.toml.",
+    help="The file to change.  [default: ./.mcp.json or ~/.codex/config.toml]",
 )
 @click.option(
-    "--skill", is_flag=True, help="Not the tools, but the guide for workers, as a skill of this folder."
+    "--skill", is_flag=True, help="Install the worker guide as a project skill instead of the tools."
 )
-@click.option("--remove", is_flag=True, help="Take the entry, or the skill, out again.")
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--remove", is_flag=True, help="Remove the server entry or the skill.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @common.prints
 @key_file
 @options.takes_url
 def install(
-    url: str, key_file: str | None, say: Any, client: str, name: str, path: Path | None, **how: bool
+    url: str, key_file: str | None, say: Any, client: str, name: str, path: Path | None, **flags: bool
 ) -> None:
-    """Put the tools into a client's configuration, or take them out. Shows what it would change and asks
-    first. No key is written: the client takes it from TESSERA_KEY, or from the file of --key-file. Then the
-    service is asked with that key, and a warning says what is wrong.
+    """Add Tessera's tools to Claude Code or Codex, or remove them.
+
+    Shows the change and asks for confirmation; in a script, pass --yes. The API key is never written to the
+    configuration: the client reads it from TESSERA_KEY or from --key-file. Afterwards, the store and the key
+    are checked, and any problem is reported as a warning.
 
     \b
     Example:
@@ -68,18 +70,18 @@ def install(
 
     from tessera.cli.common.agent_files import change
     from tessera.cli.leases.guide import change_skill
-    from tessera.cli.mcp import config_files as mcp_files
-    from tessera.cli.mcp.check import trouble
+    from tessera.cli.mcp import config_files
+    from tessera.cli.mcp.check import find_problem
 
-    if how["skill"]:
-        change_skill(client, name, path, remove=how["remove"], yes=how["yes"], say=say)
+    if flags["skill"]:
+        change_skill(client, name, path, remove=flags["remove"], yes=flags["yes"], say=say)
         return
-    path = path or mcp_files.default_path(client, Path.home(), os.environ)
-    entry = None if how["remove"] else mcp_files.entry(client, url, key_file)
-    change(path, mcp_files.text_with(client, path, name, entry), yes=how["yes"], say=say)
-    found = None if entry is None else trouble(url, key_file and options.key_in(key_file))
-    if found is not None:
-        click.echo(f"warning: the agent would get no tools now: {found}", err=True)
+    path = path or config_files.default_path(client, Path.home(), os.environ)
+    entry = None if flags["remove"] else config_files.entry(client, url, key_file)
+    change(path, config_files.text_with(client, path, name, entry), yes=flags["yes"], say=say)
+    problem = None if entry is None else find_problem(url, key_file and options.key_in(key_file))
+    if problem is not None:
+        click.echo(f"warning: the agent cannot use the tools yet: {problem}", err=True)
 
 
 @mcp.command()
@@ -90,25 +92,23 @@ def install(
     envvar="TESSERA_MCP_TOOLS",
     show_envvar=True,
     show_default=True,
-    help="A worker's, or more for whoever hands out work.",
+    help="core: the worker tools. all: also tools to enqueue, inspect and share data.",
 )
-@click.option("--short", is_flag=True, help="In the short form, which costs a model less.")
-@click.option("--held", is_flag=True, help="Without claim, submit and release, for an agent with a task.")
+@click.option("--short", is_flag=True, help="Use compact tools, which cost fewer tokens.")
+@click.option("--held", is_flag=True, help="Omit claim, submit and release, for an agent with a task.")
 @key_file
 @options.takes_url
 def stdio(url: str, key_file: str | None, tools: str, short: bool, held: bool) -> None:
-    """Serve the tools over stdin and stdout, as a client starts it.
+    """Serve the MCP tools over stdin and stdout.
 
-    Works on a store's file, and as a bridge to a service.
+    An MCP client normally starts this command. The store can be a file, a database or a running service.
 
     \b
     Example:
       claude mcp add tessera -- tessera mcp stdio --store http://127.0.0.1:8787
     """
-    from tessera.cli.mcp import stdio as mcp_stdio
+    from tessera.cli.mcp.stdio import serve
     from tessera.mcp.tool_server import CLAIMERS_TOOLS, form
 
     without = CLAIMERS_TOOLS if held else frozenset()
-    mcp_stdio.serve(
-        url, key_file and options.key_in(key_file), form(wide=tools == "all", short=short), without
-    )
+    serve(url, key_file and options.key_in(key_file), form(wide=tools == "all", short=short), without)

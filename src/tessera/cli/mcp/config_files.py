@@ -1,5 +1,6 @@
-"""What MCP clients keep about their servers: Claude Code as JSON, Codex as TOML. No key goes in: a file names
-the variable, or the file, that holds it.
+"""Edit the MCP server configuration of Claude Code (JSON) and Codex (TOML).
+
+API keys are never written. An entry only names the variable or file that holds the key.
 """
 
 from __future__ import annotations
@@ -16,27 +17,29 @@ from tessera.core.agent_files import json_object, program, text_of, with_json
 from tessera.core.errors import InvalidRequest
 
 KEY_VARIABLE: Final = "TESSERA_KEY"
-TOOL_SECONDS: Final = 60  # a claim may wait 25; Codex gives up after 60 unless told otherwise
-START_SECONDS: Final = 30  # where many start at once the bridge may need longer than Codex's 10
+TOOL_SECONDS: Final = 60  # a claim may wait for 25 s; this equals Codex's default timeout
+START_SECONDS: Final = 30  # with many agents starting, the server may need more than Codex's default of 10 s
 _NAME: Final = re.compile(r"[A-Za-z0-9_-]{1,64}")
 _TABLE: Final = "mcp_servers"
-# A group that was there without a server has our entry on its own line, beside its brackets.
+# If `mcpServers` was empty before installation, our entry starts right after its opening brace.
 _WAS_EMPTY: Final = re.compile(r'\n\s*"mcpServers"\s*:\s*\{"')
 
 Entry = dict[str, Any]
 
 
 def default_path(client: str, home: Path, environ: Mapping[str, str]) -> Path:
-    """Where the client looks: Claude Code in the project's folder, Codex in its user's."""
+    """Return the client's configuration file: the project's for Claude Code, the user's for Codex."""
     if client == "claude":
         return Path(".mcp.json").absolute()
     return Path(environ.get("CODEX_HOME") or home / ".codex") / "config.toml"
 
 
 def entry(client: str, url: str, key_file: str | None) -> Entry:
-    """The server as the client is to know it. A service is asked by Codex itself, which takes a key from a
-    variable; Claude Code starts the bridge, for it passes variables on to a program more reliably than into
-    a header. A store's file takes the bridge too.
+    """Return the server entry for a client's configuration.
+
+    Codex connects to a service directly and reads the key from a variable. Claude Code starts `tessera mcp
+    stdio` as a bridge, because it passes variables to a subprocess more reliably than into a header. Local
+    stores and key files always use the bridge.
     """
     from tessera.core.store_urls import is_service
 
@@ -47,21 +50,22 @@ def entry(client: str, url: str, key_file: str | None) -> Entry:
             "tool_timeout_sec": TOOL_SECONDS,
         }
     store = url if "://" in url else str(Path(url).absolute())
-    keyed = [] if key_file is None else ["--key-file", str(Path(key_file).absolute())]
-    made: Entry = {"command": program(), "args": ["mcp", "stdio", "--short", "--store", store, *keyed]}
+    key_args = [] if key_file is None else ["--key-file", str(Path(key_file).absolute())]
+    server: Entry = {"command": program(), "args": ["mcp", "stdio", "--short", "--store", store, *key_args]}
     if client == "codex":
-        return {**made, "startup_timeout_sec": START_SECONDS, "tool_timeout_sec": TOOL_SECONDS}
+        return {**server, "startup_timeout_sec": START_SECONDS, "tool_timeout_sec": TOOL_SECONDS}
     if is_service(url) and key_file is None:
-        made["env"] = {KEY_VARIABLE: f"${{{KEY_VARIABLE}:-}}"}
-    return made
+        server["env"] = {KEY_VARIABLE: f"${{{KEY_VARIABLE}:-}}"}
+    return server
 
 
 def text_with(client: str, path: Path, name: str, entry: Entry | None) -> str:
-    """The client's file with the entry under that name, or without it. Refuses a file that is not understood;
-    all else in it stays as it is.
+    """Return the configuration's text with the named entry set, or removed if `entry` is None.
+
+    Everything else is preserved. Raise `InvalidRequest` if the file cannot be edited safely.
     """
     if not _NAME.fullmatch(name):
-        raise InvalidRequest("a server's name is 1 to 64 letters, digits, _ or -")
+        raise InvalidRequest("the server name must be 1 to 64 letters, digits, _ or -")
     return (_claude if client == "claude" else _codex)(path, name, entry)
 
 
@@ -74,9 +78,7 @@ def _claude(path: Path, name: str, entry: Entry | None) -> str:
 
 
 def _codex(path: Path, name: str, entry: Entry | None) -> str:
-    """TOML is changed as text, so that comments stay: our table is cut out, or written at the end. What came
-    of it is read back and compared before anybody sees it.
-    """
+    """Edit Codex's TOML as text to preserve comments, then parse the result to verify the edit."""
     text = text_of(path)
     after = _with(_toml(text, path), _TABLE, name, entry, path)
     if after == _toml(text, path):
@@ -90,16 +92,16 @@ def _codex(path: Path, name: str, entry: Entry | None) -> str:
     except tomllib.TOMLDecodeError:
         is_right = False
     if not is_right:
-        raise InvalidRequest(f"{path} spells {_TABLE} in a way that is not known here: edit it by hand")
+        raise InvalidRequest(f"{path} defines {_TABLE} in an unsupported format; edit it by hand")
     return written
 
 
 def _with(settings: dict[str, Any], key: str, name: str, entry: Entry | None, path: Path) -> dict[str, Any]:
-    """The settings with an entry, or without it and without what would be left empty by that."""
+    """Return a copy of the settings with the entry set or removed, dropping a table that this empties."""
     after = copy.deepcopy(settings)
     servers = after.setdefault(key, {})
     if not isinstance(servers, dict):
-        raise InvalidRequest(f"{path}: {key} has a shape that is not known here: edit it by hand")
+        raise InvalidRequest(f"{path}: {key} has an unexpected structure; edit it by hand")
     if entry is not None:
         servers[name] = entry
     else:
@@ -113,12 +115,12 @@ def _toml(text: str, path: Path) -> dict[str, Any]:
     try:
         return tomllib.loads(text)
     except (tomllib.TOMLDecodeError, RecursionError) as error:
-        raise InvalidRequest(f"{path} is not TOML ({error}): mend it first") from error
+        raise InvalidRequest(f"{path} is not valid TOML ({error}); fix it first") from error
 
 
 def _without_table(text: str, name: str) -> str:
-    """The text without the table of that name and the tables in it, and without the line end that stands
-    before it where it is the last one: we put it there.
+    """Remove a server's table and its subtables, and the blank line that we added if it was the last
+    table.
     """
     ours = re.compile(rf'\s*\[\s*{_TABLE}\s*\.\s*"?{re.escape(name)}"?\s*[.\]]')
     kept, cutting, was_cut = [], False, False
@@ -133,6 +135,6 @@ def _without_table(text: str, name: str) -> str:
 
 
 def _table(name: str, entry: Entry) -> str:
-    """One table of plain values; JSON's spelling of strings and lists is TOML's too."""
+    """Format an entry as a TOML table. JSON strings and lists are also valid TOML."""
     lines = (f"{key} = {json.dumps(value)}" for key, value in entry.items())
     return "\n".join([f"[{_TABLE}.{name}]", *lines]) + "\n"

@@ -1,7 +1,7 @@
-"""The tools over stdin and stdout, on a store's file or database, or as a bridge to a service.
+"""Serve the MCP tools over stdio, on a local store or as a bridge to a service.
 
-A client may wait only seconds for a server to start, and many start at once. So the store, and all that is
-needed to ask it, is loaded when a tool is first called.
+Clients allow a server only a few seconds to start, and many may start together. The store and its modules are
+therefore loaded on the first tool call.
 """
 
 from __future__ import annotations
@@ -23,17 +23,17 @@ log = logging.getLogger("tessera.mcp")
 
 
 class _Store(Protocol):
-    """Where the tools' verbs are carried out."""
+    """The backend that runs the tools' operations."""
 
     async def call(self, tool: Tool, arguments: dict[str, Any]) -> Any:
-        """A verb's answer. A claim that is cancelled leaves no lease."""
+        """Run a tool's operation and return the response. A cancelled claim leaves no lease behind."""
 
     async def close(self) -> None:
-        """Let go of it."""
+        """Close the backend."""
 
 
 def serve(url: str, key: str | None, form: tool_server.Form, without: frozenset[str] = frozenset()) -> None:
-    """Serve until stdin ends, but for the tools of those names."""
+    """Serve a tool set until stdin is closed, omitting the tools in `without`."""
     logging.basicConfig(stream=sys.stderr, level=logging.WARNING)
     asyncio.run(_serve(url, key, form, without))
 
@@ -41,7 +41,7 @@ def serve(url: str, key: str | None, form: tool_server.Form, without: frozenset[
 async def _serve(url: str, key: str | None, form: tool_server.Form, without: frozenset[str]) -> None:
     store: _Store | None = None
 
-    async def carry(tool: Tool, arguments: dict[str, Any]) -> Any:
+    async def execute(tool: Tool, arguments: dict[str, Any]) -> Any:
         nonlocal store
         try:
             if store is None:
@@ -54,7 +54,7 @@ async def _serve(url: str, key: str | None, form: tool_server.Form, without: fro
             raise TesseraError from None
 
     async def call(name: str, arguments: dict[str, Any]) -> Result:
-        return await tool_server.call(form, name, arguments, carry, without)
+        return await tool_server.call(form, name, arguments, execute, without)
 
     try:
         await stdio.serve(tool_server.server(form, without), call)
@@ -64,7 +64,7 @@ async def _serve(url: str, key: str | None, form: tool_server.Form, without: fro
 
 
 class _Service:
-    """A running service. A call that is cancelled hangs up, and the service gives back what it claimed."""
+    """A backend for a service. Cancelling a call disconnects, and the service releases what it claimed."""
 
     def __init__(self, url: str, key: str | None) -> None:
         import tessera
@@ -72,7 +72,7 @@ class _Service:
         self._client = tessera.AsyncClient(url, key)
 
     async def call(self, tool: Tool, arguments: dict[str, Any]) -> Any:
-        """Ask the service."""
+        """Send the tool's operation to the service."""
         return await self._client.door.call(tool.row.name, tool.ask(arguments)[1])
 
     async def close(self) -> None:
@@ -81,8 +81,9 @@ class _Service:
 
 
 class _Local:
-    """A store in this process. A verb runs in a thread and comes to its end; between two looks of one that
-    waits it can be cancelled.
+    """A backend for a store in this process.
+
+    Each operation runs to completion in a thread. An operation that waits can be cancelled between polls.
     """
 
     def __init__(self, url: str, key: str | None) -> None:
@@ -91,31 +92,33 @@ class _Local:
         self._store = tessera.open(url, key=key)
 
     async def call(self, tool: Tool, arguments: dict[str, Any]) -> Any:
-        """Ask the store, and again while there is time left: nobody tells what other processes do to it."""
-        from tessera.app import WAIT_LOOK_SECONDS
+        """Run the tool's operation, polling until its wait ends. Other processes' changes are not
+        notified.
+        """
+        from tessera.app import POLL_SECONDS
         from tessera.queue import waitable
 
         clock = asyncio.get_running_loop().time
         until = clock() + waitable.seconds(tool.ask(arguments)[0])
         once = tool.ask({name: value for name, value in arguments.items() if name not in waitable.FIELDS})[1]
         while True:
-            answer = await self._once(tool.row.name, once)
-            if waitable.is_enough(answer) or clock() >= until:
-                return answer
-            await asyncio.sleep(WAIT_LOOK_SECONDS)
+            response = await self._call_once(tool.row.name, once)
+            if waitable.is_enough(response) or clock() >= until:
+                return response
+            await asyncio.sleep(POLL_SECONDS)
 
     async def close(self) -> None:
         """Close the store."""
         self._store.close()
 
-    async def _once(self, verb: str, document: bytes) -> Any:
+    async def _call_once(self, operation: str, document: bytes) -> Any:
         from tessera.queue.models import Lease
 
-        running = asyncio.ensure_future(asyncio.to_thread(self._store.door.call, verb, document))
+        running = asyncio.ensure_future(asyncio.to_thread(self._store.door.call, operation, document))
         try:
             return await asyncio.shield(running)
         except asyncio.CancelledError:
-            answer = await running
-            if verb == "claim" and isinstance(answer, Lease):
-                await asyncio.to_thread(self._store.release, answer.task_id, answer.fencing_token)
+            response = await running
+            if operation == "claim" and isinstance(response, Lease):
+                await asyncio.to_thread(self._store.release, response.task_id, response.fencing_token)
             raise
