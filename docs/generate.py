@@ -1,7 +1,6 @@
-"""Writes what comes from the code: pages on states, errors, verbs and answers, the client for event loops,
-the types of the library's arguments, and the lists of tools. `make docs`, or `python -m docs.generate`.
+"""Generate the reference pages, the async client, the public models, typed arguments and MCP tool lists.
 
-A test compares the pages with what this would write, so they cannot drift.
+Run it with `make docs` or `python -m docs.generate`. A test fails if a generated file is out of date.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import get_args
 
-from docs import asynchronous, public_models, typed_arguments, verb_pages
+from docs import asynchronous, public_models, python_api, typed_arguments, verb_pages
 from docs.writing import NOTE, table
 from tessera.core import errors, states
 from tessera.core.names import EVENT_TYPES
@@ -25,12 +24,13 @@ HERE = Path(__file__).parent
 
 
 def pages() -> dict[Path, str]:
-    """Every generated page with its text."""
+    """Return the content of every generated file, by path."""
     return {
         HERE / "states.md": _states(),
         HERE / "errors.md": _errors(),
         HERE / "verbs.md": verb_pages.verbs(),
         HERE / "answers.md": verb_pages.answers(),
+        HERE / "python.md": python_api.page(),
         asynchronous.HOME: asynchronous.source(),
         public_models.HOME: public_models.source(),
         typed_arguments.HOME: typed_arguments.source(),
@@ -57,11 +57,11 @@ def _task_states() -> str:
         [
             "# States",
             NOTE,
-            "## A task",
+            "## Tasks",
             "",
-            "All transitions, and the events of the log that announce them. A waiting task also says why it",
-            f"waits: {', '.join(f'`{reason}`' for reason in states.WAIT_REASONS)}.",
-            "In the database states are numbers, from 0: "
+            "Every state transition of a task, and the events that it writes to the event log. A waiting",
+            f"task also has a `wait_reason`: {', '.join(f'`{reason}`' for reason in states.WAIT_REASONS)}.",
+            "The database stores states as numbers, in this order from 0: "
             f"{', '.join(f'`{name}`' for name in states.STATES)}.",
             "",
             "```mermaid",
@@ -72,7 +72,7 @@ def _task_states() -> str:
             "",
             table(("From", "To", "Event"), rows),
             "",
-            "All event types, in the order of their numbers in the database, from 0:",
+            "The database stores event types as numbers, in this order from 0:",
             ", ".join(f"`{event}`" for event in EVENT_TYPES) + ".",
             "",
         ]
@@ -80,11 +80,11 @@ def _task_states() -> str:
 
 
 def _wake_states() -> str:
-    """The two tables of the wake room."""
+    """Return the sections on wake deliveries and endpoints."""
     parts = [""]
-    for title, moves in (("A wake's delivery", wakes.DELIVERY), ("An endpoint", wakes.ENDPOINT)):
+    for title, moves in (("Wake deliveries", wakes.DELIVERY), ("Wake endpoints", wakes.ENDPOINT)):
         rows = [
-            (f"`{before}`" if before else "(new)", f"`{after}`", _listed(events))
+            (f"`{before}`" if before else "(new)", f"`{after}`", _event_list(events))
             for (before, after), events in moves.items()
         ]
         parts += [f"## {title}", "", table(("From", "To", "Event"), rows), ""]
@@ -92,22 +92,22 @@ def _wake_states() -> str:
 
 
 def _wake_reasons() -> list[str]:
-    """Each reason that a wake may show, with its sentence."""
+    """Return the section that explains each reason for a delayed wake."""
     rows = [(f"`{reason}`", sentence) for reason, sentence in delay_reasons.SENTENCES.items()]
     return [
         "## Why a wake waits",
         "",
-        "`tessera wake send --wait`, `show` and `history` print the reason with its sentence. In JSON it is",
-        "`deferred_reason` while a wake waits, and `last_failure_reason` after a failed attempt. What the",
-        "system said follows after a colon. Only the first wake of an endpoint has a reason: the others wait",
-        "for it.",
+        "`tessera wake send --wait`, `show` and `history` print the reason and its explanation. In JSON, the",
+        "reason is in `deferred_reason` while a wake waits, and in `last_failure_reason` after a failed",
+        "attempt. Any system error message follows after a colon. Only an endpoint's first wake has a",
+        "reason, because the others are queued behind it.",
         "",
         table(("Reason", "Meaning"), rows),
         "",
     ]
 
 
-def _listed(events: frozenset[str]) -> str:
+def _event_list(events: frozenset[str]) -> str:
     return ", ".join(f"`{event}`" for event in sorted(events))
 
 
@@ -125,10 +125,10 @@ def _publication_states() -> str:
             "",
             "## A message's publication",
             "",
-            "How far a send has come on disk, and the point behind each step where tests end the process.",
-            "After a crash the next sender runs all steps again, and each finds its own work done. A message",
-            "is not delivered again once it is `recorded`, and only cleaned up once it is `committed`. See",
-            "the [files of messages](guides/message-files.md).",
+            "The on-disk states of a message that is being sent, and the crash point that tests use after",
+            "each step. After a crash, the next sender repeats all steps and skips those that are done. A",
+            "message is not delivered again once it is `recorded`, and is cleaned up only once it is",
+            "`committed`. See [message files](guides/message-files.md).",
             "",
             "```mermaid",
             "stateDiagram-v2",
@@ -152,21 +152,21 @@ def _errors() -> str:
         [
             "# Errors",
             NOTE,
-            "Every refusal is one of these. In Python it is a `tessera.TesseraError` with `.code`, `.status`",
-            "(that of HTTP), `.detail` and `.definite`; `.problem()` is the problem document of RFC 9457. On",
-            "the command line the code is on stderr, and the exit status is 1. *Definite* means that the",
-            "request certainly changed nothing, so trying again is safe. A code may have several statuses:",
-            "let programs decide by the code.",
+            "Every error has one of these codes. In Python, it is a `tessera.TesseraError` with `.code`,",
+            "`.status` (the HTTP status), `.detail` and `.definite`; `.problem()` returns the RFC 9457",
+            "problem document. The CLI prints the code on stderr and exits with status 1. *Definite* means",
+            "that the request certainly changed nothing, so it is safe to retry. One code can have several",
+            "HTTP statuses, so programs should check the code.",
             "",
-            "A detail names the wrong field and what is expected of it, and never repeats its value. For an",
-            "unknown field it names the one that was probably meant (`unknown field 'queu': did you mean",
-            "'queue'?`) or lists the fields that there are. For a missing one it lists them too.",
+            "The detail names the invalid field and what is expected, and never repeats the field's value.",
+            "For an unknown field, it suggests the closest name (`unknown field 'queu': did you mean",
+            "'queue'?`) or lists the valid fields. For a missing field, it also lists the valid fields.",
             "",
             _error_table(errors.KINDS),
             "",
-            "## Of mail alone",
+            "## Message errors",
             "",
-            "`tessera message` and `tessera.messages` also refuse with these.",
+            "`tessera message` and `tessera.messages` can also raise these errors.",
             "",
             _error_table(MAIL_ERRORS),
             "",

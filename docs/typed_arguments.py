@@ -1,4 +1,4 @@
-"""Makes `tessera.library.typed_arguments`: the fields of models that the library's methods take by name."""
+"""Generate `tessera.library.typed_arguments`: `TypedDict`s for the library's keyword arguments."""
 
 from __future__ import annotations
 
@@ -13,8 +13,9 @@ from tessera import models
 
 HOME: Final = Path(tessera.__file__).parent / "library" / "typed_arguments.py"
 HEAD: Final = '''\
-"""What the library's methods take by name where a model has the rules: a type checker and an editor know
-these names, the model checks the values. Made by `make docs` from the models. Change it there.
+"""Types of the library's keyword arguments, for editors and type checkers.
+
+The request models validate the values. Generated from those models by `make docs`; do not edit.
 """
 
 from __future__ import annotations
@@ -22,27 +23,27 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, TypedDict
 '''
-# Each class with the model that it is made from, the class that it extends, and what it is.
+# Each generated class with its source model, base class and docstring.
 CLASSES: Final[dict[str, tuple[type[Struct], str, str]]] = {
-    "QueueSettings": (models.DefineQueue, "", "The settings of a queue. (Specification §4.)"),
+    "QueueSettings": (models.DefineQueue, "", "The settings of a queue."),
     "TaskFields": (
         models.TaskSpec, "",
-        "A task to enqueue; `queue`, `kind` and `brief` are always needed. (Specification §5.2.)",
+        "A task to enqueue; `queue`, `kind` and `brief` are required.",
     ),
-    "ScheduleSettings": (models.DefineSchedule, "", "When a schedule makes which task."),
+    "ScheduleSettings": (models.DefineSchedule, "", "The settings of a schedule: its task and when it runs."),
     "LiteTaskFields": (
         models.LiteTaskSpec, "",
-        "A task for a workspace's agents; the first five are always needed. (Contract §8.)",
+        "A task for a workspace's agents; the first five fields are required.",
     ),
-    "GrantFields": (models.ApprovalBody, "", "What a key may do. (Specification §7.)"),
-    "KeyFields": (models.IssueKeyBody, "GrantFields", "A key to make."),
+    "GrantFields": (models.ApprovalBody, "", "The permissions of an API key."),
+    "KeyFields": (models.IssueKeyBody, "GrantFields", "The permissions, name and approval of a new API key."),
     "TaskFilterFields": (
-        models.TaskFilter, "", "Which tasks are meant; what is left out matches every task."
+        models.TaskFilter, "", "Task search filters. An omitted filter matches every task."
     ),
 }  # fmt: skip
-# Where a method says more, or less, than the model's field does.
-APART: Final = {
-    ("QueueSettings", "name"): None,  # an argument of its own
+# Fields whose type differs from the model's. None omits the field.
+OVERRIDES: Final = {
+    ("QueueSettings", "name"): None,  # a positional argument
     ("TaskFields", "brief"): "Mapping[str, Any]",
     ("ScheduleSettings", "name"): None,
     ("ScheduleSettings", "task"): "Mapping[str, Any]",
@@ -50,25 +51,25 @@ APART: Final = {
 
 
 def source() -> str:
-    """The text of the module."""
-    return tidied("\n\n".join([HEAD, *map(_written, CLASSES)]), HOME)
+    """Return the generated module's source code."""
+    return tidied("\n\n".join([HEAD, *map(_class_source, CLASSES)]), HOME)
 
 
-def _written(name: str) -> str:
-    model, extended, what = CLASSES[name]
-    inherited = CLASSES[extended][0].__struct_fields__ if extended else ()
+def _class_source(name: str) -> str:
+    model, base, docstring = CLASSES[name]
+    inherited = CLASSES[base][0].__struct_fields__ if base else ()
     kinds = get_type_hints(model)
     fields = {
-        field: APART.get((name, field), _type(kinds[field]))
+        field: OVERRIDES.get((name, field), _type(kinds[field]))
         for field in model.__struct_fields__
         if field not in inherited
     }
     lines = [f"    {field}: {kind}" for field, kind in fields.items() if kind]
-    return "\n".join([f'class {name}({extended or "TypedDict"}, total=False):\n    """{what}"""\n', *lines])
+    return "\n".join([f'class {name}({base or "TypedDict"}, total=False):\n    """{docstring}"""\n', *lines])
 
 
 def _type(kind: Any) -> str:
-    """What a caller may give for a field of that type: any sequence for a list, any text for a choice."""
+    """Return the annotation for a field type: lists become `Sequence`, and literals become `str`."""
     if kind is Raw:
         return "Any"
     if kind is type(None):
@@ -77,6 +78,6 @@ def _type(kind: Any) -> str:
         return "str"
     if get_origin(kind) is list:
         return f"Sequence[{_type(*get_args(kind))}]"
-    if several := get_args(kind):
-        return " | ".join(_type(one) for one in several if one is not UnsetType)
+    if options := get_args(kind):
+        return " | ".join(_type(option) for option in options if option is not UnsetType)
     return str(kind.__name__)

@@ -1,4 +1,4 @@
-"""What generated pages and modules are written with."""
+"""Formatting helpers for generated pages and modules."""
 
 from __future__ import annotations
 
@@ -6,20 +6,20 @@ import subprocess
 import sys
 from pathlib import Path
 
-NOTE = "<!-- Made by `make docs` from the code. Change it there. -->\n"
+NOTE = "<!-- Generated from the source code by `make docs`. Do not edit. -->\n"
 
 
-def table(heads: tuple[str, ...], rows: list[tuple[str, ...]]) -> str:
-    """A table in Markdown."""
-    lines = [f"| {' | '.join(heads)} |", f"|{'---|' * len(heads)}"]
+def table(headers: tuple[str, ...], rows: list[tuple[str, ...]]) -> str:
+    """Format a Markdown table."""
+    lines = [f"| {' | '.join(headers)} |", f"|{'---|' * len(headers)}"]
     return "\n".join(lines + [f"| {' | '.join(cells)} |" for cells in rows])
 
 
-def tidied(text: str, home: Path) -> str:
-    """A module's text as the linter and the formatter want it."""
+def tidied(text: str, path: Path) -> str:
+    """Sort and prune a module's imports and format it with Ruff."""
     for arguments in (["check", "--fix", "--select", "F401,I", "-q"], ["format", "-q"]):
-        command = [sys.executable, "-m", "ruff", *arguments, "--stdin-filename", str(home), "-"]
-        text = subprocess.run(  # noqa: S603 - the linter of this very environment
+        command = [sys.executable, "-m", "ruff", *arguments, "--stdin-filename", str(path), "-"]
+        text = subprocess.run(  # noqa: S603 - runs this environment's Ruff
             command, input=text, capture_output=True, text=True, check=True
         ).stdout
     return text

@@ -1,0 +1,66 @@
+"""Generate the reference page of the public Python API from its docstrings."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Iterator
+from typing import Any
+
+import tessera
+from docs.docstrings import parse, sections, signature
+from docs.writing import NOTE
+from tessera import testing, worker
+from tessera.surface import SURFACE
+
+_SOURCE = tessera.__path__[0]
+_TESTING = ("temporary_store", "World", "serving", "Service", "open_on_loop", "die_at")
+PUBLIC: dict[str, Any] = {
+    **{f"tessera.{name}": getattr(tessera, name) for name in ("open", "Tessera", "Client", "AsyncClient")},
+    **{
+        f"tessera.{name}": getattr(tessera, name)
+        for name in ("restore", "new_epoch", "migrate_store", "doctor")
+    },
+    **{f"tessera.worker.{name}": getattr(worker, name) for name in ("Worker", *worker.__all__)},
+    **{f"tessera.testing.{name}": getattr(testing, name) for name in _TESTING},
+}
+
+
+def page() -> str:
+    """Return the page. Operations are left to their own page, and inherited methods to the base class."""
+    lines = [
+        "# Python API",
+        NOTE,
+        "The public classes and functions. The store methods that map to a single operation, such as",
+        "`enqueue` and `claim`, are described under [operations](verbs.md). See also the",
+        "[responses](answers.md) and [errors](errors.md).",
+        "",
+    ]
+    for name, thing in PUBLIC.items():
+        lines += _entry("##", name, thing)
+        for member_name, member in members(thing):
+            is_listed = issubclass(thing, tessera.Tessera | tessera.AsyncClient) and (
+                member_name in SURFACE or (thing is not tessera.Tessera and member_name not in vars(thing))
+            )
+            if not is_listed:
+                lines += _entry("###", f"{thing.__name__}.{member_name}", member)
+    return "\n".join(lines)
+
+
+def members(thing: Any) -> Iterator[tuple[str, Any]]:
+    """Yield a class's hand-written constructor and its public methods and properties."""
+    for name in dir(thing) if inspect.isclass(thing) else ():
+        member = inspect.getattr_static(thing, name)
+        function = getattr(member, "fget", None) or getattr(member, "func", member)
+        is_ours = inspect.isfunction(function) and function.__code__.co_filename.startswith(_SOURCE)
+        is_context_constructor = thing is worker.Context and name == "__init__"  # only the worker calls it
+        if is_ours and (name == "__init__" or not name.startswith("_")) and not is_context_constructor:
+            yield name, member
+
+
+def _entry(level: str, name: str, thing: Any) -> list[str]:
+    docstring = parse(thing)
+    lines = [f"{level} `{name}`", ""]
+    if inspect.isfunction(thing):
+        prefix = "async " if inspect.iscoroutinefunction(thing) else ""
+        lines += [f"`{prefix}{thing.__name__}{signature(thing)}`", ""]
+    return [*lines, docstring.text, "", *sections(docstring)]
