@@ -147,13 +147,14 @@ _ROWS: tuple[Row, ...] = (
         "the permissions to enqueue each task", "enqueue-batch", status=201,
     ),
     Row(
-        "queue.claim.claim", "Claim", "Lease", "/v1/tasks/claim", "key for the queue, kind and effect class",
-        "claim", header=_IDEMPOTENCY, waits=True, tool="core", many="queue.claim.claims",
+        "schedules.claim.claim", "Claim", "Lease", "/v1/tasks/claim",
+        "key for the queue, kind and effect class", "claim", header=_IDEMPOTENCY, waits=True, tool="core",
+        many="schedules.claim.claims",
     ),
     Row(
-        "queue.claim.claim_batch", "ClaimBatch", "Leases", "/v1/tasks/claim-batch",
+        "schedules.claim.claim_batch", "ClaimBatch", "Leases", "/v1/tasks/claim-batch",
         "key for the queue, kind and effect class", "claim --limit", header=_IDEMPOTENCY, waits=True,
-        many="queue.claim.claims",
+        many="schedules.claim.claims",
     ),
     Row(
         "queue.heartbeat.heartbeat", "Heartbeat", "Lease", "/v1/tasks/heartbeat", _HOLDER, "heartbeat",

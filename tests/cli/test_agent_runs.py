@@ -1,4 +1,4 @@
-"""What Claude Code and Codex print about their runs, and what `tessera work` makes of it."""
+"""Parsing the run reports of Claude Code and Codex, and how `tessera work` uses them."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tessera.worker.agent_runs import AgentRun, run_in
+from tessera.worker.agent_runs import AgentRun, parse_run
 
 WORK = ("work", "q", "--worker", "w1", "--poll", "0.01")
 USAGE = {"input_tokens": 10, "output_tokens": 5, "server_tool_use": {"web_search_requests": 0}}
@@ -28,12 +28,12 @@ RUN = AgentRun("547a9bab-9d9c", "large", "Looks fine.\nShip it.", None, USAGE, 0
 
 
 def lines(*events: object) -> list[bytes]:
-    """The events as they are printed, one on a line."""
+    """Encode events as JSON lines."""
     return [json.dumps(event).encode() + b"\n" for event in events]
 
 
 def prints(*events: object, code: int = 0) -> tuple[str, ...]:
-    """A command that prints these events and ends with this exit code."""
+    """Return a command that prints these events and exits with this code."""
     text = b"".join(lines(*events)).decode()
     return (sys.executable, "-c", f"import sys; sys.stdout.write({text!r}); sys.exit({code})")
 
@@ -47,14 +47,14 @@ def prints(*events: object, code: int = 0) -> tuple[str, ...]:
     ],
 )
 def test_a_run_of_claude_code(printed) -> None:
-    """All three forms of its report tell the answer, the cost, and the model that cost most."""
-    assert run_in(printed) == RUN
+    """All three output formats yield the final message, the cost and the costliest model."""
+    assert parse_run(printed) == RUN
 
 
 def test_a_run_of_codex() -> None:
-    """The last message is the answer. Codex tells what it has used, neither its price nor the model."""
+    """The last message is the answer. Codex reports usage but neither cost nor model."""
     usage = {"input_tokens": 7, "output_tokens": 3}
-    assert run_in(lines(*CODEX)) == AgentRun("01a2a87a-d1c5", "codex", "Ship it.", None, usage, None)
+    assert parse_run(lines(*CODEX)) == AgentRun("01a2a87a-d1c5", "codex", "Ship it.", None, usage, None)
 
 
 @pytest.mark.parametrize(
@@ -65,8 +65,8 @@ def test_a_run_of_codex() -> None:
     ],
 )
 def test_a_run_of_claude_code_that_failed(event, error) -> None:
-    """Why it failed is in its result, or in its errors."""
-    assert run_in(lines({**CLAUDE, "is_error": True, **event})).error == error
+    """The error comes from the `result` field, or else from `errors`."""
+    assert parse_run(lines({**CLAUDE, "is_error": True, **event})).error == error
 
 
 @pytest.mark.parametrize(
@@ -78,14 +78,14 @@ def test_a_run_of_claude_code_that_failed(event, error) -> None:
     ],
 )  # fmt: skip
 def test_what_is_no_report(printed) -> None:
-    """Text, other JSON, and a report with something else behind it are no runs."""
-    assert run_in(printed) is None
+    """Plain text, other JSON, and a report followed by other output are not reports."""
+    assert parse_run(printed) is None
 
 
 def test_half_an_emoji_does_not_cost_the_answer() -> None:
-    """JSON can spell half of a character that no text can hold."""
+    """A lone surrogate in the JSON is replaced instead of failing the task."""
     printed = json.dumps({**CLAUDE, "result": "fine \ud83d"}).encode()
-    assert run_in([printed]).answer == "fine ?"
+    assert parse_run([printed]).answer == "fine ?"
 
 
 @pytest.mark.parametrize(
@@ -96,7 +96,7 @@ def test_half_an_emoji_does_not_cost_the_answer() -> None:
     ],
 )
 def test_the_answer_is_the_output_and_the_cost_a_job(cli, store, enqueue, printed, output, job) -> None:
-    """With `--text` the agent's answer is the output; what it has used and cost is a model job."""
+    """With `--text`, the agent's final message is the output, and its usage and cost become a model job."""
     task_id = enqueue()
 
     cli(*WORK, "--drain", "--text", "--", *prints(*printed))
@@ -108,7 +108,7 @@ def test_the_answer_is_the_output_and_the_cost_a_job(cli, store, enqueue, printe
 
 
 def test_without_text_the_report_is_the_output(cli, store, enqueue) -> None:
-    """Claude Code's report is JSON and stays the output where no text is asked for; the job is noted too."""
+    """Without `--text`, the whole report is the output, and the job is still recorded."""
     task_id = enqueue()
 
     cli(*WORK, "--drain", "--", *prints(CLAUDE))
@@ -118,8 +118,8 @@ def test_without_text_the_report_is_the_output(cli, store, enqueue) -> None:
 
 
 def test_a_failed_run_costs_too(cli, store, enqueue) -> None:
-    """A failed run fails the task with the agent's words, and what it cost is noted for each attempt, though
-    a session that is resumed reports the same id again.
+    """A failed run fails with the agent's error. Each attempt's cost is recorded, even for the same session
+    id.
     """
     store.define_queue("q", max_attempts=2)
     task_id = enqueue()
@@ -135,7 +135,7 @@ def test_a_failed_run_costs_too(cli, store, enqueue) -> None:
 
 
 def test_a_report_over_the_limit_is_noted(cli, store, enqueue, tmp_path) -> None:
-    """A long report is too much for an output, its answer is not; what the run cost is noted either way."""
+    """The cost is recorded even if the report is too large to be the output."""
     task_id = enqueue()
     printed = tmp_path / "printed"
     printed.write_bytes(b"".join(lines(*[{"type": "assistant", "text": "x" * (1 << 20)}] * 5, CLAUDE)))
@@ -144,16 +144,16 @@ def test_a_report_over_the_limit_is_noted(cli, store, enqueue, tmp_path) -> None
         cli(*WORK, "--once", *words, "--", "cat", str(printed))
 
     refused, done = store.results(task_id)
-    assert refused.error == "stdout is over the limit of 1048576 bytes"
+    assert refused.error == "stdout exceeds the limit of 1048576 bytes"
     assert done.output == RUN.answer
     assert [job.cost_usd for job in store.jobs(task_id).jobs] == [0.0153] * 2
 
 
 def test_a_run_that_cannot_be_noted_counts(cli, store, enqueue) -> None:
-    """What the store refuses to note is told; the work is handed in all the same."""
+    """If the store rejects the job, a warning is printed and the result is still submitted."""
     task_id = enqueue()
 
-    said = cli(*WORK, "--drain", "--text", "--", *prints({**CLAUDE, "session_id": "no id"})).stderr
+    stderr = cli(*WORK, "--drain", "--text", "--", *prints({**CLAUDE, "session_id": "no id"})).stderr
 
     assert store.results(task_id)[0].output == RUN.answer
-    assert f"{task_id}: what the run cost is not noted: invalid_request: job_id" in said
+    assert f"{task_id}: could not record the cost of the run: invalid_request: job_id" in stderr

@@ -1,4 +1,4 @@
-"""The guide for workers: what it says is true, it is short, and it is the same everywhere."""
+"""The worker guide is accurate, short, and the same in every interface."""
 
 from __future__ import annotations
 
@@ -35,14 +35,14 @@ def test_it_is_short() -> None:
 
 
 def test_every_command_of_a_worker_is_shown() -> None:
-    """None of them is left for the reader to guess."""
+    """The guide shows every command that a worker needs."""
     shown = {command.split()[1] for command in COMMANDS if command.startswith("tessera ")}
     assert shown == {"claim", "heartbeat", "submit", "split", "park", "release", "resume"}
 
 
 @pytest.mark.parametrize("over_http", [False, True], ids=["file", "service"])
 def test_its_commands_run(tmp_path: Path, over_http: bool) -> None:
-    """Each command does what the guide says, under a lease of its own, on a file and on a service."""
+    """Each command in the guide has the described effect, on a file and on a service."""
     with serving(tmp_path) as service, tessera.open(str(service.store)) as store:
         service.queue("review")
         asking, answering = service.key(queues=["review"]), service.key(queues=["review"])
@@ -59,15 +59,15 @@ def test_its_commands_run(tmp_path: Path, over_http: bool) -> None:
                 store.as_key(asking).park(task_id, 1, "Which licence?")
                 env["TESSERA_KEY"] = answering
             script = _filled(command, task_id)
-            said = subprocess.run(["bash", "-euc", script], env=env, capture_output=True, text=True)
-            assert (said.returncode, said.stderr) == (0, ""), command
+            completed = subprocess.run(["bash", "-euc", script], env=env, capture_output=True, text=True)
+            assert (completed.returncode, completed.stderr) == (0, ""), command
             assert store.task(task_id).state == _state_after(command), command
             if store.task(task_id).state != "done":
                 store.cancel(task_id, "The next command needs the queue for itself.")
 
 
 def _filled(command: str, task_id: str) -> str:
-    """The command with values for what stands in capital letters. The loop beats once."""
+    """Fill in a command's upper-case placeholders, and make its heartbeat loop run once."""
     for word, value in {
         "TASK": task_id,
         "TOKEN": "1",
@@ -95,7 +95,7 @@ def _state_after(command: str) -> str:
 
 
 def test_its_fields_and_codes_exist() -> None:
-    """The fields that it names are those of HTTP and of the tools, and its codes are the service's."""
+    """The fields and error codes that the guide mentions exist."""
     for _, command, fields in (row for row in ROWS if len(row) == 3 and "tessera" in row[1]):
         asked = {field.name for field in msgspec.structs.fields(SURFACE[command.split()[1]].ask)}
         assert set(re.findall(r"`(\w+)`", fields)) <= asked
@@ -110,7 +110,7 @@ def test_its_fields_and_codes_exist() -> None:
 
 
 def test_the_same_text_everywhere(tmp_path: Path) -> None:
-    """The command prints it, the service answers it to whoever asks, and a skill has it below its name."""
+    """The CLI, the service (without a key) and the skill all provide the same text."""
     cli = Cli(str(tmp_path / "absent.db"))
     assert cli("guide").stdout == guide.text()
     with serving(tmp_path) as service:
@@ -121,15 +121,15 @@ def test_the_same_text_everywhere(tmp_path: Path) -> None:
         assert b"/guide" in service.get("/docs", key=None).body
 
 
-@pytest.mark.parametrize(("client", "folder"), [("claude", ".claude"), ("codex", ".agents")])
+@pytest.mark.parametrize(("client", "directory"), [("claude", ".claude"), ("codex", ".agents")])
 def test_a_skill_goes_in_and_out(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, client: str, folder: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, client: str, directory: str
 ) -> None:
-    """The skill is shown and asked for, goes where the program looks, and out again without a trace."""
+    """The skill is previewed, confirmed, installed where the agent looks, and removed without a trace."""
     monkeypatch.chdir(tmp_path)
     cli = Cli(str(tmp_path / "absent.db"))
     words = ("mcp", "install", client, "--skill")
-    path = tmp_path / folder / "skills" / "tessera" / "SKILL.md"
+    path = tmp_path / directory / "skills" / "tessera" / "SKILL.md"
 
     asked = cli(*words, input="n\n", code=1)
     assert "+name: tessera" in asked.stderr
@@ -148,7 +148,7 @@ def test_a_skill_goes_in_and_out(
 
 
 def test_a_skill_for_all_projects(tmp_path: Path) -> None:
-    """`--settings` names the file; no folder but the skill's own goes with it."""
+    """`--settings` chooses the file, and removal deletes only the skill's own directory."""
     cli = Cli(str(tmp_path / "absent.db"))
     path = tmp_path / "home" / "skills" / "tessera" / "SKILL.md"
     words = ("mcp", "install", "claude", "--skill", "--yes", "--settings", str(path))

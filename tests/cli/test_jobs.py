@@ -20,7 +20,7 @@ def leased(store, enqueue) -> str:
 
 
 def test_register_gives_the_wire_s_job(cli, leased) -> None:
-    """A new job is queued, has used and cost nothing; registered again it is answered as it is."""
+    """A new job is queued with no usage or cost, and registering it again returns it unchanged."""
     job = cli.json("jobs", "register", leased, "1", "resp_1", "--model", "muse")
 
     assert (job["job_id"], job["task_id"], job["fencing_token"]) == ("resp_1", leased, 1)
@@ -31,7 +31,7 @@ def test_register_gives_the_wire_s_job(cli, leased) -> None:
 
 
 def test_register_needs_the_live_lease_and_a_model(cli, leased) -> None:
-    """A wrong token is `stale_lease`; leaving the model out is wrong usage."""
+    """A wrong token is `stale_lease`, and a missing model is a usage error."""
     refused = cli("jobs", "register", leased, "2", "resp_1", "--model", "muse", code=1)
 
     assert refused.stderr.startswith("error: stale_lease: ")
@@ -39,7 +39,7 @@ def test_register_needs_the_live_lease_and_a_model(cli, leased) -> None:
 
 
 def test_update_passes_every_option_on(cli, store, leased, tmp_path) -> None:
-    """Status, usage and cost each have their option; what is left out stays."""
+    """Status, usage and cost can each be updated without changing the others."""
     store.register_job(leased, 1, "resp_1", "muse")
     (tmp_path / "usage.json").write_text('{"tokens": 3}')
 
@@ -53,24 +53,24 @@ def test_update_passes_every_option_on(cli, store, leased, tmp_path) -> None:
 
 
 @pytest.mark.parametrize(
-    "news",
+    "options",
     [
         [], ["--status", "cancel_requested"], ["--status", "done"], ["--usage", "{"], ["--cost-usd", "nan"],
         ["--cost-usd", "inf"], ["--cost-usd", "-0.01"], ["--cost-usd", "much"],
     ],
     ids=" ".join,
 )  # fmt: skip
-def test_update_used_wrongly(cli, store, leased, news) -> None:
-    """No news, words that are no status, broken JSON and costs that are no amount are wrong usage."""
+def test_update_used_wrongly(cli, store, leased, options) -> None:
+    """No option, an unknown status, invalid JSON and an invalid cost are usage errors."""
     job = store.register_job(leased, 1, "resp_1", "muse")
 
-    cli("jobs", "update", "resp_1", *news, code=2)
+    cli("jobs", "update", "resp_1", *options, code=2)
 
     assert store.jobs().jobs == [job]
 
 
 def test_update_refused_by_the_store(cli, store, leased) -> None:
-    """A usage that is no object, a job that has ended and one that nobody knows are the store's to refuse."""
+    """The store rejects non-object usage, a job that has ended and an unknown job."""
     store.register_job(leased, 1, "resp_1", "muse")
     assert cli("jobs", "update", "resp_1", "--usage", "[]", code=1).stderr.startswith("error: invalid_req")
     cli("jobs", "update", "resp_1", "--status", "completed")
@@ -83,7 +83,7 @@ def test_update_refused_by_the_store(cli, store, leased) -> None:
 
 
 def test_a_cancelled_job_fails_its_task(cli, store, leased) -> None:
-    """Cancelling a job under its live lease gives the task back as failed."""
+    """Cancelling a job while its lease is live fails the attempt."""
     store.register_job(leased, 1, "resp_1", "muse")
 
     assert "cancelled" in cli("jobs", "update", "resp_1", "--status", "cancelled").stdout
@@ -92,7 +92,7 @@ def test_a_cancelled_job_fails_its_task(cli, store, leased) -> None:
 
 
 def test_list_pages(cli, store, enqueue, leased) -> None:
-    """A page goes on after a job, of one task or of all, in JSON and as a table."""
+    """Jobs can be paged for one task or for all, in JSON and as a table."""
     other = enqueue()
     assert store.claim("q", "w2") is not None
     for n, task_id in enumerate([leased, leased, other]):
@@ -112,5 +112,5 @@ def test_list_pages(cli, store, enqueue, leased) -> None:
 
 
 def test_the_command_line_knows_the_statuses() -> None:
-    """What `--status` takes is what the store takes."""
+    """`--status` accepts exactly the statuses that the store does."""
     assert get_args(JobStatus) == jobs.STATUSES

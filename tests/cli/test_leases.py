@@ -14,7 +14,7 @@ def leased(store, enqueue) -> str:
 
 
 def test_claim_gives_the_wire_s_lease(cli, enqueue) -> None:
-    """A claim under `--json` is the lease itself."""
+    """`claim --json` prints the lease itself."""
     task_id = enqueue(brief={"n": 1})
 
     lease = cli.json("claim", "q", "--worker", "w1")
@@ -34,7 +34,7 @@ def test_claim_for_people_says_what_to_do_next(cli, enqueue) -> None:
 
 
 def test_an_empty_claim_is_no_failure(cli) -> None:
-    """Nothing ready exits 0 and says when to come back, in JSON and in words."""
+    """An empty claim exits with 0 and says when to retry, in JSON and as text."""
     empty = cli.json("claim", "q", "--worker", "w1")
 
     assert list(empty) == ["lease", "retry_after_seconds"]
@@ -56,20 +56,20 @@ def test_claim_filters(cli, enqueue) -> None:
 
 
 def test_claim_waits_for_a_task(cli, enqueue) -> None:
-    """`--wait` asks again until a task is there."""
+    """`--wait` waits until a task becomes ready."""
     task_id = enqueue(delay_seconds=0.1)
 
     assert cli.json("claim", "q", "--worker", "w", "--wait", "20")["task_id"] == task_id
 
 
 def test_claim_waits_no_longer_than_asked(cli) -> None:
-    """At the end of `--wait` the empty answer comes, and more than 30 seconds are wrong usage."""
+    """`--wait` ends with an empty result, and more than 30 seconds is a usage error."""
     assert cli.json("claim", "q", "--worker", "w", "--wait", "0.1")["lease"] is None
     cli("claim", "q", "--worker", "w", "--wait", "31", code=2)
 
 
 def test_claim_again_under_the_same_key(cli, enqueue) -> None:
-    """The same idempotency key gives the same lease and costs no second task."""
+    """Repeating an idempotency key returns the same lease instead of claiming a second task."""
     enqueue(), enqueue()
     claim = ("claim", "q", "--worker", "w", "--idempotency-key", "once")
 
@@ -77,14 +77,14 @@ def test_claim_again_under_the_same_key(cli, enqueue) -> None:
 
 
 def test_heartbeat(cli, leased) -> None:
-    """A heartbeat answers the lease; under a wrong token it is `stale_lease`."""
+    """A heartbeat prints the lease, or `stale_lease` for a wrong token."""
     assert cli.json("heartbeat", leased, "1")["task_id"] == leased
     assert "lapses" in cli("heartbeat", leased, "1").stdout
     assert cli("heartbeat", leased, "2", code=1).stderr.startswith("error: stale_lease: ")
 
 
 def test_submit_derives_its_key(cli, leased) -> None:
-    """Left out, the idempotency key comes from task and token, so the same command again is a replay."""
+    """The idempotency key defaults to TASK:TOKEN, so repeating the command is a replay."""
     first = cli.json("submit", leased, "1", '{"n": 1}')
 
     assert (first["idempotency_key"], first["ok"], first["state"]) == (f"{leased}:1", True, "done")
@@ -105,14 +105,14 @@ def test_submit_of_a_failure(cli, leased) -> None:
 
 @pytest.mark.parametrize("rest", [[], ["null", "--error", "boom"], ["{"], ["null", "--failed", "more"]])
 def test_submit_used_wrongly(cli, leased, rest) -> None:
-    """A success without output, an error without a failure and broken JSON are wrong usage."""
+    """A success without output, `--error` without `--failed` and invalid JSON are usage errors."""
     cli("submit", leased, "1", *rest, code=2)
     assert cli.json("tasks", "results", leased) == {"results": []}
 
 
 def test_an_error_alone_is_told_what_it_lacks(cli, leased) -> None:
-    """Whoever says what went wrong is asked for --failed, not for an output."""
-    assert "--error goes with --failed" in cli("submit", leased, "1", "--error", "boom", code=2).stderr
+    """`--error` alone asks for `--failed` rather than for an output."""
+    assert "--error requires --failed" in cli("submit", leased, "1", "--error", "boom", code=2).stderr
 
 
 def test_split(cli, leased) -> None:
@@ -134,12 +134,14 @@ def test_split_prints_ids_line_by_line(cli, leased) -> None:
 
 
 def test_split_into_something_else_than_a_list(cli, leased) -> None:
-    """Children that are no list are wrong usage."""
+    """Children that are not a JSON list are a usage error."""
     assert "'CHILDREN': not a JSON list" in cli("split", leased, "1", "{}", code=2).stderr
 
 
 def test_park_and_resume(cli, leased) -> None:
-    """A parked task says why and how to go on; the input is checked against its schema and comes back."""
+    """A parked task shows its reason and how to resume it. The input is validated and reaches the next
+    lease.
+    """
     schema = '{"type": "object", "required": ["licence"]}'
     cli("park", leased, "1", "which licence?", "--resume-within", "600", "--input-schema", schema)
     shown = cli("tasks", "show", leased).stdout
@@ -164,7 +166,7 @@ def test_resume_with_null(cli, store, leased) -> None:
 
 
 def test_release(cli, leased) -> None:
-    """A released task is ready at once or after a delay, without a failure."""
+    """A task released with a delay is ready, has `not_before` set and has no failure counted."""
     task = cli.json("release", leased, "1", "--delay", "60")
 
     assert (task["state"], task["failures"], task["worker"]) == ("ready", 0, None)

@@ -1,4 +1,4 @@
-"""`tessera mcp`: clients' files, and the tools over stdin and stdout."""
+"""`tessera mcp`: client configuration files, and the tools over stdio."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ MINE = '# mine\nmodel = "x" # stays\n\n[mcp_servers.other]\ncommand = "y"\n'
 
 @pytest.fixture
 def away() -> Iterator[str]:
-    """The URL of a service that does not run, at a port that nobody else can take."""
+    """The URL of a reserved local port on which nothing listens."""
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         yield f"http://127.0.0.1:{taken.getsockname()[1]}"
@@ -37,14 +37,12 @@ def away() -> Iterator[str]:
 
 @pytest.fixture
 def cli(tmp_path: Path) -> Cli:
-    """The command line on a store that nobody makes."""
+    """The CLI, pointed at a store that does not exist."""
     return Cli(str(tmp_path / "store.db"))
 
 
 def test_claudes_file_goes_in_and_out(cli: Cli, tmp_path: Path, away: str) -> None:
-    """The entry starts the bridge, holds no key, is shown and asked for, goes in once, and out without a
-    trace.
-    """
+    """The entry is previewed, confirmed, written once without a key, and removed without a trace."""
     path = tmp_path / ".mcp.json"
     before = '{\n  "mcpServers": {"other": {"command": "y"}}\n}'
     path.write_text(before)
@@ -56,7 +54,7 @@ def test_claudes_file_goes_in_and_out(cli: Cli, tmp_path: Path, away: str) -> No
     cli(*words, input="y\n")
     made = json.loads(path.read_text())["mcpServers"]["tessera"]
     assert made["args"] == ["mcp", "stdio", "--short", "--store", away]
-    assert made["env"] == {"TESSERA_KEY": "${TESSERA_KEY:-}"}  # empty where it is not set, not its own name
+    assert made["env"] == {"TESSERA_KEY": "${TESSERA_KEY:-}"}  # expands to empty if the variable is unset
     assert path.stat().st_mode & 0o777 == 0o640
     assert "nothing to change" in cli(*words).stdout
     cli(*words, "--remove", "--yes")
@@ -64,10 +62,20 @@ def test_claudes_file_goes_in_and_out(cli: Cli, tmp_path: Path, away: str) -> No
     assert json.loads(cli(*words, "--remove", "--json").stdout) == {"path": str(path), "changed": False}
 
 
+@pytest.mark.parametrize("options", [[], ["--skill"]])
+def test_install_without_a_terminal_suggests_yes(cli: Cli, tmp_path: Path, options: list[str]) -> None:
+    """With nothing on stdin to confirm the change, the error names `--yes` and no file is written."""
+    path = tmp_path / "file"
+
+    stderr = cli("mcp", "install", "claude", "--settings", str(path), *options, input="", code=1).stderr
+
+    assert stderr.splitlines()[-1].endswith("without a terminal; run again with --yes")
+    assert "Aborted" not in stderr
+    assert not path.exists()
+
+
 def test_codexs_file_goes_in_and_out(cli: Cli, tmp_path: Path, away: str) -> None:
-    """A service is entered by its URL and the key's variable, a file by a program; comments stay, and nothing
-    is left after removal.
-    """
+    """A service is configured by URL and a file by command. Comments survive installation and removal."""
     path = tmp_path / "config.toml"
     path.write_text(MINE)
     words = ("mcp", "install", "codex", "--settings", str(path), "--yes")
@@ -87,7 +95,7 @@ def test_codexs_file_goes_in_and_out(cli: Cli, tmp_path: Path, away: str) -> Non
         "--key-file",
         str(path),
     ]
-    assert made["startup_timeout_sec"] > 10  # Codex's own, after which it does without the tools
+    assert made["startup_timeout_sec"] > 10  # Codex's default, after which it drops the tools
     cli(*words, "--remove")
     assert path.read_text() == MINE
 
@@ -95,27 +103,27 @@ def test_codexs_file_goes_in_and_out(cli: Cli, tmp_path: Path, away: str) -> Non
 def test_an_entry_that_would_give_no_tools_is_written_with_a_warning(
     cli: Cli, tmp_path: Path, away: str
 ) -> None:
-    """The service is asked with the key that the agent would use; what is wrong is said, and what to do."""
+    """The store and key are checked after installation, and a warning explains how to fix a problem."""
     words = ("mcp", "install", "codex", "--settings", str(tmp_path / "config.toml"), "--yes", "--store")
     with serving(tmp_path) as service:
         url = f"http://127.0.0.1:{service.port}"
-        told = {}
+        stderr = {}
         for name, key in (("right", service.admin), ("wrong", "tk_wrong"), ("none", "")):
             cli.env["TESSERA_KEY"] = key
-            told[name] = cli(*words, url).stderr
-    told["away"] = cli(*words, away).stderr
-    told["file"] = cli(*words, str(tmp_path / "none.db")).stderr
+            stderr[name] = cli(*words, url).stderr
+    stderr["away"] = cli(*words, away).stderr
+    stderr["file"] = cli(*words, str(tmp_path / "none.db")).stderr
 
-    assert "warning" not in told.pop("right")
-    assert all("warning: the agent would get no tools now: " in said for said in told.values()), told
-    assert "tessera keys issue" in told["wrong"]
-    assert "TESSERA_KEY" in told["none"]
-    assert "is the service running?" in told["away"]
+    assert "warning" not in stderr.pop("right")
+    assert all("warning: the agent cannot use the tools yet: " in text for text in stderr.values()), stderr
+    assert "tessera keys issue" in stderr["wrong"]
+    assert "TESSERA_KEY" in stderr["none"]
+    assert "start one with `tessera serve`" in stderr["away"]
     assert (tmp_path / "config.toml").exists()
 
 
 def test_files_are_made_where_clients_look(tmp_path: Path) -> None:
-    """Without a name, Claude's file is the folder's `.mcp.json`, Codex's that of CODEX_HOME."""
+    """By default, Claude Code's file is `./.mcp.json` and Codex's is in CODEX_HOME."""
     env = {**os.environ, "CODEX_HOME": str(tmp_path / "codex")}
     for client in ("claude", "codex"):
         subprocess.run(
@@ -141,7 +149,7 @@ def test_files_are_made_where_clients_look(tmp_path: Path) -> None:
     ],
 )  # fmt: skip
 def test_files_that_are_not_understood_stay(cli: Cli, tmp_path: Path, client: str, content: str) -> None:
-    """A file of another shape is refused, not overwritten."""
+    """A file with an unexpected structure is rejected and left unchanged."""
     path = tmp_path / "file"
     path.write_text(content, encoding="latin-1")
     refused = cli("mcp", "install", client, "--settings", str(path), "--yes", code=1)
@@ -161,7 +169,7 @@ def test_files_that_are_not_understood_stay(cli: Cli, tmp_path: Path, client: st
     ],
 )  # fmt: skip
 def test_removal_leaves_the_file_as_it_was(cli: Cli, tmp_path: Path, client: str, content: bytes) -> None:
-    """Layout, line ends, encoding and byte order mark are the same to the byte."""
+    """Layout, line endings, encoding and byte order mark are preserved exactly."""
     path = tmp_path / "file"
     path.write_bytes(content)
     words = ("mcp", "install", client, "--settings", str(path), "--yes")
@@ -173,7 +181,7 @@ def test_removal_leaves_the_file_as_it_was(cli: Cli, tmp_path: Path, client: str
 
 @pytest.mark.parametrize("client", ["claude", "codex"])
 def test_removal_takes_a_file_along_that_held_nothing_else(cli: Cli, tmp_path: Path, client: str) -> None:
-    """Where there was no file, there is none afterwards."""
+    """A file created by the installation is deleted on removal."""
     words = ("mcp", "install", client, "--settings", str(tmp_path / "file"), "--yes")
     cli(*words)
     cli(*words, "--remove")
@@ -181,7 +189,7 @@ def test_removal_takes_a_file_along_that_held_nothing_else(cli: Cli, tmp_path: P
 
 
 def test_a_blank_file_holds_no_servers(cli: Cli, tmp_path: Path) -> None:
-    """A file with nothing but a line end is filled, not refused."""
+    """A file that contains only a newline is treated as empty."""
     path = tmp_path / "file"
     path.write_text("\n")
     cli("mcp", "install", "claude", "--settings", str(path), "--yes")
@@ -191,7 +199,9 @@ def test_a_blank_file_holds_no_servers(cli: Cli, tmp_path: Path) -> None:
 @pytest.mark.parametrize("door", ["file", "key", "service"])
 @pytest.mark.parametrize("mode", ["legacy", "auto"])
 def test_tools_over_stdio(tmp_path: Path, door: str, mode: str) -> None:
-    """On a file, under a key or not, and on a service, the official client claims, is refused and submits."""
+    """The official client can claim, get an error and submit, on a file (with or without a key) and a
+    service.
+    """
     with serving(tmp_path) as service:
         queue, key = service.queue("q"), service.key(queues=["q"])
         task_id = service.enqueue(queue)
@@ -225,8 +235,9 @@ def test_tools_over_stdio(tmp_path: Path, door: str, mode: str) -> None:
 
 
 def test_a_client_need_not_wait_for_the_store(tmp_path: Path) -> None:
-    """The bridge says who it is and which tools it has before it loads the store, a service's client, or any
-    verb: agents drop a server that takes seconds. The protocol's SDK is never loaded.
+    """`initialize` and `tools/list` do not import the store, the client, any operation or the MCP SDK.
+
+    Agents drop a server that takes seconds to start.
     """
     messages = [
         {"id": 1, "method": "initialize", "params": {"protocolVersion": "2025-11-25"}},
@@ -236,9 +247,9 @@ def test_a_client_need_not_wait_for_the_store(tmp_path: Path) -> None:
     words = [*TESSERA, "mcp", "stdio", "--store", str(tmp_path / "none.db")]
     command = [words[0], "-X", "importtime", *words[1:]]
     ran = subprocess.run(command, input=lines, capture_output=True, text=True, check=True)
-    told = {answer["id"]: answer["result"] for answer in map(json.loads, ran.stdout.splitlines())}
-    assert told[1]["serverInfo"]["name"] == "tessera"
-    assert len(told[2]["tools"]) == 7
+    results = {answer["id"]: answer["result"] for answer in map(json.loads, ran.stdout.splitlines())}
+    assert results[1]["serverInfo"]["name"] == "tessera"
+    assert len(results[2]["tools"]) == 7
     loaded = {line.rpartition("|")[2].strip() for line in ran.stderr.splitlines()}
     assert not loaded & {
         "tessera.surface",
@@ -254,20 +265,18 @@ def test_a_client_need_not_wait_for_the_store(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("key", ["", "${TESSERA_KEY}"])
 def test_a_key_that_is_not_set(tmp_path: Path, key: str) -> None:
-    """Without a key, or with what a client leaves of a variable that is not set, a tool says which one to
-    set.
-    """
+    """With no key, or an unexpanded placeholder, a tool's error names the variable to set."""
     with serving(tmp_path) as service:
         url = f"http://127.0.0.1:{service.port}"
-        said = asyncio.run(_called(["--store", url, "--short"], {"TESSERA_KEY": key}, "queues", {}))
-    problem = json.loads(said.content[0].text)
+        result = asyncio.run(_called(["--store", url, "--short"], {"TESSERA_KEY": key}, "queues", {}))
+    problem = json.loads(result.content[0].text)
     assert "TESSERA_KEY" in problem["detail"]
     assert "TESSERA_KEY" in problem["next"]
 
 
 @pytest.mark.parametrize("door", ["file", "service"])
 def test_the_short_form_over_stdio(tmp_path: Path, door: str) -> None:
-    """The bridge has the short form too, with what else is in a queue, and long parts that are read."""
+    """The compact tools work over stdio, including backlog counts and reading large parts."""
     with serving(tmp_path) as service:
         service.queue("q")
         url = str(service.store) if door == "file" else f"http://127.0.0.1:{service.port}"
@@ -290,8 +299,9 @@ def test_the_short_form_over_stdio(tmp_path: Path, door: str) -> None:
 
 @pytest.mark.parametrize("door", ["file", "service"])
 def test_a_cancelled_claim_over_stdio_leases_nothing(tmp_path: Path, door: str) -> None:
-    """A claim that waits ends when its client cancels it, and when stdin ends. A task that comes then stays
-    ready. A cancelled request is not answered.
+    """A waiting claim ends when it is cancelled or stdin closes, and leases nothing afterwards.
+
+    A cancelled request gets no response.
     """
     with serving(tmp_path) as service, ExitStack() as stack:
         service.queue("q")
@@ -318,19 +328,19 @@ def test_a_cancelled_claim_over_stdio_leases_nothing(tmp_path: Path, door: str) 
             send("tools/call", id=f"after {cancelled}", params=empty)
             assert (
                 json.loads(bridge.stdout.readline())["id"] == f"after {cancelled}"
-            )  # now the other one waits
+            )  # the first call is now waiting
             if cancelled == 1:
                 send("notifications/cancelled", params={"requestId": 1})
         bridge.stdin.close()
-        told = [json.loads(line)["id"] for line in bridge.stdout]
-        assert (told, bridge.wait(20)) == ([2], 0)
+        ids = [json.loads(line)["id"] for line in bridge.stdout]
+        assert (ids, bridge.wait(20)) == ([2], 0)
         service.enqueue("q")
         time.sleep(0.3)
         assert service.get("/v1/counts").json["queues"]["q"]["ready"] == 1
 
 
 async def _called(words: list[str], env: dict[str, str], tool: str, given: dict[str, Any]) -> Any:
-    """What a tool of the bridge answers."""
+    """Call one tool over stdio and return its result."""
     command, *rest = [*TESSERA, "mcp", "stdio", *words]
     server = stdio_client(StdioServerParameters(command=command, args=rest, env={**os.environ, **env}))
     async with Client(server) as client:

@@ -1,4 +1,4 @@
-"""`tessera work`: what a command is given, what is handed in for it, when the loop ends."""
+"""`tessera work`: the command's input, the submitted result, and when the worker exits."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
+from tessera.cli.workers.reporter import TerminalReporter
 from tessera.library import Tessera
-from tessera.worker import Worker
-from tessera.worker import command_handler as work_handler
+from tessera.worker import Worker, command_handler
 from tessera.worker.circuit_breaker import CircuitBreaker
 
 WORK = ("work", "q", "--worker", "w1", "--poll", "0.01")
@@ -22,27 +22,27 @@ TESSERA = f"{shlex.quote(sys.executable)} -m tessera.cli.main"
 
 
 def test_brief_in_output_out(cli, store, enqueue) -> None:
-    """The brief is the command's input, its JSON is the output, and one line says so."""
+    """The brief is the command's stdin, its JSON is the output, and one line reports it."""
     task_id = enqueue(brief={"n": 1})
 
-    said = cli(*WORK, "--drain", "--", "cat").stderr
+    stderr = cli(*WORK, "--drain", "--", "cat").stderr
 
     [result] = store.results(task_id)
     assert (result.ok, result.output, result.worker) == (True, {"n": 1}, "w1")
     assert result.idempotency_key == f"{task_id}:1"
-    assert said.startswith(f"done: {task_id} (k, attempt 1, ")
-    assert len(said.splitlines()) == 1
+    assert stderr.startswith(f"done: {task_id} (k, attempt 1, ")
+    assert len(stderr.splitlines()) == 1
 
 
 def test_quiet_says_nothing_about_success(cli, enqueue) -> None:
-    """`--quiet` leaves out the line."""
+    """`--quiet` omits the line for a successful task."""
     enqueue()
 
     assert cli(*WORK, "--drain", "--quiet", "--", "true").stderr == ""
 
 
 def test_environment_and_lease_file(cli, store, enqueue, url) -> None:
-    """The command finds its lease in the environment and, whole, in a file for its eyes only."""
+    """The command finds its lease in the environment and in a private file."""
     child = enqueue()
     store.claim("q", "other")
     store.submit(child, 1, {"n": 1}, "key")
@@ -75,31 +75,31 @@ print(json.dumps({
 
 
 def test_a_failure_is_retried(cli, store, enqueue) -> None:
-    """A failing command fails its task with what it wrote to stderr; the next attempt may do better."""
+    """A failing command fails the attempt with its stderr, and the task is retried."""
     task_id = enqueue()
 
-    said = cli(
+    stderr = cli(
         *WORK, "--drain", "--", "sh", "-c", 'test "$TESSERA_ATTEMPT" = 2 || { echo boom >&2; exit 3; }'
     )
 
     results = store.results(task_id)
     assert [(result.ok, result.error) for result in results] == [(False, "boom\n"), (True, None)]
-    assert "the task is now ready; boom" in said.stderr
+    assert "the task is now ready; boom" in stderr.stderr
 
 
 def test_output_that_is_no_json_fails(cli, store, enqueue) -> None:
-    """Text on stdout is no output; the task and the worker's line name the flag that makes it one."""
+    """Plain text on stdout fails the attempt, and the error suggests `--text`."""
     task_id = enqueue()
 
-    said = cli(*WORK, "--once", "--", "echo", "hello").stderr
+    stderr = cli(*WORK, "--once", "--", "echo", "hello").stderr
 
-    assert store.task(task_id).last_error.startswith("stdout is not one JSON document")
+    assert store.task(task_id).last_error.startswith("stdout is not a single JSON document")
     assert "`tessera work --text`" in store.task(task_id).last_error
-    assert "`tessera work --text`" in said
+    assert "`tessera work --text`" in stderr
 
 
 def test_text_is_handed_in_as_a_string(cli, store, enqueue) -> None:
-    """With `--text` what the command prints is the output, and a parent is given it as a string."""
+    """With `--text`, stdout is submitted as a string, which dependents receive unchanged."""
     child = enqueue()
     enqueue(depends_on=[child])
 
@@ -110,33 +110,36 @@ def test_text_is_handed_in_as_a_string(cli, store, enqueue) -> None:
 
 
 def test_text_that_is_no_utf8_is_handed_in_and_told(cli, store, enqueue) -> None:
-    """What cannot be read is replaced, and the worker says so even when it is quiet."""
+    """Invalid bytes are replaced, with a warning even in quiet mode."""
     task_id = enqueue()
 
-    said = cli(*WORK, "--drain", "--quiet", "--text", "--", "printf", r"gr\374n").stderr
+    stderr = cli(*WORK, "--drain", "--quiet", "--text", "--", "printf", r"gr\374n").stderr
 
     assert store.results(task_id)[0].output == "gr\ufffdn"
-    assert said == f"{task_id}: stdout is not UTF-8 at byte 2, in line 1: what cannot be read became \ufffd\n"
+    assert (
+        stderr
+        == f"{task_id}: stdout is not UTF-8 at byte 2, in line 1: invalid bytes were replaced with \ufffd\n"
+    )
 
 
 def test_text_over_the_limit_fails(cli, store, enqueue) -> None:
-    """Text that is too long is refused as a whole, never cut."""
+    """Text that is too long is rejected, never truncated."""
     task_id = enqueue()
 
     cli(*WORK, "--once", "--text", "--", sys.executable, "-c", "print('x' * (1 << 20))")
 
-    assert store.task(task_id).last_error.startswith("the output was refused: output: more than")
+    assert store.task(task_id).last_error.startswith("the output was rejected: output: more than")
 
 
 def test_output_over_the_limit_fails(cli, store, enqueue) -> None:
-    """An output that the store refuses fails the task with the store's words."""
+    """An output that the store rejects fails the attempt with the store's message."""
     task_id = enqueue()
     big = "import json; print(json.dumps('x' * (1 << 20)))"
 
-    said = cli(*WORK, "--once", "--", sys.executable, "-c", big).stderr
+    stderr = cli(*WORK, "--once", "--", sys.executable, "-c", big).stderr
 
-    assert "the output was refused" in said
-    assert store.task(task_id).last_error.startswith("the output was refused: output: more than")
+    assert "the output was rejected" in stderr
+    assert store.task(task_id).last_error.startswith("the output was rejected: output: more than")
 
 
 def test_only_the_kinds_asked_for(cli, store, enqueue) -> None:
@@ -176,22 +179,22 @@ def test_parallel_commands_run_at_once(cli, store, enqueue, pipe) -> None:
     ],
 )
 def test_a_command_that_hands_back_itself(cli, store, enqueue, act, state) -> None:
-    """A command may park, split, submit or release its own lease: that is no error, and nothing is added."""
+    """A command can park, split, submit or release its own lease, and the worker adds nothing."""
     store.define_queue("later")
     task_id = enqueue()
 
-    said = cli(*WORK, "--once", "--", "sh", "-c", f"{TESSERA} {act} > /dev/null").stderr
+    stderr = cli(*WORK, "--once", "--", "sh", "-c", f"{TESSERA} {act} > /dev/null").stderr
 
-    assert said.startswith(f"handed back by the command: {task_id} ")
+    assert stderr.startswith(f"handed back by the command: {task_id} ")
     assert store.task(task_id).state == state
     assert [result.idempotency_key for result in store.results(task_id)] in ([], [f"{task_id}:1"])
 
 
 def test_a_program_that_is_not_there_claims_nothing(cli, store, enqueue) -> None:
-    """A command that cannot be found is wrong usage before anything is claimed."""
+    """A command that cannot be found is a usage error, and nothing is claimed."""
     task_id = enqueue()
 
-    assert "no program 'absent'" in cli(*WORK, "--", "absent", code=2).stderr
+    assert "program 'absent' was not found" in cli(*WORK, "--", "absent", code=2).stderr
     assert store.task(task_id).attempts == 0
 
 
@@ -211,12 +214,12 @@ def test_a_program_that_cannot_start_keeps_the_task_whole(cli, store, enqueue, t
 @pytest.mark.parametrize(
     ("text", "hint"),
     [
-        ("echo 1\n", "does it begin with #!/bin/sh"),
-        ("#!/absent\n", "is the program of its #! line installed"),
+        ("echo 1\n", "starts with a #! line such as #!/bin/sh"),
+        ("#!/absent\n", "the interpreter in its #! line is installed"),
     ],
 )
 def test_a_script_that_cannot_start_is_told_what_to_do(cli, enqueue, tmp_path, text, hint) -> None:
-    """A script without a #! line, or with one that leads nowhere, is the user's to mend, and is told how."""
+    """A script with a missing or broken #! line gets a hint on how to fix it."""
     script = tmp_path / "script"
     script.write_text(text)
     script.chmod(0o755)
@@ -229,26 +232,29 @@ def test_a_script_that_cannot_start_is_told_what_to_do(cli, enqueue, tmp_path, t
 
 
 def test_a_machine_that_cannot_is_not_the_command_s_fault() -> None:
-    """An error that does not name the program, as when no process can be made, is no invalid request."""
-    refusal = work_handler.cannot_run(
+    """An error that does not name the program, such as a failed fork, is an internal error."""
+    error = command_handler.cannot_run(
         "true", BlockingIOError(errno.EAGAIN, "Resource temporarily unavailable")
     )
 
-    assert refusal.code == "internal"
+    assert error.code == "internal"
 
 
 def test_a_failure_says_when_it_is_tried_again(cli, store, enqueue) -> None:
-    """While a backoff runs, the line of the failure says until when."""
+    """The line for a failed attempt shows when the task will be retried."""
     store.define_queue("q", backoff_base_seconds=600, backoff_cap_seconds=600)
     task_id = enqueue()
 
-    said = cli(*WORK, "--once", "--", "false").stderr
+    stderr = cli(*WORK, "--once", "--", "false").stderr
 
-    assert f"the task is now ready, tried again at {store.task(task_id).not_before[11:19]} UTC; " in said
+    assert (
+        f"the task is now ready and will be retried at {store.task(task_id).not_before[11:19]} UTC; "
+        in stderr
+    )
 
 
 def test_an_unknown_queue_ends_the_worker(cli) -> None:
-    """A refused claim ends the worker with the refusal's code."""
+    """A rejected claim stops the worker with the error's code."""
     refused = cli("work", "absent", "--worker", "w", "--parallel", "2", "--", "true", code=1)
 
     assert refused.stderr.startswith("error: not_found: ")
@@ -261,7 +267,7 @@ def test_no_command_is_wrong_usage(cli) -> None:
 
 
 def test_what_a_command_leaves_behind_ends_with_it(cli, store, enqueue, pipe) -> None:
-    """A process that a command forgets in the background ends when the command does."""
+    """A background process started by the command is killed when the command exits."""
     task_id = enqueue()
 
     cli(*WORK, "--once", "--", "sh", "-c", f"exec 3>{pipe.path}; sleep 60 & echo 1")
@@ -271,32 +277,34 @@ def test_what_a_command_leaves_behind_ends_with_it(cli, store, enqueue, pipe) ->
 
 
 def test_an_outage_does_not_end_the_worker(store, enqueue, outage, capsys) -> None:
-    """While the store cannot answer, the worker says so and claims again; a lost answer costs no attempt."""
+    """During an outage the worker reports it and retries. A lost response costs no attempt."""
     task_id = enqueue()
     worker = Worker(
-        "q", Tessera(outage), name="w1", listener=work_handler.Lines(quiet=False), poll_seconds=0.01
+        "q", Tessera(outage), name="w1", listener=TerminalReporter(quiet=False), poll_seconds=0.01
     )
-    worker.handles()(work_handler.Carry(("true",), {}))
+    worker.handles()(command_handler.CommandHandler(("true",), {}))
     outage.only, outage.times, outage.answers_get_lost = "claim", 1, True
 
     worker.run(drain=True)
 
-    said = capsys.readouterr().err
-    assert said.startswith("cannot claim now: unavailable: The store cannot answer now.\ndone: ")
+    stderr = capsys.readouterr().err
+    assert stderr.startswith(
+        "could not claim a task (unavailable: The store is temporarily unavailable.); retrying\ndone: "
+    )
     assert (store.task(task_id).state, store.task(task_id).attempts) == ("done", 1)
 
 
 def test_a_lost_lease_ends_a_stubborn_command(cli, store, enqueue, pipe, monkeypatch) -> None:
-    """A command that ignores SIGTERM after its lease is lost is killed when the grace is over."""
-    monkeypatch.setattr(work_handler, "GRACE_SECONDS", 0.1)
+    """A command that ignores SIGTERM after losing its lease is killed after the grace period."""
+    monkeypatch.setattr(command_handler, "GRACE_SECONDS", 0.1)
     task_id = enqueue()
     cancel = f"{TESSERA} cancel $TESSERA_TASK_ID gone > /dev/null"
     stay = f"trap '' TERM; exec 3>{pipe.path}; {cancel}; while :; do sleep 60; done"
 
-    said = cli(*WORK, "--drain", "--", "sh", "-c", stay).stderr
+    stderr = cli(*WORK, "--drain", "--", "sh", "-c", stay).stderr
 
     pipe.wait_for_end()
-    assert said.startswith(f"lost: {task_id} ")
+    assert stderr.startswith(f"lost: {task_id} ")
     assert store.results(task_id) == []
 
 
@@ -320,20 +328,20 @@ def test_json_of_a_lease_is_what_claim_prints(cli, store, enqueue) -> None:
     ],
 )
 def test_a_wrong_set_up_stops_the_worker_and_spends_no_task(cli, store, enqueue, command, advice) -> None:
-    """A command that fails alike for the first tasks ends the worker with advice; no task has a failure."""
+    """Repeated setup failures stop the worker with advice, and no task has a failure counted."""
     tasks = [enqueue() for _ in range(5)]
 
-    said = cli(*WORK, "--drain", "--quiet", "--", *command, code=1).stderr
+    stderr = cli(*WORK, "--drain", "--quiet", "--", *command, code=1).stderr
 
-    assert said.splitlines()[-1].startswith("error: invalid_request: stopped after 3 failures")
-    assert advice in said.splitlines()[-1]
+    assert stderr.splitlines()[-1].startswith("error: invalid_request: stopped after 3 failures")
+    assert advice in stderr.splitlines()[-1]
     assert [(store.task(task_id).state, store.task(task_id).failures) for task_id in tasks] == [
         ("ready", 0)
     ] * 5
 
 
 def test_after_a_success_text_is_the_task_s_failure(cli, store, enqueue) -> None:
-    """A command that has handed in JSON is set up rightly: a task that makes it print text fails and dies."""
+    """Once the command has produced valid JSON, plain text counts as the task's failure."""
     store.define_queue("q", max_attempts=1)
     bad, good = enqueue(brief={"print": "text"}), enqueue(brief={"print": "json"})
     command = "grep -q json && echo 1 || echo hello"
@@ -344,7 +352,7 @@ def test_after_a_success_text_is_the_task_s_failure(cli, store, enqueue) -> None
 
 
 def test_keep_going_fails_the_tasks(cli, store, enqueue) -> None:
-    """With `--keep-going` the command's failures are its tasks', whatever they look like."""
+    """With `--keep-going`, every failure counts against the task."""
     store.define_queue("q", max_attempts=1)
     tasks = [enqueue() for _ in range(4)]
 
@@ -354,7 +362,7 @@ def test_keep_going_fails_the_tasks(cli, store, enqueue) -> None:
 
 
 def test_a_command_that_hands_back_and_prints_text_does_not_stop_the_worker(cli, store, enqueue) -> None:
-    """What a command prints after it has ended its lease by itself is no output, and no wrong set-up."""
+    """Text printed after the command ended its own lease is neither an output nor a setup failure."""
     tasks = [enqueue() for _ in range(3)]
     submit = f'{TESSERA} submit "$TESSERA_TASK_ID" "$TESSERA_FENCING_TOKEN" 7'
 
@@ -364,7 +372,7 @@ def test_a_command_that_hands_back_and_prints_text_does_not_stop_the_worker(cli,
 
 
 def test_ten_failures_in_a_row_stop_a_worker_that_has_done_tasks() -> None:
-    """A program that is taken away while the worker runs stops it too, after ten failures for that reason."""
+    """After a success, it takes ten consecutive similar setup failures to stop the worker."""
     breaker = CircuitBreaker()
     breaker.succeeded()
     for cause in ["not found"] * 5 + [None] + ["not found"] * 9:
@@ -378,8 +386,8 @@ def test_ten_failures_in_a_row_stop_a_worker_that_has_done_tasks() -> None:
 
 
 def test_a_command_outlasts_the_longest_lease(cli, store, enqueue) -> None:
-    """A command that has printed something goes on under a new lease. The token that it was started with
-    still serves the commands that it runs.
+    """A command that has printed something gets a renewed lease, and its original token still works in the
+    commands that it runs.
     """
     store.define_queue("q", heartbeat_seconds=1, miss_limit=3, lease_seconds=3)
     task_id = enqueue()
@@ -396,3 +404,11 @@ def test_a_command_outlasts_the_longest_lease(cli, store, enqueue) -> None:
     [result] = store.results(task_id)
     assert (result.ok, result.output, result.fencing_token) == (True, 3, 2)
     assert store.task(task_id).attempts == 1
+
+
+def test_help_is_a_short_reference(cli) -> None:
+    """The help stays short, and still lists the environment variables that the guide refers to."""
+    text = cli("work", "--help").stdout
+
+    assert len(text.splitlines()) <= 66
+    assert all(name in text for name in ("TESSERA_TASK_ID", "TESSERA_FENCING_TOKEN", "TESSERA_LEASE_FILE"))

@@ -22,5 +22,5 @@ def test_an_agent_that_reaches_no_model_stops_the_worker(cli, store, enqueue) ->
 
     stderr = cli("work", "q", "--worker", "w", "--drain", "--", sys.executable, "-c", AGENT, code=1).stderr
 
-    assert "stopped after 3 failures for the same reason: the agent reached no model" in stderr
+    assert "stopped after 3 failures for the same reason: the agent could not reach a model" in stderr
     assert store.task(task_id).failures == 0

@@ -1,4 +1,4 @@
-"""`tessera work` as a process: signals, lost leases, commands that go on after handing back."""
+"""`tessera work` as a process: signals, lost leases, and commands that outlive their lease."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ END_SECONDS = 20
 
 
 def end(process: subprocess.Popen[str]) -> str:
-    """Wait for a good end; what the process said on stderr."""
-    _, said = process.communicate(timeout=END_SECONDS)
-    assert process.returncode == 0, said
-    return said
+    """Wait for the process to exit successfully and return its stderr."""
+    _, stderr = process.communicate(timeout=END_SECONDS)
+    assert process.returncode == 0, stderr
+    return stderr
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
@@ -32,18 +32,16 @@ def test_a_signal_releases_what_runs(cli, store, enqueue, pipe, number) -> None:
     with cli.process(*WORK, "--", "sh", "-c", f"exec 3>{pipe.path}; echo on >&3; sleep 60") as worker:
         assert pipe.line() == "on"
         worker.send_signal(number)
-        said = end(worker)
+        stderr = end(worker)
 
     pipe.wait_for_end()
     task = store.task(task_id)
     assert (task.state, task.failures, task.attempts) == ("ready", 0, 1)
-    assert said.startswith(f"released: {task_id} ")
+    assert stderr.startswith(f"released: {task_id} ")
 
 
 def test_a_killed_worker_takes_its_commands_along(cli, enqueue, pipe, tmp_path) -> None:
-    """SIGKILL of the worker ends the whole group of each command: none of it goes on to write. The next
-    worker removes the files that were theirs.
-    """
+    """SIGKILL of the worker kills each command's process group, and the next worker removes their files."""
     temporary = tmp_path / "temporary"
     temporary.mkdir()
     cli.env["TMPDIR"] = str(temporary)
@@ -53,7 +51,7 @@ def test_a_killed_worker_takes_its_commands_along(cli, enqueue, pipe, tmp_path) 
     with cli.process(*WORK, "--parallel", "2", "--", "sh", "-c", later) as worker:
         assert [pipe.line(), pipe.line()] == ["on", "on"]
         with cli.process("events", "--follow", "--json") as log:
-            while tasks:  # a heartbeat shows that the worker is past the start of its command
+            while tasks:  # a heartbeat shows that the command has started
                 event = json.loads(log.stdout.readline())
                 if event["type"] == "heartbeat":
                     tasks.discard(event["task_id"])
@@ -70,7 +68,7 @@ def test_a_killed_worker_takes_its_commands_along(cli, enqueue, pipe, tmp_path) 
 
 
 def test_a_signal_wakes_an_idle_worker(cli, enqueue) -> None:
-    """A worker that waits for its next claim ends at once."""
+    """An idle worker exits immediately on SIGTERM."""
     enqueue()
     with cli.process("work", "q", "--worker", "w1", "--poll", "600", "--", "true") as worker:
         assert worker.stderr.readline().startswith("done: ")
@@ -79,17 +77,17 @@ def test_a_signal_wakes_an_idle_worker(cli, enqueue) -> None:
 
 
 def test_a_second_signal_kills_what_runs(cli, store, enqueue, pipe) -> None:
-    """A command that ignores SIGTERM is killed by the second signal, without its grace, and released."""
+    """A second signal kills a command that ignores SIGTERM and releases its task."""
     task_id = enqueue()
     stay = f"trap '' TERM; exec 3>{pipe.path}; echo on >&3; while :; do sleep 60; done"
     with cli.process(*WORK, "--", "sh", "-c", stay) as worker:
         assert pipe.line() == "on"
         worker.send_signal(signal.SIGTERM)
         worker.send_signal(signal.SIGINT)
-        said = end(worker)
+        stderr = end(worker)
 
     pipe.wait_for_end()
-    assert said.startswith(f"released: {task_id} ")
+    assert stderr.startswith(f"released: {task_id} ")
     assert store.task(task_id).failures == 0
 
 
@@ -101,31 +99,31 @@ def test_a_signal_leaves_no_command_of_any_slot(cli, store, enqueue, pipe) -> No
     ) as worker:
         assert [pipe.line() for _ in tasks] == ["on"] * 3
         worker.terminate()
-        said = end(worker)
+        stderr = end(worker)
 
     pipe.wait_for_end()
-    assert said.count("released: ") == 3
+    assert stderr.count("released: ") == 3
     assert [store.task(task_id).state for task_id in tasks] == ["ready"] * 3
 
 
 def test_a_lost_lease_ends_the_command(cli, store, enqueue, pipe) -> None:
-    """When somebody cancels the task, its command is terminated and the worker goes on with the next."""
+    """When the task is cancelled, its command is terminated and the worker continues with the next."""
     lost = enqueue(brief={"wait": True})
-    carry = f'read brief; case "$brief" in *true*) exec 3>{pipe.path}; echo on >&3; sleep 60;; esac'
-    with cli.process(*WORK, "--drain", "--", "sh", "-c", carry) as worker:
+    script = f'read brief; case "$brief" in *true*) exec 3>{pipe.path}; echo on >&3; sleep 60;; esac'
+    with cli.process(*WORK, "--drain", "--", "sh", "-c", script) as worker:
         assert pipe.line() == "on"
         following = enqueue()
         store.cancel(lost, "no longer needed")
-        said = end(worker).splitlines()
+        stderr = end(worker).splitlines()
 
     pipe.wait_for_end()
-    assert said[0].startswith(f"lost: {lost} ")
-    assert said[1].startswith(f"done: {following} ")
+    assert stderr[0].startswith(f"lost: {lost} ")
+    assert stderr[1].startswith(f"done: {following} ")
     assert (store.results(lost), store.task(following).state) == ([], "done")
 
 
 def test_heartbeats_keep_a_long_command_s_lease(cli, store, enqueue, tmp_path) -> None:
-    """A command may run for longer than a lease lives without heartbeats."""
+    """Heartbeats keep the lease of a command that runs past the initial expiry."""
     store.define_queue("q", miss_limit=1)
     task_id = enqueue()
     heartbeats = 3  # at half a second each: past the one second that the lease would live
@@ -137,30 +135,29 @@ def test_heartbeats_keep_a_long_command_s_lease(cli, store, enqueue, tmp_path) -
                 heartbeats -= '"heartbeat"' in log.stdout.readline()
         assert store.claim("q", "thief") is None
         go.write_text("1")
-        said = end(worker)
+        stderr = end(worker)
 
-    assert said.startswith(f"done: {task_id} ")
+    assert stderr.startswith(f"done: {task_id} ")
 
 
 def test_a_command_may_finish_after_handing_back(cli, store, enqueue, pipe) -> None:
-    """A command that parked its task is not killed for it, however long it goes on."""
+    """A command that parked its task is allowed to keep running."""
     task_id = enqueue()
     park = f'{TESSERA} park "$TESSERA_TASK_ID" "$TESSERA_FENCING_TOKEN" why > /dev/null'
-    go_on = f"sleep 1; echo end > {pipe.path}"  # past the next heartbeat, whose refusal nobody else can see
-    with cli.process(*WORK, "--once", "--", "sh", "-c", f"{park}; {go_on}") as worker:
+    # outlasts the next heartbeat, whose rejection is not observable
+    keep_running = f"sleep 1; echo end > {pipe.path}"
+    with cli.process(*WORK, "--once", "--", "sh", "-c", f"{park}; {keep_running}") as worker:
         assert pipe.line() == "end"
-        said = end(worker)
+        stderr = end(worker)
 
-    assert said.startswith(f"handed back by the command: {task_id} ")
+    assert stderr.startswith(f"handed back by the command: {task_id} ")
     assert store.task(task_id).parks == 1
 
 
 def test_a_result_that_the_service_does_not_take_is_told_and_counts(
     cli, store, enqueue, url, tmp_path
 ) -> None:
-    """The worker says at once that it cannot hand in. A second signal gives the result up: that is said too,
-    and the exit code is 1.
-    """
+    """A delayed submit is reported immediately. A second signal discards the result, with exit code 1."""
     task_id = enqueue()
     key = tmp_path / "key"
     key.write_text(store.issue_key(queues=["q"], effect_classes=["read"]).key)
@@ -168,12 +165,12 @@ def test_a_result_that_the_service_does_not_take_is_told_and_counts(
         stop = f"kill -STOP {service.process.pid}; echo 1"
         place = ("--store", service.url, "--key-file", str(key))
         with cli.process(*WORK, *place, "--", "sh", "-c", stop) as worker:
-            said = worker.stderr.readline()
+            stderr = worker.stderr.readline()
             worker.send_signal(signal.SIGTERM)
             worker.send_signal(signal.SIGINT)
             _, then = worker.communicate(timeout=END_SECONDS)
         service.process.send_signal(signal.SIGCONT)
 
-    assert said.startswith(f"cannot hand in the result of {task_id} now: the store does not answer")
-    assert "the store did not answer before the worker had to end" in then
+    assert stderr.startswith(f"could not submit task {task_id} (the store is not responding); retrying")
+    assert "the store did not respond before the worker stopped" in then
     assert worker.returncode == 1

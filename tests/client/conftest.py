@@ -1,4 +1,4 @@
-"""A service with its owner and an admin's key, and a stand-in that answers as a test tells it to."""
+"""Fixtures: a running service with an admin key, and a scripted HTTP server."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ GRANT = {"effect_classes": ["read", "write-internal", "write-repo"], "scopes": [
 
 @pytest.fixture(autouse=True)
 def _no_key_around(monkeypatch: pytest.MonkeyPatch) -> None:
-    """No key of the environment reaches a test."""
+    """Keep the environment's API key and store out of the tests."""
     monkeypatch.delenv("TESSERA_KEY", raising=False)
     monkeypatch.delenv("TESSERA_STORE", raising=False)
 
@@ -31,14 +31,14 @@ def path(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def owner(path: Path) -> Iterator[Tessera]:
-    """The store as its owner has it, on the service's machine."""
+    """The service's store, opened directly with all permissions."""
     with tessera.open(str(path)) as owner:
         yield owner
 
 
 @pytest.fixture(scope="module")
 def service(path: Path, owner: Tessera) -> Iterator[Service]:
-    """A service for a module."""
+    """A service shared by the tests of one module."""
     with serving(path, log=path.with_name("log")) as service:
         yield service
 
@@ -56,8 +56,10 @@ def client(service: Service, key: str) -> Iterator[tessera.Client]:
 
 @dataclass
 class StandIn:
-    """A peer that takes one request a connection, keeps it, and does the next thing it was told to: send
-    these bytes, or hang up (None). The last thing is done again and again.
+    """A scripted HTTP server that records one request per connection.
+
+    For each request it performs the next of `acts`: send those bytes, or disconnect for None. The last one
+    repeats.
     """
 
     url: str
@@ -113,7 +115,7 @@ def stand_in() -> Iterator[StandIn]:
 
 
 def reply(status: int, body: bytes = b"", *, kind: str = "application/json", **headers: str) -> bytes:
-    """An answer for the stand-in to send."""
+    """Build an HTTP response for the scripted server."""
     named = "".join(f"{name.replace('_', '-')}: {value}\r\n" for name, value in headers.items())
     head = f"HTTP/1.1 {status} X\r\nContent-Type: {kind}\r\nContent-Length: {len(body)}\r\n{named}"
     return f"{head}Connection: close\r\n\r\n".encode() + body

@@ -1,4 +1,4 @@
-"""Every command takes a service's URL for a store."""
+"""Every command accepts a service URL as its store."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def run(service, key):
 
 
 def test_a_task_from_its_queue_to_its_receipt(run) -> None:
-    """Define, enqueue, claim, submit, look: the same commands with the same answers."""
+    """Define, enqueue, claim, submit and query give the same output as on a local store."""
     run("queues", "define", "far")
     task_id = json.loads(run("enqueue", "far", "k", '{"n": 1}', "--json").stdout)["task_id"]
     lease = json.loads(run("claim", "far", "--worker", "w", "--wait", "5", "--json").stdout)
@@ -39,14 +39,14 @@ def test_a_task_from_its_queue_to_its_receipt(run) -> None:
 
 
 def test_a_refusal_is_a_line_and_an_exit_code(run) -> None:
-    """What the service refuses ends as it does with a store at hand."""
+    """A service error produces the same message and exit code as on a local store."""
     assert run("tasks", "show", "nobody", code=1).stderr == "error: not_found: no such task\n"
     wrong = run("counts", code=1, TESSERA_KEY="wrong")
     assert wrong.stderr.startswith("error: unauthorized: ")
 
 
 def test_no_key_is_told_where_to_put_one(run) -> None:
-    """Without any key the line says how to give one here; a key that is wrong is not told so."""
+    """A missing key gets advice on how to provide one; a wrong key does not."""
     none = run("counts", code=1, TESSERA_KEY="").stderr
 
     assert none == "error: unauthorized: no key: set TESSERA_KEY or --key-file (in Python: key=)\n"
@@ -54,9 +54,7 @@ def test_no_key_is_told_where_to_put_one(run) -> None:
 
 
 def test_a_key_comes_from_a_file(run, key, tmp_path) -> None:
-    """`--key-file` names the key's file and counts more than the environment; one that is not there is wrong
-    usage.
-    """
+    """`--key-file` takes precedence over the environment, and a missing file is a usage error."""
     file = tmp_path / "key"
     file.write_text(f"{key}\n")
 
@@ -73,7 +71,7 @@ def test_a_key_is_never_an_argument(run) -> None:
 
 
 def test_a_program_works_for_a_service(run, service, key, tmp_path: Path) -> None:
-    """`tessera work` carries a service's tasks, and its command finds the service and the key by itself."""
+    """`tessera work` processes a service's tasks and passes the URL and key on to its command."""
     run("queues", "define", "work")
     task_id = json.loads(run("enqueue", "work", "k", "{}", "--json").stdout)["task_id"]
     file = tmp_path / "key"
@@ -112,7 +110,7 @@ def test_a_program_works_for_a_service(run, service, key, tmp_path: Path) -> Non
 
 
 def test_a_service_tells_of_an_id_that_keeps_another_brief(run) -> None:
-    """The warning is the same as with a store at hand: the answer's header carries it."""
+    """The warning matches a local store's, because a response header carries it."""
     run("queues", "define", "far")
     run("enqueue", "far", "k", '{"n": 1}', "--task-id", "kept")
 

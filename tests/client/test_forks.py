@@ -1,4 +1,4 @@
-"""A process that forks with a client: parent and child each have connections and ids of their own."""
+"""After a fork, parent and child use separate connections and generate different ids."""
 
 from __future__ import annotations
 
@@ -21,34 +21,34 @@ CALLS = 25
 
 
 def _in_child(work: Callable[[], str]) -> tuple[int, int]:
-    """A forked child that writes what the work says into a pipe; its id, and where to read."""
+    """Fork a child that writes the result of `work` to a pipe. Return its pid and the pipe."""
     reads, writes = os.pipe()
     pid = os.fork()
     if pid == 0:
         os.close(reads)
         try:
-            said = work()
+            output = work()
         except BaseException as error:
-            said = repr(error)
-        os.write(writes, said.encode())
+            output = repr(error)
+        os.write(writes, output.encode())
         os._exit(0)
     os.close(writes)
     return pid, reads
 
 
-def _said(child: tuple[int, int]) -> str:
+def _output_of(child: tuple[int, int]) -> str:
     pid, reads = child
     with os.fdopen(reads) as pipe:
-        said = pipe.read()
+        output = pipe.read()
     os.waitpid(pid, 0)
-    return said
+    return output
 
 
 def test_answers_go_to_who_asked(service: Service, owner: Tessera) -> None:
-    """Children that call over their parent's client, and the parent meanwhile, get their own answers each."""
+    """A parent and its children can share a client without receiving each other's responses."""
     key = owner.issue_key(scopes=["admin", "store"]).key
     with tessera.Client(service.url, key=key) as client:
-        client.queues()  # a connection is open when they are forked
+        client.queues()  # open a connection before forking
 
         def calls(name: str) -> str:
             for n in range(CALLS):
@@ -58,14 +58,12 @@ def test_answers_go_to_who_asked(service: Service, owner: Tessera) -> None:
 
         children = [_in_child(partial(calls, str(place))) for place in range(CHILDREN)]
         assert calls("parent") == "well"
-        assert [_said(child) for child in children] == ["well"] * CHILDREN
+        assert [_output_of(child) for child in children] == ["well"] * CHILDREN
         assert client.queues() is not None
 
 
 def test_answers_go_to_who_asked_on_a_loop(service: Service, owner: Tessera) -> None:
-    """So do those of children with event loops of their own, over the client that their parent uses on its
-    loop.
-    """
+    """Children with their own event loops can share their parent's async client."""
     key = owner.issue_key(scopes=["admin", "store"]).key
     client = tessera.AsyncClient(service.url, key=key)
 
@@ -76,10 +74,10 @@ def test_answers_go_to_who_asked_on_a_loop(service: Service, owner: Tessera) -> 
         return "well"
 
     async def parent() -> None:
-        await client.queues()  # a connection is open when they are forked
+        await client.queues()  # open a connection before forking
         children = [_in_child(lambda n=n: asyncio.run(calls(str(n)))) for n in range(CHILDREN)]
         assert await calls("parent") == "well"
-        assert [_said(child) for child in children] == ["well"] * CHILDREN
+        assert [_output_of(child) for child in children] == ["well"] * CHILDREN
         assert await client.queues() is not None
         await client.close()
 
@@ -87,7 +85,7 @@ def test_answers_go_to_who_asked_on_a_loop(service: Service, owner: Tessera) -> 
 
 
 def test_a_closed_client_stays_closed_in_a_child(service: Service) -> None:
-    """A child does not open again what its parent has closed."""
+    """A child does not reopen a client that its parent closed."""
     client = tessera.Client(service.url, key="none")
     client.close()
 
@@ -96,13 +94,13 @@ def test_a_closed_client_stays_closed_in_a_child(service: Service) -> None:
             client.queues()
         return str(refused.value)
 
-    assert _said(_in_child(ask)) == "the client is closed"
+    assert _output_of(_in_child(ask)) == "the client is closed"
 
 
 def test_children_draw_ids_of_their_own() -> None:
-    """A child draws other ids than its parent and its sisters, though all began with one state."""
+    """Forked children generate distinct ids, although they inherit the same random state."""
     new_id = real_runtime().new_id
     new_id("t_")
-    tails = [_said(_in_child(lambda: new_id("t_")[-15:])) for _ in range(CHILDREN)]
+    tails = [_output_of(_in_child(lambda: new_id("t_")[-15:])) for _ in range(CHILDREN)]
     assert len({*tails, new_id("t_")[-15:]}) == CHILDREN + 1
     assert all(isinstance(chance, random.Random) for chance in clock_and_chance._chances)

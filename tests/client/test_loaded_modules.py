@@ -1,4 +1,4 @@
-"""What a command loads. Agents that use a shell start one at every step, and most of its time is loading."""
+"""The modules that a command imports. Agents run a command at every step, and imports dominate its time."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ import pytest
 
 import tessera
 
-# Each of these takes as long to load as a whole command, or nearly.
+# Importing any of these takes about as long as a whole command.
 SLOW = {
     "asyncio", "concurrent", "cronsim", "email", "http", "httpx", "jinja2", "logging", "multiprocessing",
     "rapidfuzz", "rich", "ssl", "subprocess", "urllib.request", "uvicorn", "zoneinfo",
 }  # fmt: skip
-ALWAYS = {"cli", "core", "handover", "library", "queue"}  # with models that the library names
+ALWAYS = {"cli", "core", "handover", "library", "queue"}  # includes the models that the library refers to
 ON_A_FILE = ALWAYS | {"limits", "lineage", "access", "lite", "records", "schedules", "storage"}
-TELLS = """
+PRINT_MODULES = """
 import sys
 from tessera.cli.main import main
 try:
@@ -28,9 +28,9 @@ finally:
 
 
 def loaded(store: str, *command: str, **variables: str) -> tuple[set[str], set[str]]:
-    """The slow modules and the features of Tessera that a command loads."""
+    """Return the slow modules and the Tessera features that a command imports."""
     done = subprocess.run(
-        [sys.executable, "-c", TELLS, *command],
+        [sys.executable, "-c", PRINT_MODULES, *command],
         stdout=subprocess.PIPE,
         text=True,
         check=True,
@@ -38,7 +38,7 @@ def loaded(store: str, *command: str, **variables: str) -> tuple[set[str], set[s
     )
     modules = done.stdout.splitlines()[-1].split()
     features = {name.split(".")[1] for name in modules if name.count(".") > 1 and name.startswith("tessera.")}
-    unwanted = SLOW | {"json"} if command[0] == "claim" else SLOW  # a claim is given no document to parse
+    unwanted = SLOW | {"json"} if command[0] == "claim" else SLOW  # a claim has no JSON argument to parse
     return unwanted.intersection(modules), features
 
 
@@ -54,9 +54,9 @@ def loaded(store: str, *command: str, **variables: str) -> tuple[set[str], set[s
     ids=lambda command: command[0],
 )
 def test_a_command_loads_what_it_needs(path, owner, service, key, command: tuple[str, ...]) -> None:
-    """One verb and the engine for a file; for a service a request, and neither engine nor verb."""
+    """A file needs only one operation and the engine. A service needs neither."""
     owner.define_queue("loads")
-    titles = {"recall"} if command[0] == "enqueue" else set()  # a new task's comes from its brief's words
+    titles = {"recall"} if command[0] == "enqueue" else set()  # the title is derived from the brief
     for store, features in ((str(path), ON_A_FILE | titles), (service.url, ALWAYS | {"client"})):
         words = list(command)
         if command[0] in ("heartbeat", "submit"):
@@ -71,7 +71,7 @@ def test_a_command_loads_what_it_needs(path, owner, service, key, command: tuple
 
 
 def test_the_module_names_what_is_loaded_later() -> None:
-    """A program finds everything all the same."""
+    """Lazily imported names are still listed and importable."""
     assert {"AsyncClient", "AsyncTessera", "Client"} <= set(dir(tessera.client)) | set(tessera.client.__all__)
     assert tessera.client.AsyncClient.__name__ == "AsyncClient"
     with pytest.raises(AttributeError, match="no attribute 'Clients'"):

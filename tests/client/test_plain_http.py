@@ -1,4 +1,4 @@
-"""Requests that go out without httpx: the same bytes, and the same words when something goes wrong."""
+"""The raw-socket client sends the same bytes and raises the same errors as the httpx client."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ import pytest
 import tessera
 from tessera.client.http_messages import Key, Wire
 from tessera.client.httpx_http import HttpxHttp
-from tessera.client.plain_http import PlainHttp, speaks
+from tessera.client.plain_http import PlainHttp, supports
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import Unavailable
 from tessera.library import Tessera
 from tessera.testing import World
 
 ZIPPED = gzip.compress(b"{}", mtime=0)
-ASKED: list[tuple[str, dict[str, Any]]] = [
+REQUESTS: list[tuple[str, dict[str, Any]]] = [
     ("claim", {"queue": "q", "worker": "w"}),
     ("counts", {"recount": True}),
     ("find_tasks", {"text": "a b&c=d%20ä漢/?#+~'\"", "limit": 3}),
@@ -28,9 +28,9 @@ ASKED: list[tuple[str, dict[str, Any]]] = [
 ]
 
 
-@pytest.mark.parametrize(("verb", "fields"), ASKED)
+@pytest.mark.parametrize(("verb", "fields"), REQUESTS)
 def test_the_service_sees_no_difference(stand_in, answer, world: World, verb: str, fields) -> None:
-    """Line by line a request is what httpx sends, but for the order of the headers."""
+    """A request matches the one that httpx sends, apart from header order."""
     runtime = world.runtime()
     wire = Wire(f"{stand_in.url}/base", Key("the-key"), runtime)
     sent = wire.request(verb, strict_json(fields))
@@ -47,7 +47,7 @@ def test_the_service_sees_no_difference(stand_in, answer, world: World, verb: st
 
 
 @pytest.mark.parametrize(
-    ("said", "refused"),
+    ("response", "failure"),
     [
         (b"", "RemoteProtocolError"),
         (b"SSH-2.0-OpenSSH_9.6\r\n", "RemoteProtocolError"),
@@ -66,16 +66,16 @@ def test_the_service_sees_no_difference(stand_in, answer, world: World, verb: st
     ],
     ids=map(str, range(10)),
 )
-def test_answers_are_read_as_httpx_reads_them(stand_in, world: World, said: bytes, refused: str) -> None:
-    """An answer of any length or coding, and of none."""
+def test_answers_are_read_as_httpx_reads_them(stand_in, world: World, response: bytes, failure: str) -> None:
+    """Both clients handle each framing and encoding, and a missing response, in the same way."""
     runtime = world.runtime()
     wire = Wire(stand_in.url, None, runtime)
     sent = wire.request("counts", b"{}")
-    stand_in.acts[:] = [said or None]
+    stand_in.acts[:] = [response or None]
 
     for http in (PlainHttp(wire.url, runtime), HttpxHttp(wire, None)):
-        if refused:
-            with pytest.raises(Unavailable, match=rf"may not have done it \({refused}\)"):
+        if failure:
+            with pytest.raises(Unavailable, match=rf"may not have been applied \({failure}\)"):
                 http.exchange(sent)
         else:
             assert http.exchange(sent).content == b"{}"
@@ -83,9 +83,9 @@ def test_answers_are_read_as_httpx_reads_them(stand_in, world: World, said: byte
 
 
 def test_a_connection_is_used_again_while_it_lasts(client: Tessera, service, key, world: World) -> None:
-    """Calls share a connection. After some idle seconds, or once the service has closed it, another one."""
+    """Calls share a connection until it has been idle for too long or the service closes it."""
     with tessera.Client(service.url, key, runtime=world.runtime()) as own:
-        http = own.door._connections.mine()
+        http = own.door._connections.current()
         own.counts(), own.counts()
         [(first, _)] = http._idle
         world.pass_seconds(5)
@@ -98,7 +98,7 @@ def test_a_connection_is_used_again_while_it_lasts(client: Tessera, service, key
 
 
 def test_what_does_not_answer_in_time(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A peer that says nothing, and one that takes no connection."""
+    """A silent server causes a read timeout, and a closed port a connect error."""
     monkeypatch.setattr("tessera.client.plain_http.READ_SECONDS", 0.05)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"http://127.0.0.1:{silent.getsockname()[1]}"
@@ -109,8 +109,8 @@ def test_what_does_not_answer_in_time(world: World, monkeypatch: pytest.MonkeyPa
 
 
 def test_other_addresses_are_left_to_httpx() -> None:
-    """TLS, names in other scripts, and ports that are none."""
+    """HTTPS, non-ASCII host names and invalid ports are not handled by the raw-socket client."""
     plain = ["http://h", "http://h:8787", "http://[::1]:8787", "http://h.example/tessera"]
     other = ["https://h", "http://bücher.example", "http://h:99999", "http://h/a b", "http://h:x"]
-    assert [url for url in (*plain, *other) if speaks(url)] == plain
+    assert [url for url in (*plain, *other) if supports(url)] == plain
     assert httpx.URL("http://h:80").netloc == b"h"

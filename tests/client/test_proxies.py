@@ -1,4 +1,4 @@
-"""Proxies of the environment: a service on this machine is asked directly, for the request carries a key."""
+"""Proxy settings. A local service is contacted directly, because requests carry an API key."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def _no_proxies(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("name", ["HTTP_PROXY", "http_proxy", "ALL_PROXY"])
 def test_a_service_on_this_machine_is_asked_directly(client, stand_in, monkeypatch, name) -> None:
-    """The proxy hears nothing, and so never sees the key."""
+    """The proxy receives no request, so it never sees the key."""
     monkeypatch.setenv(name, stand_in.url)
     with tessera.Client(client.url, "a-key") as behind:
         assert behind.health().time
@@ -29,7 +29,7 @@ def test_a_service_on_this_machine_is_asked_directly(client, stand_in, monkeypat
 
 
 def test_a_service_elsewhere_is_asked_through_the_proxy(stand_in, answer, monkeypatch) -> None:
-    """As the user's settings say."""
+    """A remote service is reached through the configured proxy."""
     monkeypatch.setenv("HTTP_PROXY", stand_in.url)
     stand_in.acts = [answer(200, b'{"queues": [], "next": null}')]
     with tessera.Client("http://tessera.example", "a-key") as client:
@@ -42,13 +42,13 @@ def test_a_service_elsewhere_is_asked_through_the_proxy(stand_in, answer, monkey
     "value", ["socks4://127.0.0.1:1", "http://[::1", "http://127.0.0.1:port", "http://:3128"]
 )
 def test_a_value_that_names_no_proxy_is_refused_with_a_sentence(monkeypatch, value) -> None:
-    """The sentence names the variable and never its value, in which a password may stand."""
+    """The error names the variable but not its value, which may contain a password."""
     monkeypatch.setenv("ALL_PROXY", value)
-    with pytest.raises(InvalidRequest, match="ALL_PROXY names no proxy") as refusal:
+    with pytest.raises(InvalidRequest, match="ALL_PROXY is not a valid proxy URL") as raised:
         tessera.Client("http://tessera.example", "a-key")
-    assert value not in str(refusal.value)
+    assert value not in str(raised.value)
 
-    tessera.Client("http://127.0.0.1:8787", "a-key").close()  # where no proxy is asked, no setting matters
+    tessera.Client("http://127.0.0.1:8787", "a-key").close()  # the setting is ignored if no proxy is needed
 
 
 @pytest.mark.parametrize(
@@ -71,7 +71,7 @@ def test_a_value_that_names_no_proxy_is_refused_with_a_sentence(monkeypatch, val
     ],
 )
 def test_no_proxy_leaves_hosts_out(monkeypatch, no_proxy, url, direct) -> None:
-    """By name, domain, address or network, as curl reads it."""
+    """`NO_PROXY` matches names, domains, addresses and networks as curl does."""
     monkeypatch.setenv("HTTP_PROXY", "proxy.example:3128")
     monkeypatch.setenv("NO_PROXY", no_proxy)
 

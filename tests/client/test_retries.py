@@ -1,4 +1,4 @@
-"""What a client does when no answer comes, or one that may pass: again where that is safe, and not else."""
+"""The client retries temporary errors and lost responses only when that is safe."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 import tessera
-from tessera.client.retries import SAME_AGAIN, Patience
+from tessera.client.retries import IDEMPOTENT, RetryPolicy
 from tessera.core.errors import Forbidden, InvalidRequest, RateLimited, StaleLease, TesseraError, Unavailable
 from tessera.core.limits import BLOB_BYTES_MAX
 from tessera.library import Tessera
@@ -35,9 +35,7 @@ def client(stand_in, world: World):
 
 
 def test_a_definite_refusal_is_sent_again_when_it_says(client, stand_in, answer, world) -> None:
-    """`unavailable` that changed nothing is asked again after its Retry-After and a moment more, whatever the
-    verb.
-    """
+    """Any operation is retried after a definite `unavailable`, following Retry-After plus a backoff."""
     busy = answer(503, problem(Unavailable(definite=True)), kind="application/problem+json", Retry_After="2")
     stand_in.acts[:] = [busy, answer(201, ENQUEUED)]
 
@@ -47,7 +45,7 @@ def test_a_definite_refusal_is_sent_again_when_it_says(client, stand_in, answer,
 
 
 def test_an_event_loop_s_client_does_the_same(stand_in, answer, world) -> None:
-    """The async client asks again too, without holding its loop up."""
+    """The async client also retries, without blocking its event loop."""
     busy = answer(429, problem(RateLimited()), kind="application/problem+json")
     stand_in.acts[:] = [busy, busy, answer(201, ENQUEUED)]
 
@@ -80,18 +78,18 @@ def test_an_event_loop_s_client_does_the_same(stand_in, answer, world) -> None:
     ],
 )  # fmt: skip
 def test_what_may_have_happened_is_not_done_twice(client, stand_in, act, times) -> None:
-    """When the peer hangs up, only what may be done twice is sent again; the refusal is not definite."""
+    """After a disconnect, only idempotent requests are retried, and the error is not definite."""
     stand_in.acts[:] = [None]
 
-    with pytest.raises(Unavailable) as refusal:
+    with pytest.raises(Unavailable) as raised:
         act(client)
-    assert not refusal.value.definite
+    assert not raised.value.definite
     assert len(stand_in.requests) == times
     assert len(set(stand_in.requests)) == 1  # a claim keeps its idempotency key
 
 
 def test_a_claim_goes_out_under_a_key_of_its_own(client, stand_in, answer) -> None:
-    """Each claim has another idempotency key, unless the caller gives one."""
+    """Each claim gets a new idempotency key unless the caller provides one."""
     stand_in.acts[:] = [answer(204, Retry_After="7")]
 
     client.claim("q", "w"), client.claim("q", "w")
@@ -103,23 +101,23 @@ def test_a_claim_goes_out_under_a_key_of_its_own(client, stand_in, answer) -> No
 
 
 def test_what_will_not_pass_is_not_asked_again(client, stand_in, answer) -> None:
-    """A conflict, a missing right or a fault inside are raised at once."""
+    """Conflicts, permission errors and internal errors are raised without a retry."""
     for error in (StaleLease("too late"), Forbidden(), TesseraError()):
         stand_in.acts[:] = [answer(error.status, problem(error), kind="application/problem+json")]
         stand_in.requests.clear()
-        with pytest.raises(type(error)) as refusal:
+        with pytest.raises(type(error)) as raised:
             client.heartbeat("t_1", 1)
-        assert (refusal.value.code, refusal.value.detail) == (error.code, error.detail)
+        assert (raised.value.code, raised.value.detail) == (error.code, error.detail)
         assert len(stand_in.requests) == 1
 
 
 def test_nobody_there_is_definite(world) -> None:
-    """A connection that is refused certainly changed nothing; it is tried a few times, ever more slowly."""
+    """A refused connection certainly changed nothing, so it is retried with increasing backoff."""
     client = tessera.Client("http://127.0.0.1:9", runtime=world.runtime(), retries=3)
-    with client, pytest.raises(Unavailable, match=r"at http://127\.0\.0\.1:9 \(") as refusal:
+    with client, pytest.raises(Unavailable, match=r"at http://127\.0\.0\.1:9 \(") as raised:
         client.enqueue(SPEC)
 
-    assert refusal.value.definite
+    assert raised.value.definite
     assert world.elapsed_us == 100_000 + 200_000 + 400_000
 
 
@@ -136,14 +134,14 @@ def test_nobody_there_is_definite(world) -> None:
     ],
 )
 def test_somebody_else_may_answer(client, stand_in, answer, reply, code) -> None:
-    """What did not come from a service is told as such, and nobody is sent the key on a redirect."""
+    """A response that is not from Tessera is reported as such, and redirects are not followed."""
     status, body = reply
     stand_in.acts[:] = [answer(status, body, kind="text/html", Location="http://127.0.0.1:9/")]
 
-    with pytest.raises(TesseraError) as refusal:
+    with pytest.raises(TesseraError) as raised:
         client.counts()
-    assert refusal.value.code == code
-    assert body.decode() not in refusal.value.detail or not body
+    assert raised.value.code == code
+    assert body.decode() not in raised.value.detail or not body
 
 
 @pytest.mark.parametrize("status", [520, 522, 524, 530])
@@ -159,23 +157,27 @@ def test_cloudflare_s_origin_errors_are_retried_where_that_is_safe(client, stand
 
 
 def test_a_newer_service_may_say_more(client, stand_in, answer) -> None:
-    """Fields that this client does not know are passed over, at every depth: workers outlive an upgrade."""
+    """Unknown response fields are ignored at any depth, so workers keep running through an upgrade."""
     counts = dict.fromkeys(("ready", "leased", "waiting", "done", "dead", "cancelled"), 0)
-    said = {"as_of": "2026-01-01T00:00:00.000000Z", "queues": {"q": {**counts, "lost": 7}}, "node": "n1"}
-    stand_in.acts[:] = [answer(200, json.dumps(said).encode())]
+    counts_response = {
+        "as_of": "2026-01-01T00:00:00.000000Z",
+        "queues": {"q": {**counts, "lost": 7}},
+        "node": "n1",
+    }
+    stand_in.acts[:] = [answer(200, json.dumps(counts_response).encode())]
 
     assert client.counts().queues["q"].ready == 0
 
 
 def test_bytes_that_the_wire_spoilt_are_refused(client, stand_in, answer) -> None:
-    """A whole blob is compared with its hash once more, and asked for again when it differs."""
+    """A downloaded blob is checked against its hash and fetched again on a mismatch."""
     sha256 = hashlib.sha256(b"whole").hexdigest()
     good, bad = (answer(200, body, kind="text/plain", ETag=f'"{sha256}"') for body in (b"whole", b"hole"))
     stand_in.acts[:] = [bad, good]
 
     assert client.get_blob(sha256) == b"whole"
     stand_in.acts[:] = [bad]
-    with pytest.raises(Unavailable, match="not those of the hash"):
+    with pytest.raises(Unavailable, match="do not match their hash"):
         client.get_blob(sha256)
 
 
@@ -185,31 +187,31 @@ def test_bytes_that_the_wire_spoilt_are_refused(client, stand_in, answer) -> Non
     ids=["bytes", "file", "text"],
 )
 def test_bytes_that_cannot_be_put_are_not_sent(client, stand_in, data) -> None:
-    """Too many bytes, and what gives none, are refused here."""
+    """Oversized and non-binary uploads are rejected by the client."""
     with pytest.raises(InvalidRequest, match="body: "):
         client.put_blob(data)
     assert stand_in.requests == []
 
 
 def test_patience_ends() -> None:
-    """Waits double up to a cap; a Retry-After is kept, and one beyond half a minute is not waited for."""
-    patience = Patience(retries=9)
+    """The backoff doubles up to a cap. Retry-After is honoured unless it exceeds 30 seconds."""
+    retry_policy = RetryPolicy(retries=9)
     most = [
-        patience.pause(Unavailable(definite=True), False, tried, lambda _, high: high)
+        retry_policy.pause(Unavailable(definite=True), False, tried, lambda _, high: high)
         for tried in range(1, 11)
     ]
     assert most == [0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 5.0, 5.0, 5.0, None]
     asked = [RateLimited(retry_after_seconds=seconds) for seconds in (3, 31)]
-    assert [patience.pause(one, False, 1, lambda low, _: low) for one in asked] == [3.05, None]
+    assert [retry_policy.pause(one, False, 1, lambda low, _: low) for one in asked] == [3.05, None]
 
 
 def test_the_verbs_that_are_the_same_again_exist() -> None:
-    """The list of repeatable verbs names only verbs that write."""
-    assert all(not SURFACE[name].reads for name in SAME_AGAIN)
+    """The list of idempotent operations names only existing write operations."""
+    assert all(not SURFACE[name].reads for name in IDEMPOTENT)
 
 
 def test_a_client_outlives_a_service(tmp_path: Path) -> None:
-    """A service that is killed and started again on its port is found again; nothing lost or doubled."""
+    """A client reconnects to a restarted service, and nothing is lost or duplicated."""
     path = tmp_path / "store.db"
     with tessera.open(str(path)) as owner:
         owner.define_queue("q")
@@ -220,7 +222,7 @@ def test_a_client_outlives_a_service(tmp_path: Path) -> None:
             client.enqueue(SPEC, task_id="one")
             lease = client.claim("q", "w")
             assert service.end(9) == -9
-            with Again(path, port):
+            with Restarted(path, port):
                 receipt = _twice(client, lease)
                 assert client.enqueue(SPEC, task_id="one") == "one"
                 assert client.counts(recount=True).queues["q"].done == 1
@@ -228,14 +230,14 @@ def test_a_client_outlives_a_service(tmp_path: Path) -> None:
 
 
 def _twice(client: Tessera, lease: Any) -> Any:
-    """Two submits under one key, of which the second is told what the first was."""
+    """Submit twice with one idempotency key and check that the second is a replay."""
     first, second = (client.submit(lease.task_id, lease.fencing_token, 1, "key") for _ in range(2))
     assert (first.replayed, second.replayed, first.sha256) == (False, True, second.sha256)
     return second
 
 
-class Again:
-    """The service, started once more."""
+class Restarted:
+    """A context manager that restarts the service on the same port."""
 
     def __init__(self, path: Path, port: int) -> None:
         self._serving = serving(path, port=port)

@@ -1,4 +1,4 @@
-"""Where a key comes from, and where it never goes."""
+"""Where the API key is read from, and that it never leaks."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ SECRET = "s3cret-of-this-test-and-no-other"
 
 
 def test_a_key_shows_itself_nowhere(service, caplog) -> None:
-    """Not in a `repr`, not in any log at its finest, not in what a failed request leaves behind."""
+    """The key appears in no `repr`, debug log or traceback."""
     caplog.set_level(logging.DEBUG)
-    with tessera.Client(service.url, SECRET) as client, pytest.raises(Unauthorized) as refusal:
+    with tessera.Client(service.url, SECRET) as client, pytest.raises(Unauthorized) as raised:
         client.counts()
     with (
         tessera.Client("http://127.0.0.1:9", SECRET, retries=0) as nobody,
@@ -25,23 +25,23 @@ def test_a_key_shows_itself_nowhere(service, caplog) -> None:
     ):
         nobody.counts()
 
-    said = [
+    texts = [
         repr(client),
         repr(nobody),
         repr(client.door.wire),
         repr(vars(client.door.wire)),
         repr(client.door.wire.request("counts", b"{}")),
-        str(refusal.value),
+        str(raised.value),
         caplog.text,
-        *("".join(traceback.format_exception(info.value)) for info in (refusal, gone)),
+        *("".join(traceback.format_exception(info.value)) for info in (raised, gone)),
     ]
-    assert service.url in said[0]
-    assert [text for text in said if SECRET[:8] in text] == []
+    assert service.url in texts[0]
+    assert [text for text in texts if SECRET[:8] in text] == []
     assert repr(Key(SECRET)) == "Key(...)"
 
 
 def test_the_environment_holds_the_key(service, key, monkeypatch) -> None:
-    """Without a key of its own a client takes the one in TESSERA_KEY, and `tessera.open` does too."""
+    """A client and `tessera.open` fall back to the key in TESSERA_KEY."""
     monkeypatch.setenv("TESSERA_KEY", key + "\n")
 
     with tessera.Client(service.url) as client, tessera.open(service.url) as opened:
@@ -51,7 +51,7 @@ def test_the_environment_holds_the_key(service, key, monkeypatch) -> None:
 
 
 def test_a_file_is_its_owner_s_whatever_the_environment_holds(path, monkeypatch) -> None:
-    """TESSERA_KEY is for services: a file is opened with all rights, or under a key that is given."""
+    """TESSERA_KEY applies only to services. A file has all permissions unless a key is passed."""
     monkeypatch.setenv("TESSERA_KEY", SECRET)
 
     with tessera.open(str(path)) as owner:
@@ -68,15 +68,15 @@ def test_a_file_is_its_owner_s_whatever_the_environment_holds(path, monkeypatch)
     ],
 )  # fmt: skip
 def test_a_url_holds_no_secret(url) -> None:
-    """A URL with a user, a query or no host is refused, and not repeated."""
-    with pytest.raises(InvalidRequest) as refusal:
+    """A URL with credentials, a query or no host is rejected without being echoed."""
+    with pytest.raises(InvalidRequest) as raised:
         tessera.Client(url)
-    assert "secret" not in refusal.value.detail
+    assert "secret" not in raised.value.detail
 
 
 @pytest.mark.parametrize("secret", ["", "a b", "x\nHost: evil", "schlüssel", "x" * 513])
 def test_what_no_header_can_carry_is_no_key(secret) -> None:
-    """A key is visible ASCII; another is refused without being repeated."""
-    with pytest.raises(InvalidRequest) as refusal:
+    """A key that is not visible ASCII is rejected without being echoed."""
+    with pytest.raises(InvalidRequest) as raised:
         tessera.Client("http://host", secret)
-    assert "evil" not in refusal.value.detail
+    assert "evil" not in raised.value.detail

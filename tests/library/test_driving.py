@@ -1,4 +1,4 @@
-"""Acts on an event loop: the same steps, awaited; nothing that holds the loop up."""
+"""Multi-step operations on an event loop run the same steps without blocking the loop."""
 
 from __future__ import annotations
 
@@ -26,23 +26,23 @@ from tessera.upkeep.reap import reap
 MIB = 1 << 20
 
 
-def on_loop(path: Path, story: Callable[[LoopEngine], Coroutine[Any, Any, None]]) -> None:
-    """Tell a story on an event loop with an engine of its own."""
+def on_loop(path: Path, scenario: Callable[[LoopEngine], Coroutine[Any, Any, None]]) -> None:
+    """Run a scenario on a new event loop with its own engine."""
 
-    async def told() -> None:
+    async def main() -> None:
         engine = LoopEngine(str(path / "store.db"), World().runtime(), asyncio.get_running_loop())
         try:
-            await story(engine)
+            await scenario(engine)
         finally:
             engine.close()
 
-    asyncio.run(told())
+    asyncio.run(main())
 
 
 def arriving(
     data: bytes, size: int = 65_536, *, then: Exception | None = None
 ) -> Callable[[], Awaitable[bytes]]:
-    """A body as a socket gives it: in small pieces, a turn of the loop between two."""
+    """Simulate a socket that delivers a body in small chunks, yielding to the loop between them."""
     pieces = iter([data[place : place + size] for place in range(0, len(data), size)])
 
     async def take() -> bytes:
@@ -60,21 +60,21 @@ def test_a_put_on_a_loop(tmp_path: Path, size: int) -> None:
     """Bytes that arrive in small pieces are stored in large chunks and come back whole."""
     data = hashlib.shake_256(b"x").digest(size)
 
-    async def story(engine: LoopEngine) -> None:
+    async def scenario(engine: LoopEngine) -> None:
         blob = await carry_out_on_loop(put_blob(PutBlob()), engine, OWNER, arriving(data))
         assert (blob.sha256, blob.size) == (hashlib.sha256(data).hexdigest(), size)
         content = await engine.read(get_blob, OWNER, GetBlob(blob.sha256))
         assert b"".join(content.pieces) == data
         assert len(content.pieces) == -(-size // MIB)
 
-    on_loop(tmp_path, story)
+    on_loop(tmp_path, scenario)
 
 
 def test_puts_share_the_loop(tmp_path: Path) -> None:
-    """Many puts and other verbs go on side by side; hashing happens in other threads."""
+    """Uploads and other operations run concurrently, and hashing happens in other threads."""
     threads = set()
 
-    async def story(engine: LoopEngine) -> None:
+    async def scenario(engine: LoopEngine) -> None:
         computed = engine.compute
 
         def noted(work: Callable[[], Any]) -> asyncio.Future[Any]:
@@ -95,15 +95,15 @@ def test_puts_share_the_loop(tmp_path: Path) -> None:
         assert [meta.version for meta in metas] == [1] * 8
         assert len({meta.sha256 for meta in metas}) == 8
 
-    on_loop(tmp_path, story)
+    on_loop(tmp_path, scenario)
     assert threads
     assert threading.get_ident() not in threads
 
 
 def test_one_of_many_wins_on_a_loop(tmp_path: Path) -> None:
-    """Of puts that all expect to be the first version exactly one is; the others learn of it."""
+    """Of several uploads that expect to create an object, one succeeds and the others get a conflict."""
 
-    async def story(engine: LoopEngine) -> None:
+    async def scenario(engine: LoopEngine) -> None:
         puts = [
             carry_out_on_loop(put_object(PutObject("nouns", "k")), engine, OWNER, arriving(bytes([n]) * MIB))
             for n in range(8)
@@ -113,16 +113,16 @@ def test_one_of_many_wins_on_a_loop(tmp_path: Path) -> None:
         assert [refusal.code for refusal in lost] == ["version_conflict"] * 7
         assert {refusal.extra["current_version"] for refusal in lost} == {1}
 
-    on_loop(tmp_path, story)
+    on_loop(tmp_path, scenario)
 
 
 def test_a_client_that_goes_away(tmp_path: Path) -> None:
-    """If the body breaks off in an error its chunks are left to the next reap; if the task is cancelled, to a
-    later one; nothing of either can be read.
+    """An interrupted upload is never readable. The next reap removes its chunks after an error, and a later
+    reap after a cancellation.
     """
     gone = ConnectionResetError("the client has gone")
 
-    async def story(engine: LoopEngine) -> None:
+    async def scenario(engine: LoopEngine) -> None:
         with pytest.raises(ConnectionResetError):
             await carry_out_on_loop(put_blob(PutBlob()), engine, OWNER, arriving(bytes(2 * MIB), then=gone))
         staged = asyncio.Event()
@@ -145,16 +145,16 @@ def test_a_client_that_goes_away(tmp_path: Path) -> None:
             with pytest.raises(TesseraError, match="no such blob"):
                 await engine.read(blob_meta, OWNER, BlobRef(hashlib.sha256(bytes(size)).hexdigest()))
 
-    on_loop(tmp_path, story)
+    on_loop(tmp_path, scenario)
 
 
 def uploads(tx: Any, runtime: Any) -> bool:
-    """Whether the second put has staged its chunk: the first one's upload is due at once, so it is ahead."""
+    """Return True if the second upload has staged its chunk. The first upload is already due for removal."""
     return tx.one("upload_left_behind", now=tx.now + 10**12) is not None
 
 
 def test_an_act_is_plain_steps() -> None:
-    """An act needs no engine to be looked at: it says what it wants, and is told what came of it."""
+    """A multi-step operation can be driven without an engine: it yields requests and receives results."""
     act = put_blob(PutBlob())
     assert isinstance(next(act), TakeBytes)
     work = act.send(b"x" * MIB)

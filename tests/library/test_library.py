@@ -1,4 +1,4 @@
-"""The library as whoever imports it meets it: names, help, types, and a store that belongs to its process."""
+"""The library's public names, help and process-bound store."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tessera.library import Tessera
 
 
 def test_a_path_names_a_store(tmp_path: Path) -> None:
-    """A path object opens a store as its text does, also for its upkeep; what names none is refused."""
+    """A `Path` works like a string, also for maintenance. Other types and empty paths are rejected."""
     path = tmp_path / "store.db"
     with tessera.open(path) as store:
         store.define_queue("q")
@@ -27,9 +27,9 @@ def test_a_path_names_a_store(tmp_path: Path) -> None:
     with tessera.open(str(tmp_path / "again.db")) as store:
         assert [queue.name for queue in store.queues()] == ["q"]
     odd: Any = 5
-    with pytest.raises(InvalidRequest, match="named by a path or a URL, not by: int"):
+    with pytest.raises(InvalidRequest, match="must be a path or a URL, not int"):
         tessera.open(odd)
-    with pytest.raises(InvalidRequest, match="names no file"):
+    with pytest.raises(InvalidRequest, match="has no file path"):
         tessera.open("sqlite:///")
 
 
@@ -51,14 +51,14 @@ def test_every_public_name_says_what_it_is() -> None:
 
 @pytest.mark.parametrize("take", [pickle.dumps, copy.copy, copy.deepcopy])
 def test_an_open_store_stays_where_it_is(tmp_path: Path, take: Any) -> None:
-    """A store is neither pickled nor copied: both would share what belongs to one process."""
+    """A store cannot be pickled or copied, because its connections belong to one process."""
     with tessera.open(tmp_path / "store.db") as store, pytest.raises(TypeError, match="open it again"):
         take(store)
 
 
 def test_a_refusal_says_one_line_by_default() -> None:
-    """Without a detail of its own a refusal says the first line of what it is."""
+    """An error without a detail uses the first line of its class's docstring."""
     for kind in {TesseraError, *REGISTRY.values()}:
         assert kind().detail
         assert "\n" not in kind().detail
-    assert TesseraError().detail == "Something unforeseen happened."
+    assert TesseraError().detail == "An unexpected error occurred."

@@ -1,4 +1,4 @@
-"""What programs import by the guides, in processes that have imported nothing else."""
+"""The imports shown in the guides work in a fresh process."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def test_a_program_finds_what_it_imports(program: str) -> None:
 
 
 def test_a_command_on_a_file_loads_no_http() -> None:
-    """What shows answers is loaded by every command; a client for HTTP takes as long as all of it."""
+    """The output views, which every command imports, do not import the slow HTTP client."""
     program = (
         "import sys, tessera.cli.queues.views; sys.exit(bool({'httpx', 'tomllib'} & sys.modules.keys()))"
     )

@@ -1,4 +1,4 @@
-"""`tessera.testing_postgres`: which PostgreSQL a test's server is made of, and who can run it."""
+"""`tessera.testing_postgres` finds PostgreSQL and makes it runnable for the server's user."""
 
 from __future__ import annotations
 
@@ -24,9 +24,7 @@ def test_a_server_of_the_machines_own_postgresql_answers() -> None:
 def test_programs_in_a_private_folder_are_copied_with_their_libraries(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """PostgreSQL refuses to run as root. In a clone that nobody else may enter, the server's user gets a
-    copy, and finds the libraries where the programs look for them: beside the package.
-    """
+    """If the server's user cannot access the programs, they are copied along with their libraries."""
     private = tmp_path / "private"
     (private / "package.libs").mkdir(parents=True)
     (private / "package.libs" / "libpq.so").write_text("a library")

@@ -31,16 +31,14 @@ def store(tmp_path: Path) -> Iterator[Tessera]:
 
 
 def claimed(store: Tessera) -> str | None:
-    """The trace of the next task."""
+    """Claim the next task and return its trace context."""
     lease = store.claim("q", "w")
     assert lease is not None
     return lease.traceparent
 
 
 def test_tasks_keep_the_trace_that_they_name() -> None:
-    """A trace that came from outside is given to tasks that name none, alone or in a batch; nothing else
-    changes, and without one nothing at all.
-    """
+    """An incoming trace is applied only to tasks that have none, whether single or in a batch."""
     claim = Claim(worker="w", queue="q")
     batch = of_tasks(TaskBatch(tasks=[PLAIN, NAMED]), GIVEN)
 
@@ -54,13 +52,13 @@ def test_tasks_keep_the_trace_that_they_name() -> None:
 
 @pytest.mark.parametrize("text", [None, "", "00-0-0-0", GIVEN.upper(), f"{GIVEN}\n", f" {GIVEN}"])
 def test_what_is_malformed_counts_as_none(text: str | None) -> None:
-    """A trace context that is no W3C `traceparent` is nobody's."""
+    """A value that is not a W3C `traceparent` is ignored."""
     assert trace_context.well_formed(text) is None
     assert trace_context.well_formed(GIVEN) == GIVEN
 
 
 def test_the_library_passes_on_what_it_was_given(store: Tessera) -> None:
-    """What is enqueued while work goes on in a trace is of that trace; before and after it is of none."""
+    """A task enqueued inside a trace context inherits it; tasks before and after do not."""
     store.enqueue(queue="q", kind="k", brief={})
     with trace_context.carrying(GIVEN):
         store.enqueue(queue="q", kind="k", brief={})
@@ -71,7 +69,7 @@ def test_the_library_passes_on_what_it_was_given(store: Tessera) -> None:
 
 
 def test_the_current_span_counts_more(store: Tessera) -> None:
-    """In a program that uses OpenTelemetry the current span is the trace, whatever was given before."""
+    """The current OpenTelemetry span takes precedence over an inherited trace context."""
     context = SpanContext(0x1234, 0x56, is_remote=False, trace_flags=TraceFlags(1))
     with trace_context.carrying(GIVEN), trace.use_span(NonRecordingSpan(context)):
         store.enqueue(queue="q", kind="k", brief={})
@@ -82,7 +80,7 @@ def test_the_current_span_counts_more(store: Tessera) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("text", "expected"),
     [
         (GIVEN.replace("0af7651916cd43dd8448eb211c80319c", "0" * 32), None),
         (GIVEN.replace("b7ad6b7169203331", "0" * 16), None),
@@ -91,6 +89,6 @@ def test_the_current_span_counts_more(store: Tessera) -> None:
         (f"01{GIVEN[2:]}-more", GIVEN),
     ],
 )
-def test_zeros_are_no_trace_and_later_versions_are_understood(text: str, told: str | None) -> None:
-    """Contexts of zeros and of version ff are ignored; of later versions four fields are taken."""
-    assert trace_context.well_formed(text) == told
+def test_zeros_are_no_trace_and_later_versions_are_understood(text: str, expected: str | None) -> None:
+    """All-zero ids and version ff are ignored. For later versions, the first four fields are used."""
+    assert trace_context.well_formed(text) == expected

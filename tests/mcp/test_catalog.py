@@ -1,4 +1,4 @@
-"""What a client is told of the tools agrees with what the verbs take and give."""
+"""The MCP tool schemas agree with the operations' requests and responses."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ GOOD: dict[str, dict[str, Any]] = {
 
 
 def nodes(schema: Any) -> list[dict[str, Any]]:
-    """Every object in a schema, itself among them."""
+    """Return every object in a schema, including the root."""
     if isinstance(schema, list):
         return [node for item in schema for node in nodes(item)]
     if not isinstance(schema, dict):
@@ -47,7 +47,7 @@ def nodes(schema: Any) -> list[dict[str, Any]]:
 
 
 def test_the_sets_are_what_the_surface_says() -> None:
-    """A worker has seven tools; the wide set has these and those that the surface marks, each described."""
+    """The core set has seven tools, the wide set adds those marked in `SURFACE`, and all are described."""
     assert list(catalog(False)) == SEVEN
     assert set(catalog(True)) == {row.name for row in SURFACE.values() if row.tool} == set(GOOD)
     assert set(catalog(True)) == set(tool_texts.DESCRIPTIONS) == set(tool_texts.TITLES)
@@ -55,7 +55,7 @@ def test_the_sets_are_what_the_surface_says() -> None:
 
 @pytest.mark.parametrize("name", sorted(GOOD))
 def test_schemas_and_verbs_take_the_same(name: str) -> None:
-    """Good arguments fit schema and verb; an unknown one, or one that is left out, fits neither."""
+    """The schema and the operation both accept valid arguments and reject unknown or missing ones."""
     tool = catalog(True)[name]
     validator = jsonschema_rs.validator_for(tool.takes)
     assert validator.is_valid(GOOD[name])
@@ -72,18 +72,20 @@ def test_schemas_and_verbs_take_the_same(name: str) -> None:
 
 @pytest.mark.parametrize("name", sorted(GOOD))
 def test_no_schema_allows_what_its_model_has_not(name: str) -> None:
-    """Every object with properties, at any depth, is closed; every text is of a field that is there."""
+    """No object allows additional properties, and every description belongs to an existing field."""
     tool = catalog(True)[name]
     closed = [node for node in nodes([tool.takes, tool.gives]) if isinstance(node.get("properties"), dict)]
     assert closed
     assert all(node["additionalProperties"] is False for node in closed)
-    told = {node["description"] for node in nodes(tool.takes) if isinstance(node.get("description"), str)}
-    assert {text for field, text in tool_texts.FIELDS.get(name, {}).items() if "." in field} <= told
+    descriptions = {
+        node["description"] for node in nodes(tool.takes) if isinstance(node.get("description"), str)
+    }
+    assert {text for field, text in tool_texts.FIELDS.get(name, {}).items() if "." in field} <= descriptions
     assert "$ref" not in json.dumps([tool.takes, tool.gives])
 
 
 def test_waits_are_shorter_than_a_clients_patience() -> None:
-    """25 seconds are taken, more are refused with that number, by schema and verb."""
+    """The schema and the operation both limit waits to 25 seconds."""
     for name, field in (("claim", "wait_seconds"), ("task", "wait"), ("poll_feed", "wait")):
         tool = catalog(True)[name]
         assert tool.takes["properties"][field]["maximum"] == 25
@@ -93,7 +95,7 @@ def test_waits_are_shorter_than_a_clients_patience() -> None:
 
 
 def test_a_claim_answers_in_an_object() -> None:
-    """Nothing to claim is a null lease with the seconds until there may be something."""
+    """An empty claim is a null lease with a retry delay."""
     claim = catalog(False)["claim"]
     answer = json.loads(claim.answer(Empty(7)))
     assert answer == {"lease": None, "retry_after_seconds": 7}
@@ -101,20 +103,20 @@ def test_a_claim_answers_in_an_object() -> None:
 
 
 def test_a_misspelt_argument_is_told_with_the_one_that_was_meant() -> None:
-    """An argument that a tool has not is refused with the one that was meant."""
+    """The error for a misspelt argument suggests the correct name."""
     with pytest.raises(InvalidRequest, match=r"^Unknown field 'wroker': did you mean 'worker'\?$"):
         catalog(False)["claim"].ask({"queue": "q", "wroker": "w"})
 
 
 @pytest.mark.parametrize("code", sorted(set(REGISTRY) - {"method_not_allowed", "range_not_satisfiable"}))
 def test_every_refusal_says_what_next(code: str) -> None:
-    """The problem document of each code that a tool can meet holds a next step of its own."""
+    """Every error code that a tool can return has its own next step."""
     document = json.loads(problem(REGISTRY[code]()))
     assert document["code"] == code
     assert document["next"] == tool_texts.NEXT[code]
 
 
 def test_what_is_unforeseen_stays_inside() -> None:
-    """An internal error's detail is not told; a refusal's is."""
+    """The detail of an internal error is hidden; that of other errors is shown."""
     assert "secret" not in problem(TesseraError("secret")).decode()
     assert json.loads(problem(StaleLease("it is over")))["detail"] == "it is over"

@@ -1,4 +1,6 @@
-"""Stores for workers: on a scripted clock behind a door that may not answer, and real ones, near and far."""
+"""Fixtures for worker tests: stores with a fake clock and simulated outages, and real local and remote
+ones.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +18,12 @@ from tessera.worker import Report, Worker
 
 
 class Outage:
-    """A door that refuses to answer as often as told, after doing what was asked if told so."""
+    """A transport that fails the next `times` calls, optionally after running them."""
 
     def __init__(self, door: Door) -> None:
         self._door = door
         self.times = 0
-        self.only: str | None = None  # the verb that is not answered, if not every one
+        self.only: str | None = None  # the only operation that fails; None for all
         self.answers_get_lost = False
         self.retry_after: int | None = None
 
@@ -34,7 +36,7 @@ class Outage:
         raise Unavailable(**({} if self.retry_after is None else {"retry_after_seconds": self.retry_after}))
 
     def end(self) -> None:
-        """Answer again."""
+        """End the outage."""
         self.times = 0
 
     def as_key(self, secret: str) -> Door:
@@ -46,7 +48,7 @@ class Outage:
 
 @pytest.fixture
 def store(world: World) -> Iterator[Tessera]:
-    """A store with a queue `q`, whose leases last 8 seconds without a heartbeat, and a task in it."""
+    """A store with a queue `q` whose leases expire after 8 seconds without a heartbeat."""
     with temporary_store(world) as store:
         store.define_queue("q", heartbeat_seconds=4, miss_limit=2, backoff_base_seconds=0)
         yield store
@@ -59,29 +61,33 @@ def outage(store: Tessera) -> Outage:
 
 @pytest.fixture(autouse=True)
 def _no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What is asked again is asked again at once."""
+    """Remove the delay between retries."""
     monkeypatch.setattr("tessera.worker.held_lease.RETRY_SECONDS", 0.001)
     monkeypatch.setattr("tessera.worker.slots.RETRY_SECONDS", 0.001)
 
 
-class Place:
-    """Where a worker works: the store as its owner has it, and as the worker does."""
+class Backend:
+    """A store under test, both with all permissions (`owner`) and as the worker sees it (`store`)."""
 
     def __init__(self, owner: Tessera, store: Tessera) -> None:
         self.owner = owner
         self.store = store
 
     def enqueue(self, **spec: Any) -> str:
-        """A task on `q`."""
+        """Enqueue a task on `q`."""
         return self.owner.enqueue({"queue": "q", "kind": "k", "brief": {}, **spec})
 
     def worker(self, **settings: Any) -> Worker:
-        """A worker at `q` that tells nobody."""
-        return Worker("q", self.store, **{"name": "w", "poll_seconds": 0.01, "listener": Told(), **settings})
+        """Create a worker for `q` that records its reports instead of logging them."""
+        return Worker(
+            "q",
+            self.store,
+            **{"name": "w", "poll_seconds": 0.01, "listener": RecordingListener(), **settings},
+        )
 
 
-class Told:
-    """A listener that remembers."""
+class RecordingListener:
+    """A listener that records reports and claim errors."""
 
     def __init__(self) -> None:
         self.reports: list[Report] = []
@@ -96,21 +102,19 @@ class Told:
 
 @pytest.fixture(scope="session")
 def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Tessera, str]]:
-    """A service that is there for all tests, and its store's owner."""
+    """A service shared by all tests: its store with all permissions, and its URL."""
     path = tmp_path_factory.mktemp("worker") / "store.db"
     with tessera.open(str(path)) as owner, serving(path, log=path.with_name("log")) as service:
         yield owner, service.url
 
 
 @pytest.fixture(params=["file", "service"])
-def place(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Place]:
-    """A store on the real clock, at hand and over HTTP, with a queue `q` that retries at once and lapses
-    leases after a second of silence.
-    """
+def backend(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Backend]:
+    """A real-time store, local or over HTTP, whose queue `q` has no backoff and one-second leases."""
     if request.param == "file":
         with tessera.open(str(tmp_path / "store.db")) as owner:
             _define(owner)
-            yield Place(owner, owner)
+            yield Backend(owner, owner)
             assert owner.counts(recount=True).agree
         return
     owner, url = request.getfixturevalue("served")
@@ -119,7 +123,7 @@ def place(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Place]:
         if task.state in ("ready", "leased", "waiting"):
             owner.cancel(task.task_id, "of another test")
     with tessera.Client(url, owner.issue_key(queues=["q"], effect_classes=["read"]).key) as client:
-        yield Place(owner, client)
+        yield Backend(owner, client)
 
 
 def _define(owner: Tessera) -> None:

@@ -1,5 +1,6 @@
-"""A service that is stopped and not dead: connections stand, and no answer comes. What the worker's own clock
-can tell is acted on at that instant, not when the store's silence has been waited out.
+"""A frozen service keeps connections open but never responds.
+
+The worker must act on its own clock instead of waiting for requests to time out.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ import tessera
 from tessera.testing import Service, serving
 from tessera.worker import Worker
 
-PATIENCE_SECONDS = 25  # a request that waits for a silent service takes 30 seconds, and is sent again
+TIMEOUT_SECONDS = 25  # below the 30-second read timeout, after which a request is retried
 
 
 @pytest.fixture
@@ -34,7 +35,7 @@ def service(path: Path) -> Iterator[Service]:
 
 @contextmanager
 def silent(service: Service) -> Iterator[None]:
-    """The service's process stopped for a while."""
+    """Suspend the service's process for the duration of the block."""
     os.kill(service.process.pid, signal.SIGSTOP)
     try:
         yield
@@ -43,7 +44,7 @@ def silent(service: Service) -> Iterator[None]:
 
 
 class Work:
-    """A worker in a thread of its own, with a handler that waits until it is told something."""
+    """A worker in its own thread, with a handler that waits until it is interrupted."""
 
     def __init__(self, url: str, key: str, grace_seconds: float) -> None:
         self.at_work, self.lost = threading.Event(), threading.Event()
@@ -55,7 +56,7 @@ class Work:
     def _handle(self, lease: object, context: tessera.worker.Context) -> None:
         self.at_work.set()
         try:
-            context.wait(PATIENCE_SECONDS * 4)
+            context.wait(TIMEOUT_SECONDS * 4)
         except tessera.errors.StaleLease:
             self.lost.set()
             raise
@@ -70,23 +71,23 @@ def key(path: Path, service: Service) -> str:
 
 
 def test_a_handler_hears_of_the_end_of_its_lease_at_that_instant(service: Service, key: str) -> None:
-    """The lease lasts three seconds without a heartbeat; no answer of the service is waited for."""
+    """The handler learns of the three-second lease's expiry without any response from the service."""
     work = Work(service.url, key, grace_seconds=0.1)
-    assert work.at_work.wait(PATIENCE_SECONDS)
+    assert work.at_work.wait(TIMEOUT_SECONDS)
     with silent(service):
-        assert work.lost.wait(PATIENCE_SECONDS)
+        assert work.lost.wait(TIMEOUT_SECONDS)
     work.worker.stop()
-    work.thread.join(PATIENCE_SECONDS)
+    work.thread.join(TIMEOUT_SECONDS)
     assert not work.thread.is_alive()
 
 
 def test_a_worker_that_is_told_to_stop_ends_though_the_service_is_silent(service: Service, key: str) -> None:
-    """It ends a moment after its grace. What it could not give back lapses by itself."""
+    """The worker exits shortly after its grace period. A lease that it could not release just expires."""
     work = Work(service.url, key, grace_seconds=0.5)
-    assert work.at_work.wait(PATIENCE_SECONDS)
+    assert work.at_work.wait(TIMEOUT_SECONDS)
     with silent(service):
         began = time.monotonic()
         work.worker.stop()
-        work.thread.join(PATIENCE_SECONDS)
+        work.thread.join(TIMEOUT_SECONDS)
         assert not work.thread.is_alive()
-    assert time.monotonic() - began < PATIENCE_SECONDS
+    assert time.monotonic() - began < TIMEOUT_SECONDS

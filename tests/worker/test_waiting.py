@@ -1,4 +1,4 @@
-"""How a worker waits: for work, for a store that does not answer, for a service that comes back."""
+"""How a worker waits for tasks, outages and service restarts."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from tessera.testing import serving
 from tessera.worker import Worker
 from tessera.worker.lease_clock import StoreClock, deadline_us
 
-PATIENCE_SECONDS = 30
+TIMEOUT_SECONDS = 30
 
 
-def test_work_that_comes_is_taken_at_once(place) -> None:
-    """A worker that waits takes a new task within moments, over a service without asking again."""
-    worker = place.worker(poll_seconds=0.05, wait_seconds=30)
+def test_work_that_comes_is_taken_at_once(backend) -> None:
+    """An idle worker picks up a new task promptly."""
+    worker = backend.worker(poll_seconds=0.05, wait_seconds=30)
     came, taken = [], []
     ready = threading.Event()
     worker._listener.settled = lambda report: ready.set()
@@ -29,22 +29,22 @@ def test_work_that_comes_is_taken_at_once(place) -> None:
         taken.append(time.monotonic())
 
     running = threading.Thread(target=worker.run)
-    place.enqueue()
+    backend.enqueue()
     running.start()
-    assert ready.wait(PATIENCE_SECONDS)  # from here on it waits
+    assert ready.wait(TIMEOUT_SECONDS)  # the worker is idle from here on
     for _ in range(3):
         ready.clear()
         came.append(time.monotonic())
-        place.enqueue()
-        assert ready.wait(PATIENCE_SECONDS)
+        backend.enqueue()
+        assert ready.wait(TIMEOUT_SECONDS)
     worker.stop()
-    running.join(PATIENCE_SECONDS)
+    running.join(TIMEOUT_SECONDS)
 
     assert min(took - at for at, took in zip(came, taken[1:], strict=True)) < 1
 
 
 def test_an_outage_is_told_and_outlasted(store, outage) -> None:
-    """A claim that is not answered is asked again under its key after Retry-After; it costs no attempt."""
+    """An unanswered claim is retried with the same idempotency key and costs no attempt."""
     outage.only, outage.times, outage.answers_get_lost = "claim", 2, True
     store.define_queue("q", heartbeat_seconds=600)
     task_id = store.enqueue(queue="q", kind="k", brief={})
@@ -58,7 +58,7 @@ def test_an_outage_is_told_and_outlasted(store, outage) -> None:
 
 
 def test_a_retry_after_is_kept(store, outage) -> None:
-    """A worker comes no earlier than it was told to."""
+    """The worker honours Retry-After."""
     outage.only, outage.times, outage.retry_after = "claim", 1, 1
     store.define_queue("q", heartbeat_seconds=600)
     store.enqueue(queue="q", kind="k", brief={})
@@ -72,9 +72,7 @@ def test_a_retry_after_is_kept(store, outage) -> None:
 
 
 def test_workers_outlive_a_service(tmp_path: Path) -> None:
-    """Killed in the middle and started again, a service has each task done once, by workers that went on by
-    themselves.
-    """
+    """Workers continue through a service's crash and restart, and each task is completed once."""
     path = tmp_path / "store.db"
     with tessera.open(str(path)) as owner:
         owner.define_queue("q", heartbeat_seconds=5, backoff_base_seconds=0)
@@ -87,10 +85,10 @@ def test_workers_outlive_a_service(tmp_path: Path) -> None:
         worker.handles()(lambda lease, context: lease.brief["n"])
         running = threading.Thread(target=lambda: worker.run(drain=True))
         running.start()
-        assert half.wait(PATIENCE_SECONDS)
+        assert half.wait(TIMEOUT_SECONDS)
         assert service.end(9) == -9
     with serving(path, port=port):
-        running.join(PATIENCE_SECONDS)
+        running.join(TIMEOUT_SECONDS)
         worker.stop(at_once=True)
 
     assert not running.is_alive()
@@ -102,7 +100,7 @@ def test_workers_outlive_a_service(tmp_path: Path) -> None:
 
 
 class Silent:
-    """A listener that remembers, and tells when twenty tasks have ended."""
+    """A listener that records events and signals when twenty tasks have ended."""
 
     def __init__(self, settled: list[str] | None = None, half: threading.Event | None = None) -> None:
         self.words = [] if settled is None else settled
@@ -120,24 +118,22 @@ class Silent:
 
 @pytest.mark.parametrize(("sent", "deadline"), [(0, 7.2), (-5, 2.2), (3, 10.2)])
 def test_a_deadline_counts_from_before_the_request(world, store, sent, deadline) -> None:
-    """A lease of 8 seconds, less a margin, ends at most that long after the claim was sent, however late its
-    answer came and whatever the two clocks show.
-    """
+    """The deadline counts from when the claim was sent, regardless of response time and clock offset."""
     store.enqueue(queue="q", kind="k", brief={})
     lease = store.claim("q", "w")
     clock = StoreClock()
-    assert clock.unseen
-    clock.saw(sent * 1_000_000, lease.claimed_at)
+    assert clock.is_unknown
+    clock.observe(sent * 1_000_000, lease.claimed_at)
 
     assert deadline_us(clock, lease) == int(deadline * 1_000_000)
 
 
 def test_the_best_look_at_the_clock_counts(world, store) -> None:
-    """Of several answers the one that took least time tells most: a claim that waited spoils nothing."""
+    """The fastest response determines the clock offset, so a long poll does not distort it."""
     store.enqueue(queue="q", kind="k", brief={})
     lease = store.claim("q", "w")
     clock = StoreClock()
-    clock.saw(2_000_000, lease.claimed_at)
-    clock.saw(-20_000_000, lease.claimed_at)
+    clock.observe(2_000_000, lease.claimed_at)
+    clock.observe(-20_000_000, lease.claimed_at)
 
     assert deadline_us(clock, lease) == 9_200_000

@@ -47,6 +47,7 @@ class TriageMethods:
                 unresolved: Exclude dead tasks that were requeued or dismissed.
                 min_priority: The lowest priority to include.
                 max_priority: The highest priority to include.
+                id_prefix: Only tasks whose id starts with this text. They are listed by id, not by age.
 
         Returns:
             The `tasks` and the `next` cursor, which is None on the last page.
@@ -329,12 +330,15 @@ class TriageMethods:
         """
         return self._call("workers", beyond=beyond)
 
-    def costs(self, queue: str | None = None, since: str | None = None) -> models.Costs:
+    def costs(
+        self, queue: str | None = None, since: str | None = None, until: str | None = None
+    ) -> models.Costs:
         """Sum the cost of model jobs.
 
         Args:
             queue: Only jobs in this queue.
             since: Only jobs from this time on (RFC 3339).
+            until: Only jobs from before this time (RFC 3339).
 
         Returns:
             `total_usd`, and the cost by queue, worker, model and day. `whole` is False if only the newest
@@ -343,7 +347,7 @@ class TriageMethods:
         Raises:
             NotFound: The queue does not exist.
         """
-        return self._call("costs", queue=queue, since=since)
+        return self._call("costs", queue=queue, since=since, **({} if until is None else {"until": until}))
 
 
 def _listed_ids(task_ids: Iterable[str]) -> list[str]:

@@ -80,7 +80,7 @@ def update(store: Tessera, say: Any, job_id: str, **changes: Any) -> None:
 
 
 @jobs.command("list")
-@click.argument("task_id", metavar="TASK", required=False, shell_complete=options.complete_tasks)
+@click.argument("task_id", metavar="TASK", required=False, type=options.TASK_ID)
 @options.paged("job", "JOB_ID")
 @options.prints
 @options.takes_store

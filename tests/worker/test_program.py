@@ -1,4 +1,4 @@
-"""What to hand in for a command that has ended, and the text it left."""
+"""How a command's exit code and output are turned into a task result."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ from tessera.worker.program import STDOUT_BYTES_MAX, Verdict, judge
 
 
 def test_exit_0_with_json_is_the_output() -> None:
-    """One JSON document on stdout, white space around it or not, is the output."""
+    """A single JSON document on stdout is the output, regardless of surrounding whitespace."""
     assert judge(0, b' {"n": 1}\n', b"noise") == Verdict(ok=True, output={"n": 1})
 
 
 @pytest.mark.parametrize("stdout", [b"", b" \n"])
 def test_exit_0_with_nothing_is_null(stdout) -> None:
-    """A command that has nothing to say hands in null."""
+    """A command that prints nothing submits null."""
     assert judge(0, stdout, b"") == Verdict(ok=True, output=None)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("text", [False, True])
 def test_output_is_read_as_windows_programs_print_it(encoding, text) -> None:
-    """A byte order mark is no part of an output, be it JSON or text."""
+    """A byte order mark is stripped from both JSON and text output."""
     assert judge(0, '"grün"\r\n'.encode(encoding), b"", text=text).output == ('"grün"' if text else "grün")
 
 
@@ -34,7 +34,7 @@ def test_exit_0_with_anything_else_fails(stdout) -> None:
 
     assert not verdict.ok
     assert verdict.error.startswith(
-        "stdout is not one JSON document (if it is text, use `tessera work --text`)"
+        "stdout is not a single JSON document (for plain text, use `tessera work --text`)"
     )
 
 
@@ -50,12 +50,12 @@ def test_exit_0_with_anything_else_fails(stdout) -> None:
     ],
 )
 def test_text_is_the_output_as_it_stands(stdout, output) -> None:
-    """With `text` the output is what was printed, always a string, without the line breaks at its end."""
+    """With `text`, the output is stdout as a string without trailing newlines."""
     assert judge(0, stdout, b"noise", text=True) == Verdict(ok=True, output=output)
 
 
 def test_text_that_is_no_utf8_is_kept_and_told() -> None:
-    """A byte that is no UTF-8 costs that character, not the work, and is told."""
+    """An invalid UTF-8 byte is replaced with a warning, and the task still succeeds."""
     verdict = judge(0, b"gr\xfcn\n", b"", text=True)
 
     assert (verdict.ok, verdict.output) == (True, "gr\ufffdn")
@@ -66,7 +66,7 @@ def test_endless_output_fails() -> None:
     """Output far over the limit is not even parsed."""
     for text in (False, True):
         verdict = judge(0, b" " * (STDOUT_BYTES_MAX + 1), b"", text=text)
-        assert verdict == Verdict(ok=False, error="stdout is over the limit of 1048576 bytes")
+        assert verdict == Verdict(ok=False, error="stdout exceeds the limit of 1048576 bytes")
 
 
 def test_other_exit_codes_fail_with_stderr() -> None:
@@ -76,7 +76,7 @@ def test_other_exit_codes_fail_with_stderr() -> None:
 
 @pytest.mark.parametrize("stderr", [("é" * 9_000 + "x").encode(), b"\xff" * 9_000])
 def test_a_long_error_is_cut_at_a_character(stderr) -> None:
-    """Of a long stderr the last 8 KiB are kept, never half a character, broken UTF-8 included."""
+    """The last 8 KiB of a long stderr are kept, cut at a character boundary even in invalid UTF-8."""
     error = judge(1, b"", stderr).error
 
     assert ERROR_BYTES_MAX - 3 < len(error.encode()) <= ERROR_BYTES_MAX
@@ -85,20 +85,20 @@ def test_a_long_error_is_cut_at_a_character(stderr) -> None:
 
 @pytest.mark.parametrize(
     ("code", "words"),
-    [(3, "the command ended with exit code 3"), (-9, "the command was killed by SIGKILL")],
+    [(3, "the command exited with code 3"), (-9, "the command was killed by SIGKILL")],
 )
 def test_a_silent_failure_says_how_it_ended(code, words) -> None:
-    """A command that fails without a word gets one."""
-    assert judge(code, b"", b"\n").error == f"{words} and wrote nothing"
+    """A command that fails silently gets an error that says how it exited."""
+    assert judge(code, b"", b"\n").error == f"{words} and printed nothing"
 
 
 def test_a_failure_told_on_stdout_is_the_error() -> None:
-    """Some programs, Claude Code among them, say on stdout why they failed."""
+    """If stderr is empty, stdout is the error, as with Claude Code."""
     assert judge(1, b"Credit balance is too low\n", b"\n").error == "Credit balance is too low\n"
 
 
 def test_visible_and_shortened() -> None:
-    """Control characters show, lines join, and a cut is marked."""
+    """Control characters are escaped, lines are joined, and truncation is marked."""
     assert visible("a\x1b\u202e\nb") == "a\\x1b\\u202e\nb"
     assert shortened("a\n b", 9) == "a b"
     assert shortened("abcdef", 4) == "abc…"

@@ -1,0 +1,168 @@
+"""`HeldLease`, with a fake clock and simulated outages."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Coroutine, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+
+from tessera import models
+from tessera.client import AsyncTessera
+from tessera.core.errors import Unavailable
+from tessera.library import Tessera
+from tessera.worker import Worker
+from tessera.worker.held_lease import HeldLease, LeaseStatus
+from tessera.worker.lease_clock import StoreClock
+from tessera.worker.outcomes import Release
+from tessera.worker.store_access import ThreadedTransport
+from tests.worker.conftest import RecordingListener
+
+
+def now(act: Coroutine[Any, Any, Any]) -> Any:
+    """Run a coroutine and return its result."""
+    return asyncio.run(act)
+
+
+@pytest.fixture
+def held(world, store, outage) -> Iterator[HeldLease]:
+    store.enqueue(queue="q", kind="k", brief={})
+    clock, sent_us = StoreClock(), world.elapsed_us
+    lease = store.claim("q", "w")
+    assert isinstance(lease, models.Lease)
+    clock.observe(sent_us, lease.claimed_at)
+    with ThreadPoolExecutor(1) as threads:
+        yield HeldLease(AsyncTessera(ThreadedTransport(outage, threads)), lease, world.runtime(), clock)
+
+
+def test_heartbeats_come_at_half_their_interval(held) -> None:
+    """The next heartbeat is due after half of the queue's interval."""
+    assert now(held.heartbeat()) == (LeaseStatus.LIVE, 2)
+
+
+def test_a_lease_is_believed_in_until_its_deadline_less_a_margin(world, held, outage) -> None:
+    """During an outage, the lease counts as live until a fifth of a heartbeat interval before its expiry."""
+    world.pass_seconds(6)
+    assert now(held.heartbeat())[0] is LeaseStatus.LIVE
+    outage.times = 2
+
+    world.pass_seconds(7.1)
+    assert now(held.heartbeat())[0] is LeaseStatus.UNKNOWN
+    world.pass_seconds(0.1)
+    assert now(held.heartbeat())[0] is LeaseStatus.EXPIRED
+
+
+def test_a_lapse_is_not_the_holder_s_word(world, held) -> None:
+    """An expired lease is lost, not handed back."""
+    world.pass_seconds(8)
+
+    assert now(held.heartbeat())[0] is LeaseStatus.LOST
+    assert not now(held.was_handed_back())
+
+
+def test_a_cancel_is_not_the_holder_s_word(store, held) -> None:
+    """A cancelled task's lease was not handed back."""
+    store.cancel(held.lease.task_id, "why not")
+
+    assert not now(held.was_handed_back())
+
+
+@pytest.mark.parametrize("resumed", [False, True])
+def test_a_park_is_the_holder_s_word(store, held, resumed) -> None:
+    """A parked task counts as handed back, even if another worker has claimed it since."""
+    store.park(held.lease.task_id, 1, "why")
+    if resumed:
+        store.resume(held.lease.task_id, None)
+        store.claim("q", "other")
+
+    assert now(held.heartbeat())[0] is LeaseStatus.LOST
+    assert now(held.was_handed_back())
+
+
+def test_a_failed_submit_is_the_holder_s_word(store, held) -> None:
+    """A failure submitted under the lease's token counts as handed back."""
+    store.submit(held.lease.task_id, 1, None, "key", ok=False)
+
+    assert now(held.was_handed_back())
+
+
+def test_nobody_to_ask_means_lost(held, outage) -> None:
+    """If the store is unavailable, the lease does not count as handed back."""
+    outage.times = 1
+
+    assert not now(held.was_handed_back())
+
+
+def test_handing_in_outlasts_an_outage(held, outage, store) -> None:
+    """A submit whose response was lost is retried while the lease may be live, and is stored once."""
+    outage.times, outage.answers_get_lost = 30, True
+
+    receipt = now(held.submit(True, {"n": 1}, None))
+
+    assert receipt.replayed
+    assert len(store.results(held.lease.task_id)) == 1
+
+
+def test_handing_in_gives_up_with_the_lease(world, held, outage) -> None:
+    """An outage that outlasts the lease raises `Unavailable` after a minimum number of tries."""
+    outage.times = 9
+    world.pass_seconds(8)
+
+    with pytest.raises(Unavailable):
+        now(held.submit(True, None, None))
+    assert outage.times == 9 - 5
+
+
+def test_giving_back_counts_no_failure(held, store) -> None:
+    """A released task is ready again, with no failure counted."""
+    now(held.release(Release()))
+
+    task = store.task(held.lease.task_id)
+    assert (task.state, task.failures) == ("ready", 0)
+
+
+def test_a_worker_that_is_told_to_stop_keeps_its_result_while_the_lease_lives(
+    store, outage, monkeypatch
+) -> None:
+    """A delayed submit is reported immediately, and is still completed during shutdown."""
+    monkeypatch.setattr("tessera.worker.attempt.SHUTDOWN_SECONDS", 0.01)
+    monkeypatch.setattr("tessera.worker.held_lease.WARN_AFTER_SECONDS", 0.01)
+    task_id = store.enqueue(queue="q", kind="k", brief={})
+    delayed = []
+
+    class Waits(RecordingListener):
+        def cannot_hand_in(self, lease: models.Lease, seconds: float) -> None:
+            delayed.append(lease.task_id)
+            worker.stop()  # no grace period: only the submit is awaited
+            asyncio.get_running_loop().call_later(0.2, outage.end)
+
+    worker = Worker("q", Tessera(outage), grace_seconds=0, poll_seconds=0.01, listener=Waits())
+    worker.handles()(lambda lease, context: "an hour's work")
+    outage.only, outage.times = "submit", 1_000_000
+
+    worker.run()
+
+    assert delayed == [task_id]
+    assert store.results(task_id)[0].output == "an hour's work"
+
+
+def test_work_that_shows_life_outlasts_the_longest_lease(world, store, held, outage) -> None:
+    """Only work that reported progress gets a renewal, and its result is accepted even if the renewal's
+    response was lost.
+    """
+    for _ in range(149):  # until four seconds before the hard deadline
+        world.pass_seconds(4)
+        assert now(held.heartbeat())[0] is LeaseStatus.LIVE
+    assert store.task(held.lease.task_id).fencing_token == 1
+
+    held.report_progress({"progress": "page 9"})
+    outage.only, outage.times, outage.answers_get_lost = "heartbeat", 1, True
+    assert now(held.heartbeat())[0] is LeaseStatus.UNKNOWN
+    world.pass_seconds(6)
+
+    receipt = now(held.submit(True, "all pages", None))
+    assert (receipt.fencing_token, receipt.state) == (2, "done")
+    task = store.task(receipt.task_id)
+    assert (task.attempts, task.failures) == (1, 0)
