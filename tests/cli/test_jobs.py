@@ -107,7 +107,7 @@ def test_list_pages(cli, store, enqueue, leased) -> None:
     text = cli("jobs", "list", "--limit", "1")
     assert "resp_0" in text.stdout
     assert text.stderr == "More: --after resp_0\n"
-    assert cli("jobs", "list", "--after", "resp_2").stdout == "No such jobs.\n"
+    assert cli("jobs", "list", "--after", "resp_2").stdout == "No matching jobs.\n"
     assert cli("jobs", "list", "absent", code=1).stderr.startswith("error: not_found: ")
 
 

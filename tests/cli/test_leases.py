@@ -40,7 +40,7 @@ def test_an_empty_claim_is_no_failure(cli) -> None:
     assert list(empty) == ["lease", "retry_after_seconds"]
     assert empty["lease"] is None
     assert 1 <= empty["retry_after_seconds"] <= 30
-    assert cli("claim", "q", "--worker", "w1").stdout.startswith("Nothing is ready. Ask again in ")
+    assert cli("claim", "q", "--worker", "w1").stdout.startswith("No task is ready. Try again in ")
 
 
 def test_claim_filters(cli, enqueue) -> None:
@@ -79,7 +79,7 @@ def test_claim_again_under_the_same_key(cli, enqueue) -> None:
 def test_heartbeat(cli, leased) -> None:
     """A heartbeat prints the lease, or `stale_lease` for a wrong token."""
     assert cli.json("heartbeat", leased, "1")["task_id"] == leased
-    assert "lapses" in cli("heartbeat", leased, "1").stdout
+    assert "expires" in cli("heartbeat", leased, "1").stdout
     assert cli("heartbeat", leased, "2", code=1).stderr.startswith("error: stale_lease: ")
 
 
@@ -89,7 +89,7 @@ def test_submit_derives_its_key(cli, leased) -> None:
 
     assert (first["idempotency_key"], first["ok"], first["state"]) == (f"{leased}:1", True, "done")
     assert cli.json("submit", leased, "1", '{"n": 2}') == {**first, "replayed": True}
-    assert "nothing was stored" in cli("submit", leased, "1", "null").stdout
+    assert "nothing new was stored" in cli("submit", leased, "1", "null").stdout
 
 
 def test_submit_under_a_key_of_ones_own(cli, leased) -> None:
@@ -147,7 +147,7 @@ def test_park_and_resume(cli, leased) -> None:
     shown = cli("tasks", "show", leased).stdout
     assert "which licence?" in shown
     assert f"tessera resume {leased} INPUT --park 1" in shown
-    assert "comes back" in shown
+    assert "times out" in shown
 
     assert cli("resume", leased, "{}", code=1).stderr.startswith("error: invalid_request: ")
     assert cli("resume", leased, '{"licence": "x"}', "--park", "2", code=1).stderr.startswith(

@@ -40,7 +40,7 @@ def test_a_task_from_its_queue_to_its_receipt(run) -> None:
 
 def test_a_refusal_is_a_line_and_an_exit_code(run) -> None:
     """A service error produces the same message and exit code as on a local store."""
-    assert run("tasks", "show", "nobody", code=1).stderr == "error: not_found: no such task\n"
+    assert run("tasks", "show", "nobody", code=1).stderr == "error: not_found: the task does not exist\n"
     wrong = run("counts", code=1, TESSERA_KEY="wrong")
     assert wrong.stderr.startswith("error: unauthorized: ")
 

@@ -142,7 +142,7 @@ def test_a_client_that_goes_away(tmp_path: Path) -> None:
             await task
         await engine.submit(reap, OWNER, Nothing())
         for size in (MIB, 2 * MIB):
-            with pytest.raises(TesseraError, match="no such blob"):
+            with pytest.raises(TesseraError, match="the blob does not exist"):
                 await engine.read(blob_meta, OWNER, BlobRef(hashlib.sha256(bytes(size)).hexdigest()))
 
     on_loop(tmp_path, scenario)
