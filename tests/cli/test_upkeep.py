@@ -154,7 +154,7 @@ def test_every_command_reports_a_damaged_store(tmp_path, cli, command) -> None:
     path.write_text("a shopping list " * 1_000)
     result = cli(*command.split(), "--store", str(path), code=1)
 
-    assert "not a SQLite file" in result.stderr + result.stdout
+    assert "not a SQLite database" in result.stderr + result.stdout
     with pytest.raises(apsw.NotADBError):
         apsw.Connection(str(path)).execute("select * from sqlite_schema")
 

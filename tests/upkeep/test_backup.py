@@ -242,5 +242,5 @@ def test_maintenance_rejects_a_service_url() -> None:
             lambda: tessera.restore("b.db", url),
             lambda: tessera.doctor(url),
         ):
-            with pytest.raises(InvalidRequest, match="own machine"):
+            with pytest.raises(InvalidRequest, match="machine"):
                 act()

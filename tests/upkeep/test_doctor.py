@@ -99,7 +99,7 @@ def test_foreign_files(sample: SampleStore) -> None:
     directory = sample.directory
     (directory / "text").write_text("a shopping list " * 1_000)
     apsw.Connection(str(directory / "foreign")).execute("create table theirs (a)")
-    only(diagnose(sample, str(directory / "text")), "file", "not a SQLite file")
+    only(diagnose(sample, str(directory / "text")), "file", "not a SQLite database")
     only(diagnose(sample, str(directory / "foreign")), "file", "not a Tessera store")
     sql(sample.path, f"insert into migrations values ({len(migrations()) + 1}, 'later', 0)")
     assert "upgrade" in (only(diagnose(sample), "file", "newer Tessera").do or "")

@@ -73,7 +73,7 @@ def test_a_crash_while_migrating_to_postgres(sample: SampleStore, dsn: str, poin
         advice = [(one.level, one.says) for one in tessera.doctor(dsn).advice if one.subject == "store"]
         assert advice == [("act", "a store is being moved to this database")]
         assert tessera.migrate_store(sample.path, dsn).resumed
-    with pytest.raises(InvalidRequest, match="this one, whole; the move is complete"):
+    with pytest.raises(InvalidRequest, match="it is this store, so the move is complete"):
         tessera.migrate_store(sample.path, dsn)
     assert back(dsn, sample.directory) == before
 
@@ -157,7 +157,7 @@ def test_a_lost_connection_interrupts_a_migration(sample: SampleStore, dsn: str)
                     "where application_name = 'tessera migrate-store'"
                 )
 
-    with pytest.raises(Unavailable, match="does not answer"):
+    with pytest.raises(Unavailable, match="is not responding"):
         tessera.migrate_store(sample.path, dsn, tell=kill)
 
     assert tessera.migrate_store(sample.path, dsn).resumed

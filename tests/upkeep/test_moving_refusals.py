@@ -45,7 +45,10 @@ def test_two_moves_to_one_place_exclude_each_other(sample: SampleStore, dsn: str
     other = sample.backup("other.db")
     tessera.migrate_store(sample.path, dsn, tell=meanwhile)
 
-    assert ["in use" in str(one) or "moves a store" in str(one) for one in refusals] == [True, True]
+    assert ["in use" in str(one) or "another process is moving" in str(one) for one in refusals] == [
+        True,
+        True,
+    ]
 
 
 def test_a_database_with_a_store_in_it_is_refused(sample: SampleStore, dsn: str, tmp_path: Path) -> None:
@@ -68,11 +71,11 @@ def test_invalid_locations_are_rejected(sample: SampleStore, dsn: str, tmp_path:
     sql(str(other), "create table theirs (a)")
     with pytest.raises(NotFound):
         tessera.migrate_store(str(tmp_path / "none.db"), dsn)
-    with pytest.raises(Unavailable, match="no Tessera store"):
+    with pytest.raises(Unavailable, match="not a Tessera store"):
         tessera.migrate_store(str(other), dsn)
-    with pytest.raises(InvalidRequest, match="own machine"):
+    with pytest.raises(InvalidRequest, match="the service's machine"):
         tessera.migrate_store("http://localhost:1", dsn)
-    with pytest.raises(InvalidRequest, match="no folder"):
+    with pytest.raises(InvalidRequest, match=r"directory .* does not exist"):
         tessera.migrate_store(dsn, str(tmp_path / "none" / "new.db"))
 
 
@@ -104,7 +107,7 @@ def test_the_command_says_what_it_did(sample: SampleStore, postgres: str) -> Non
     assert "secret-word" not in done.stdout + done.stderr + again.stdout + again.stderr
     assert done.stderr == ""
     assert again.returncode == 1
-    assert again.stderr.startswith("error: invalid_request: the database holds a store already")
+    assert again.stderr.startswith("error: invalid_request: the database already contains a store")
 
 
 @pytest.mark.usefixtures("default_signals")

@@ -81,5 +81,5 @@ def test_the_command(sample: SampleStore) -> None:
     assert done.stdout.startswith("Leases released: 1.")
     with pytest.raises(NotFound):
         tessera.new_epoch(sample.path + "-none")
-    with pytest.raises(InvalidRequest, match="own machine"):
+    with pytest.raises(InvalidRequest, match="the service's machine"):
         tessera.new_epoch("http://localhost:1")

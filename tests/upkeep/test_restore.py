@@ -248,9 +248,9 @@ def test_a_file_that_is_not_a_backup_is_rejected(sample: SampleStore) -> None:
     sql(newer, f"insert into migrations values ({len(migrations()) + 1}, 'later', 0)")
     refused(sample, NotFound, "backup file .* does not exist", str(directory / "missing"))
     refused(sample, InvalidRequest, "is a directory", str(directory))
-    refused(sample, Unavailable, "not a SQLite file", str(directory / "text"))
-    refused(sample, Unavailable, "no Tessera store", str(directory / "foreign"))
-    refused(sample, Unavailable, "no Tessera store", str(directory / "empty"))
+    refused(sample, Unavailable, "not a SQLite database", str(directory / "text"))
+    refused(sample, Unavailable, "not a Tessera store", str(directory / "foreign"))
+    refused(sample, Unavailable, "not a Tessera store", str(directory / "empty"))
     refused(sample, InvalidRequest, "itself", sample.path)
     refused(sample, Unavailable, "newer Tessera", newer)
 
@@ -286,7 +286,7 @@ def test_another_programs_database_is_kept(sample: SampleStore) -> None:
     connection = apsw.Connection(foreign)
     connection.execute("create table theirs (a)")
     connection.close()
-    with pytest.raises(Unavailable, match="no Tessera store"):
+    with pytest.raises(Unavailable, match="not a Tessera store"):
         sample.restore(file, foreign, force=True)
 
 

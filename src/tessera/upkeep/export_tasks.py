@@ -241,10 +241,10 @@ def removed(
     last = {
         removed_tasks.unpacked(item.task): item for item in leaves if item.is_last and item.queue in queues
     }
-    kept = removed_tasks.of_tasks(tx, last.keys() - tasks.named(tx, last).keys())
-    keyed = [row.leaf for rows in kept.values() for row in rows if row.has_own_key]
+    receipts_by_task = removed_tasks.of_tasks(tx, last.keys() - tasks.named(tx, last).keys())
+    keyed = [row.leaf for rows in receipts_by_task.values() for row in rows if row.has_own_key]
     keys = {item.leaf: item.key.hex() for item in tx.all("exported_leaf_keys", leaves=json_text(keyed))}
-    dead = json_text([task_id for task_id, rows in kept.items() if rows[-1].state == DEAD])
+    dead = json_text([task_id for task_id, rows in receipts_by_task.items() if rows[-1].state == DEAD])
     tombstones = {
         item.task_id: Tombstone(
             raw(item.value), rfc3339(item.created_at), (item.text or "").rpartition("\n")[2]
@@ -270,7 +270,7 @@ def removed(
             ],
             tombstone=tombstones.get(task_id),
         )
-        for task_id, rows in kept.items()
+        for task_id, rows in receipts_by_task.items()
     }
 
 

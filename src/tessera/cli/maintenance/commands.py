@@ -92,8 +92,8 @@ def backup(url: str, say: Any, file: str, force: bool, unsound: bool) -> None:
       tessera backup nightly.db
     """
     with _existing(url) as store, progress() as on_progress:
-        made = store.backup(file, force=force, unsound=unsound, tell=on_progress)
-    say(made)
+        result = store.backup(file, force=force, unsound=unsound, tell=on_progress)
+    say(result)
 
 
 @click.command()

@@ -72,11 +72,12 @@ def set_(
 ) -> None:
     """Set a retention period.
 
-    Keeps WHAT in NAME for DAYS days, or `forever`. Use '*' as NAME to set the default for names without their
-    own period. If existing data is older than that, the command shows how much and asks for confirmation.
+    Keeps one type of data in NAME for DAYS days, or `forever`. Use '*' as NAME to set the default for names
+    without their own period. If existing data is older than that, the command shows how much and asks for
+    confirmation.
 
     \b
-    WHAT                    NAME
+    Type of data            NAME
     tasks, outputs, events  a queue
     items                   a feed
     records                 a record store (the latest version is always kept)
