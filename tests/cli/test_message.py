@@ -113,7 +113,7 @@ def test_a_body_from_a_pipe(message: Message) -> None:
     words = ("send", "h.bob", "--as", "h.alice")
     sent = message(*words, input=b"\xef\xbb\xbfhello").stdout.strip()
     assert parsed(message("read", "h.bob", sent, "--json"))["body"] == "hello\n"
-    assert "give -m '' to send an empty message" in message(*words, input=b"", code=2).stderr
+    assert "pass -m '' to send an empty message" in message(*words, input=b"", code=2).stderr
     message(*words, "-m", "")
     longest = "é" * 2**19
     message(*words, input=b"\xef\xbb\xbf" + longest.encode())
@@ -133,7 +133,7 @@ def test_a_recipient_is_named_by_id(message: Message) -> None:
     assert message("sent", "h.alice", "--to", alice, "--count").stdout == "0\n"
     refused = message("sent", "h.alice", "--to", "h.bob", "--count", code=2)
     assert refused.stdout == ""
-    assert f"--to takes a recipient's id, and 'h.bob' is none: it is the address of {bob}" in refused.stderr
+    assert f"--to takes a recipient's id, not 'h.bob': it is the address of {bob}" in refused.stderr
     unknown = message("sent", "h.alice", "--to", "nobody", "--count")
     assert unknown.stdout == "0\n"
     assert "warning: no agent has the id 'nobody'" in unknown.stderr
@@ -175,13 +175,15 @@ def test_who_is_meant(message: Message) -> None:
     assert message(*count, TESSERA_AGENT="h.bob", ST_AGENT=alice).stdout == "1\n"
     assert message(*count, ST_AGENT=bob).stdout == "1\n"
     assert message(*count, "--id", bob, TESSERA_AGENT="h.alice").stdout == "1\n"
-    assert "--id stands in the place" in message(*count, "--id", bob, "h.bob", code=2).stderr
-    assert "--id stands in the place" in message(*count, "--id", bob, "--as", "h.bob", code=2).stderr
-    assert "nobody acts" in message(*count, code=2).stderr
+    assert "--id cannot be combined" in message(*count, "--id", bob, "h.bob", code=2).stderr
+    assert "--id cannot be combined" in message(*count, "--id", bob, "--as", "h.bob", code=2).stderr
+    assert "no agent specified" in message(*count, code=2).stderr
     assert "no agent 'h.bob'" in message(*count, ST_AGENT="h.bob", code=1).stderr
     assert "no agent" in message(*count, TESSERA_AGENT=bob, code=1).stderr
     assert message("send", "--to-id", bob, ST_AGENT=alice, input="y").exit_code == 0
-    assert "either TO or --to-id" in message("send", "h.bob", "--to-id", bob, "-m", "x", code=2).stderr
+    assert (
+        "exactly one of TO and --to-id" in message("send", "h.bob", "--to-id", bob, "-m", "x", code=2).stderr
+    )
     assert "unexpected argument" in message("read", "a", "b", "c", "--as", "h.bob", code=2).stderr
 
 
@@ -214,14 +216,14 @@ def test_agents(message: Message) -> None:
     assert message("agents", "move", "h.carol", "h.caroline").stdout == "legacy-1  h.caroline\n"
     assert message("agents", "retire", "--id", "legacy-1").stdout == "legacy-1  (retired)\n"
     assert "folder:   agents/h/carol" in message("agents", "show", "--id", "legacy-1").stdout
-    assert "either ADDRESS or --id" in message("agents", "retire", code=2).stderr
+    assert "exactly one of ADDRESS and --id" in message("agents", "retire", code=2).stderr
     assert message("migrate-ids").stdout == "# 0 agent(s) changed\n"
     (message.catalog / "agents/h/carol/agent.json").write_text("{")
     listed = message("agents", "list", code=1)
     assert len(listed.stdout.splitlines()) == 2
     assert "agents/h/carol/agent.json" in listed.stderr
     verified = message("verify", code=1)
-    assert verified.stdout.endswith("# 2 agent(s), 1 not whole\n")
+    assert verified.stdout.endswith("# 2 agent(s), 1 damaged\n")
 
 
 def test_verifying_damage(message: Message) -> None:
@@ -242,10 +244,10 @@ def test_abandoning_asks(message: Message) -> None:
     died = run(message.catalog, "send", "h.bob", "--as", "h.alice", "-m", "x", at="message.active")
     assert died.returncode == 137
     asked = message("abandon", "--as", "h.alice", input="n\n", code=1)
-    assert "delivered: its recipient does not have it" in asked.stderr
-    assert "Give it up?" in asked.stderr
+    assert "delivered: no" in asked.stderr
+    assert "Abandon this message?" in asked.stderr
     assert "; 1 pending)" in message("sent", "h.alice").stdout
-    assert message("abandon", "--as", "h.alice", "--yes").stdout.startswith("given up: message ")
+    assert message("abandon", "--as", "h.alice", "--yes").stdout.startswith("abandoned: message ")
     refused = message("abandon", "--as", "h.alice", code=1)
     assert refused.stderr == "error: not_found: no message is in flight\n"
 

@@ -118,8 +118,8 @@ HEADS: dict[str, tuple[Damage, str]] = {
     "with one too few": (lambda s: s.put_head(count=2), "sent commit ordinal mismatch"),
     "corrupt": (lambda s: s.index.write_bytes(b"{"), "reading sent head"),
     "empty": (lambda s: s.index.write_bytes(b""), "reading sent head"),
-    "a directory": (lambda s: instead(s.index, Path.mkdir), "index.json is no regular file"),
-    "a pipe": (lambda s: instead(s.index, os.mkfifo), "index.json is no regular file"),
+    "a directory": (lambda s: instead(s.index, Path.mkdir), "index.json is not a regular file"),
+    "a pipe": (lambda s: instead(s.index, os.mkfifo), "index.json is not a regular file"),
     "a link": (lambda s: instead(s.index, lambda p: p.symlink_to("x")), "unreadable: index.json Too many"),
 }
 ROWS: dict[str, tuple[Damage, str]] = {
@@ -135,7 +135,7 @@ ROWS: dict[str, tuple[Damage, str]] = {
     "with an unknown field": (lambda s: edited(row(s), more=1), "unknown field `more`"),
     "not named .json": (lambda s: s.put("messages/x", b""), "unexpected sent record entry 'x'"),
     "named in no UTF-8": (lambda s: (s.folder("messages") / "\udcff").write_bytes(b""), "is not UTF-8"),
-    "a directory": (lambda s: instead(row(s), Path.mkdir), "is no regular file"),
+    "a directory": (lambda s: instead(row(s), Path.mkdir), "is not a regular file"),
     "a link": (lambda s: instead(row(s), lambda p: p.symlink_to(row(s, 0))), "Too many levels"),
     "a folder that is none": (lambda s: (shutil.rmtree(s.folder("messages")),
                                          s.folder("messages").write_bytes(b"")), "Not a directory"),
@@ -146,7 +146,7 @@ NODES: dict[str, tuple[Damage, str]] = {
     "the newest missing": (lambda s: node(s, 0).unlink(), "missing sent commit node"),
     "extra": (lambda s: s.put_node({**s.chain()[0][1], "ordinal": 9}), "unexplained sent commit node"),
     "under another name": (lambda s: edited(node(s), ordinal=7), "sent commit filename mismatch"),
-    "with a wrong ordinal": (lambda s: relinked(s, 1, ordinal=7), "ordinal mismatch: .* says 7, not 2"),
+    "with a wrong ordinal": (lambda s: relinked(s, 1, ordinal=7), "ordinal mismatch: .* has 7, expected 2"),
     "with a lost predecessor": (lambda s: relinked(s, 1, previous="0" * 64), "missing sent commit node 000"),
     "that ends too early": (lambda s: relinked(s, 1, previous=None), "count/genesis mismatch: 1 nodes"),
     "that goes on too far": (lambda s: relinked(s, 2, previous="0" * 64), "count/genesis mismatch: 000"),

@@ -68,13 +68,13 @@ def test_ids_that_are_none(mail: Mail, id: str) -> None:
 def test_what_is_in_use(mail: Mail) -> None:
     """An address in use, an id in use, another host, and the move of a retired agent are refused."""
     alice = mail.find(ALICE).agent.known_id
-    with pytest.raises(InvalidState, match=f"the address h.alice is {alice}'s"):
+    with pytest.raises(InvalidState, match=f"the address h.alice is already used by agent {alice}"):
         mail.add_agent(ALICE)
-    with pytest.raises(InvalidState, match="is in use"):
+    with pytest.raises(InvalidState, match="is already in use"):
         mail.add_agent("h.new", id=alice)
     with pytest.raises(InvalidState, match=r"h\.bob is"):
         mail.move_agent(ALICE, BOB)
-    with pytest.raises(InvalidRequest, match="lives on host 'h'"):
+    with pytest.raises(InvalidRequest, match="cannot move off host 'h'"):
         mail.move_agent(ALICE, "g.alice")
     mail.retire_agent(CAROL)
     with pytest.raises(InvalidState, match="is retired"):
@@ -120,7 +120,7 @@ def test_a_name_that_could_mean_two_is_refused_with_both(mail: Mail) -> None:
 
     declare(Path(mail.catalog.path), "x.y/z", id="split-1", host="x.y", identity="z")
     declare(Path(mail.catalog.path), "x/y.z", id="split-2", host="x", identity="y.z")
-    with pytest.raises(AmbiguousAgent, match=r"could mean 2 agents: split-2 .*, split-1 "):
+    with pytest.raises(AmbiguousAgent, match=r"matches 2 agents: split-2 .*, split-1 "):
         mail.find("x.y.z")
     assert mail.find("bob") == mail.find(BOB)
 
@@ -148,7 +148,7 @@ def test_a_declaration_that_is_none(mail: Mail, catalog: Path, declaration: str)
 
     assert len(mail.agents().faults) == 1
     assert mail.find(ALICE)
-    with pytest.raises(NotFound, match=r"1 declaration\(s\) cannot be read, the first: reading .*h/broken"):
+    with pytest.raises(NotFound, match=r"1 agent file\(s\) cannot be read, including: reading .*h/broken"):
         mail.find("h.broken")
 
 
@@ -166,7 +166,7 @@ def test_links_lead_nowhere(mail: Mail, catalog: Path, tmp_path: Path) -> None:
     assert [one.agent.identity for one in mail.agents().subjects] == ["alice", "bob", "carol"]
     with pytest.raises(messages.mail.LedgerDamaged):
         mail.ls(BOB)
-    with pytest.raises(Exception, match="may not be sent yet"):
+    with pytest.raises(Exception, match="may not have been sent"):
         mail.send(ALICE, BOB, "x")
     assert snapshot(outside) == before
 

@@ -18,6 +18,7 @@ from tessera import messages
 from tessera.core.clock_and_chance import Runtime, real_runtime
 from tessera.core.states import PUBLICATION
 from tessera.messages import Mail, folders
+from tessera.messages.address_book import owner_tag
 from tessera.messages.json_rows import Partial, Since, Unavailable
 from tessera.testing import DEATH, World
 from tests.messages.ground import ALICE, BOB, Sent, run
@@ -112,7 +113,7 @@ def test_what_is_left_of_dead_processes_is_swept(
     """Temporary files of a dead sender are invisible, and go with its next send; another sender's stay."""
     with messages.open(mail.catalog.path, runtime=mortal(world, point)) as one, pytest.raises(Death):
         one.send(ALICE, BOB, "hello")
-    owner = messages.catalog.owner_tag(mail.find(ALICE))
+    owner = owner_tag(mail.find(ALICE))
     mine = [alice.path / f".message.tmp-{owner}-1"]
     mine += [
         alice.folder(name) / f".message.tmp-{owner}-1" for name in ("pending", "messages", "commits", "keys")

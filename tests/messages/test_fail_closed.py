@@ -159,7 +159,8 @@ def test_a_send_refuses_what_it_would_build_on(
 
 AS_NOBODY = """
 import os
-from tessera.cli import main, message, message_mail, message_upkeep, message_views
+from tessera.cli import main
+from tessera.cli.message import commands, mail, maintenance, views
 from tessera import messages
 if os.getuid() == 0:  # whom no right is denied
     os.setuid(65534)
@@ -195,5 +196,5 @@ def test_a_lock_that_is_none(mail: Mail, ledger: Sent, make: Callable[[Path], ob
 
     with pytest.raises(LedgerDamaged):
         mail.sent(ALICE)
-    with pytest.raises(Exception, match=r"lock is no regular file|may not be sent yet"):
+    with pytest.raises(Exception, match=r"lock is not a regular file|may not have been sent"):
         mail.send(ALICE, BOB, "x")

@@ -115,14 +115,14 @@ def test_nobody_guesses_who_keeps_an_id(old: Mail, catalog: Path) -> None:
     """Two live agents of one identity, or a live one whose bytes are another's id, stop it unwritten."""
     declare(catalog, "h/twin~2", host="h", identity="twin")
     before = snapshot(catalog)
-    with pytest.raises(AmbiguousAgent, match=r"who keeps the id 'h\.twin'"):
+    with pytest.raises(AmbiguousAgent, match=r"which agent keeps the id 'h\.twin'"):
         old.migrate_ids()
     assert snapshot(catalog) == before
     (catalog / "agents/h/twin~2/agent.json").write_text('{"host":"g","identity":"x","id":"h.old"}')
-    with pytest.raises(AmbiguousAgent, match=r"who keeps the id 'h\.old'"):
+    with pytest.raises(AmbiguousAgent, match=r"which agent keeps the id 'h\.old'"):
         old.migrate_ids()
     (catalog / "agents/h/twin~2/agent.json").write_text("{")
-    with pytest.raises(LedgerDamaged, match="not every agent can be read"):
+    with pytest.raises(LedgerDamaged, match="while an agent is unreadable"):
         old.migrate_ids()
 
 
@@ -183,7 +183,7 @@ def test_a_reply_to_a_contested_identity_is_refused(old: Mail, catalog: Path) ->
     (inbox / OLD.replace("aaaaaa", "bbbbbb")).write_text("---\nfrom: h.old\nsubject: S\n---\nx\n")
     (inbox / OLD.replace("aaaaaa", "cccccc")).write_text("nobody\n")
 
-    with pytest.raises(Unattributed, match="historical address with no attributable subject"):
+    with pytest.raises(Unattributed, match="historical address with no attributable agent"):
         old.reply(ALICE, OLD, "y")
     with pytest.raises(Unattributed, match="has no `from`"):
         old.reply(ALICE, OLD.replace("aaaaaa", "cccccc"), "y")

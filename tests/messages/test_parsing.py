@@ -32,7 +32,7 @@ def refused(text: str | bytes, kind: type[Document] = Record) -> str:
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        (V1.replace('"tags":[]', '"tags":[],"tags":[]'), "given twice"),
+        (V1.replace('"tags":[]', '"tags":[],"tags":[]'), "duplicate key"),
         (V1.replace('"tags":[],', ""), "missing required field `tags`"),
         (V1.replace('"subject":null,', ""), "missing required field `subject`"),
         (V1.replace('"tags"', '"extra":1,"tags"'), "unknown field `extra`"),

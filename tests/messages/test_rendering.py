@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tessera.core.errors import InvalidRequest
-from tessera.messages import Mail, message_text, name_forms
+from tessera.messages import Mail, message_text, naming
 from tessera.messages.sending import Draft
 from tests.messages.ground import ALICE, BOB, Sent, snapshot
 
@@ -51,7 +51,7 @@ def test_what_is_rendered_says_what_was_meant(
 ) -> None:
     """Any texts are refused, or come back as they were, each in its own field."""
     try:
-        Draft(body, subject, in_reply_to, tags, key).checked()
+        Draft(body, subject, in_reply_to, tags, key).validate()
     except InvalidRequest:
         return
     clean = [tag.strip() for tag in tags]
@@ -138,4 +138,4 @@ def test_no_text_crashes_the_reader(text: str) -> None:
 @given(st.text(max_size=50))
 def test_a_foreign_header_is_made_safe_for_ours(text: str) -> None:
     """What a reply takes over from a foreign message can always be sent."""
-    name_forms.require_line(name_forms.one_line(text), "subject")
+    naming.require_line(naming.one_line(text), "subject")

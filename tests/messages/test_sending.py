@@ -174,7 +174,7 @@ def test_a_clock_that_no_filename_can_tell(mail: Mail, world: World, alice: Sent
     """A clock in another age is refused before anything is in flight."""
     world.now_us = 5_000_000
 
-    with pytest.raises(InvalidRequest, match="which no filename can tell"):
+    with pytest.raises(InvalidRequest, match="out of range for a filename"):
         mail.send(ALICE, BOB, "one")
 
     assert alice.names("pending") == []
@@ -205,16 +205,16 @@ def test_a_new_filename_is_never_a_known_one(mail: Mail, bob: Sent) -> None:
     """A name that the recipient's boxes hold is not drawn; if all that are drawn are held, none is sent."""
     taken = [f"1800000000000-{suffix}.md" for suffix in ("aaaaaa", "bbbbbb")]
     draws = iter([*taken, "1800000000000-cccccc.md"])
-    drawn = messages.sending.name_forms.fresh_filename
+    drawn = messages.sending.naming.fresh_filename
     try:
-        messages.sending.name_forms.fresh_filename = lambda now_ms, secret: next(draws, taken[0])
+        messages.sending.naming.fresh_filename = lambda now_ms, secret: next(draws, taken[0])
         bob.box("inbox", taken[0]).write_bytes(b"x")
         bob.box("archive", taken[1]).write_bytes(b"y")
         assert mail.send(ALICE, BOB, "hello") == "1800000000000-cccccc.md"
         with pytest.raises(Unavailable, match="no unused message filename"):
             mail.send(ALICE, BOB, "hello")
     finally:
-        messages.sending.name_forms.fresh_filename = drawn
+        messages.sending.naming.fresh_filename = drawn
 
 
 def test_who_may_not_send_or_get(mail: Mail, alice: Sent) -> None:

@@ -74,7 +74,7 @@ def test_what_is_not_abandoned(mail: Mail, world: World, alice: Sent) -> None:
     with pytest.raises(NotFound, match="no message is in flight"):
         mail.abandon(ALICE)
     interrupted(mail, world, "message.row")
-    with pytest.raises(InvalidState, match="the next send finishes it"):
+    with pytest.raises(InvalidState, match="the next send will complete it"):
         mail.abandon(ALICE)
     mail.send(ALICE, BOB, "two")
     assert len(mail.sent(ALICE).messages) == 3
@@ -124,7 +124,7 @@ def test_rows_that_lie(mail: Mail, alice: Sent, changes: dict[str, object], fiel
 
     assert len(mail.sent(ALICE).messages) == 1
     assert not report.ok
-    assert report.error == f"sent record {alice.rows()[0]['filename']} contradicts itself: {field}"
+    assert report.error == f"sent record {alice.rows()[0]['filename']} has inconsistent fields: {field}"
 
 
 def test_verification_changes_nothing(mail: Mail, catalog: Path, world: World) -> None:

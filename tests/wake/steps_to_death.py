@@ -32,9 +32,9 @@ def main(folder: str, what: str, pane: str = "") -> None:
         room.send(body="the text")
         room.step()
         return
-    aside = room.folder / "aside"
-    aside.mkdir(exist_ok=True)
-    target = {"path": str((aside if what == "defer" else room.folder) / "f.txt")}
+    run_blocking = room.folder / "aside"
+    run_blocking.mkdir(exist_ok=True)
+    target = {"path": str((run_blocking if what == "defer" else room.folder) / "f.txt")}
     if what == "retry":
         old = room.failing_endpoint(delivery_max_attempts=1)
     else:
@@ -42,7 +42,7 @@ def main(folder: str, what: str, pane: str = "") -> None:
     sent = room.send(body="the text")
     print(sent["message_id"], flush=True)  # noqa: T201 - the test reads it
     if what == "defer":
-        aside.rmdir()
+        run_blocking.rmdir()
         for _ in range(302):
             room.pass_seconds(2)
     elif what == "retry":

@@ -180,7 +180,7 @@ def test_a_damaged_place(followed: Daemon) -> None:
     (place,) = (followed.folder / "state").glob("bridge-*.json")
     place.write_bytes(b"")
 
-    assert f"{place}, which says how far the log was read, is damaged" in follow(followed, code=1)
+    assert f"state file {place} is damaged" in follow(followed, code=1)
 
     place.unlink()
     follow(followed, "--from-start")
@@ -203,9 +203,9 @@ def test_a_store_keeps_its_name(folder: Path) -> None:
         ("[[rule]]\nname = 'a'\nwake = 'api'\ntext = '{secret}'", "secret"),
         ("[[rule]]\nname = 'a'\nwake = 'api'\ntext = '{queue.name}'", "{event}, {queue}"),
         ("[[rule]]\nname = 'a'\nwake = 'api'\ntext = '{}'", "positional"),
-        ("[[rule]]\nname = 'a'\nwake = 'api'\non = 'redy'", "'redy': ready, queue_defined"),
+        ("[[rule]]\nname = 'a'\nwake = 'api'\non = 'redy'", "'redy': use ready, queue_defined"),
         ("[[rule]]\nname = 'A b'\nwake = 'api'", "name"),
-        ("[[rule]]\nname = 'a'\nwake = 'api'\n[[rule]]\nname = 'a'\nwake = 'web'", "one name"),
+        ("[[rule]]\nname = 'a'\nwake = 'api'\n[[rule]]\nname = 'a'\nwake = 'web'", "names must be unique"),
         ("not toml", "toml"),
     ],
 )

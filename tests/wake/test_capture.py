@@ -128,15 +128,15 @@ def test_a_capture_that_cannot_be_written(room: Room, caplog: pytest.LogCaptureF
     room.file_endpoint()
     capture = room.folder / "state" / "capture.jsonl"
     sent = [room.send("k1")["message_id"]]
-    aside = capture.rename(capture.with_suffix(".aside"))
+    run_blocking = capture.rename(capture.with_suffix(".aside"))
     capture.mkdir()
     sent.append(room.send("k2")["message_id"])
     room.reopen()
     sent.append(room.send("k3")["message_id"])
-    assert f"the capture {capture} cannot be written: Is a directory" in caplog.text
+    assert f"cannot write the capture file {capture}: Is a directory" in caplog.text
 
     capture.rmdir()
-    aside.rename(capture)
+    run_blocking.rename(capture)
     sent.append(room.send("k4")["message_id"])
 
     assert ids(capture) == sent

@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 
 from tessera.wake import states
-from tessera.wake.endpoints.protocol import Result
 from tessera.wake.message_text import frame
 from tessera.wake.run_terminal import ENDPOINT_VARIABLE
 from tessera.wake.sessions import codex
 from tessera.wake.sessions.session import Session
+from tessera.wake.states import Result
 from tests.wake.codex_stand_in import Codex
 from tests.wake.conftest import Daemon
 
@@ -172,13 +172,13 @@ def test_a_wake_that_codex_holds_back_is_let_go(program: Codex, folder: Path) ->
 
 def test_an_unknown_protocol_is_told(program: Codex, folder: Path, daemon: Daemon) -> None:
     """`wake doctor` shows it; without a server there is nothing to tell."""
-    assert codex.complaint(program.home) is None
+    assert codex.diagnose(program.home) is None
     program.serve()
     _, port = program.open(folder=folder)
     program.loads("t", folder, port)
-    assert codex.complaint(program.home) is None
+    assert codex.diagnose(program.home) is None
     program.unknown.add("thread/loaded/list")
-    complaint = codex.complaint(program.home) or ""
+    complaint = codex.diagnose(program.home) or ""
     assert "thread/loaded/list" in complaint
     daemon.env |= {"TESSERA_WAKE_FIND": "own", "CODEX_HOME": str(program.home)}
     assert complaint in daemon.run("doctor", code=1).stdout

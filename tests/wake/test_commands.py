@@ -16,7 +16,7 @@ import apsw
 import pytest
 
 from tessera.wake.errors import BodyTooLarge, Storage
-from tessera.wake.folders import run_folder, state_folder
+from tessera.wake.folders import run_directory, state_directory
 from tests.wake.conftest import Daemon, Room, Tmux, until
 from tests.wake.test_tmux import attach, until_deferred
 
@@ -60,8 +60,10 @@ def test_refusals_of_the_command_line(daemon: Daemon) -> None:
     daemon.start()
     assert "unavailable" in daemon.run("send", "api", "-m", "x", code=1).stderr
     assert "unknown_repo" in daemon.run("send", "nowhere", "-m", "x", code=1).stderr
-    assert "say what to send" in daemon.run("send", "api", code=2).stderr
-    assert "no tmux pane" in daemon.run("attach", "--repo", "api", code=2).stderr.replace("is in ", "")
+    assert "exactly one of -m TEXT and -f FILE" in daemon.run("send", "api", code=2).stderr
+    assert "not running inside tmux" in daemon.run("attach", "--repo", "api", code=2).stderr.replace(
+        "is in ", ""
+    )
     assert "not_found" in daemon.run("show", "m_0", code=1).stderr
 
 
@@ -120,7 +122,7 @@ def test_doctor(daemon: Daemon) -> None:
     assert "LOOK" not in daemon.run("doctor").stdout
     path = daemon.registry
     path.write_text(path.read_text() + f"{daemon.folder},api,,\n")
-    assert "'api' is there more than once" in daemon.run("doctor", code=1).stdout
+    assert "'api' is registered more than once" in daemon.run("doctor", code=1).stdout
 
 
 def test_somebody_types_in_the_pane(daemon: Daemon, tmux: Tmux) -> None:
@@ -173,7 +175,7 @@ def test_a_foreign_file_is_no_store(folder: Path, room: Room) -> None:
         other.execute("create table mine (a)")
     other.close()
     before = path.read_bytes()
-    with pytest.raises(Storage, match="no message store"):
+    with pytest.raises(Storage, match="not a wake message store"):
         type(room.service.store)(str(path), room.world.runtime())
     with sqlite3.connect(path) as other:
         assert other.execute("select count(*) from sqlite_schema").fetchone() == (1,)
@@ -201,7 +203,7 @@ def test_units_name_what_is_there() -> None:
     """The units start the service on the socket that clients look for, private from the start."""
     socket = configparser.ConfigParser(interpolation=None)
     socket.read(ROOT / "deploy" / "systemd" / "tessera-wake.socket")
-    runtime = run_folder({"XDG_RUNTIME_DIR": "%t"}) / "wake.sock"
+    runtime = run_directory({"XDG_RUNTIME_DIR": "%t"}) / "wake.sock"
     assert socket["Socket"]["ListenStream"] == str(runtime)
     assert (socket["Socket"]["SocketMode"], socket["Socket"]["DirectoryMode"]) == ("0600", "0700")
     service = (ROOT / "deploy" / "systemd" / "tessera-wake.service").read_text()
@@ -215,9 +217,9 @@ def test_units_name_what_is_there() -> None:
 def test_folders() -> None:
     """Where things are follows the environment, in the documented order."""
     home = {"HOME": "/h"}
-    assert str(run_folder(home)) == "/h/.local/state/tessera/wake-run"
-    assert str(run_folder(home | {"XDG_RUNTIME_DIR": "/r"})) == "/r/tessera-wake"
-    assert str(run_folder({"XDG_RUNTIME_DIR": "/r", "TESSERA_WAKE_HOME": "/w"})) == "/w"
-    assert str(state_folder(home)) == "/h/.local/state/tessera/wake"
-    assert str(state_folder({"XDG_STATE_HOME": "/s"})) == "/s/tessera/wake"
-    assert str(state_folder({"XDG_STATE_HOME": "/s", "TESSERA_WAKE_STATE": "/t"})) == "/t"
+    assert str(run_directory(home)) == "/h/.local/state/tessera/wake-run"
+    assert str(run_directory(home | {"XDG_RUNTIME_DIR": "/r"})) == "/r/tessera-wake"
+    assert str(run_directory({"XDG_RUNTIME_DIR": "/r", "TESSERA_WAKE_HOME": "/w"})) == "/w"
+    assert str(state_directory(home)) == "/h/.local/state/tessera/wake"
+    assert str(state_directory({"XDG_STATE_HOME": "/s"})) == "/s/tessera/wake"
+    assert str(state_directory({"XDG_STATE_HOME": "/s", "TESSERA_WAKE_STATE": "/t"})) == "/t"

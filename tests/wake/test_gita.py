@@ -104,7 +104,7 @@ def test_names_that_are_no_names(folder: Path, world: World) -> None:
     path = repositories(folder, "api", "web")
     path.write_text(path.read_text() + f"{folder / 'repos' / 'web'},api,,\n{folder / 'away'},lost,,\n")
     registry = Registry(path, world.runtime())
-    assert registry.twice() == ["api"]
+    assert registry.duplicates() == ["api"]
     with pytest.raises(AmbiguousRepo):
         registry.require("api")
     with pytest.raises(UnknownRepo) as refused:

@@ -68,7 +68,7 @@ def test_nobody_to_ring(mail: Daemon) -> None:
     """
     sent = message(mail, "send", "dev4.reviewer", "-m", "one", "--wake")
     assert sent.returncode == 0
-    assert sent.stderr.startswith("sent, but nobody was woken: ")
+    assert sent.stderr.startswith("message sent, but the wake failed: ")
     assert "tessera wake serve" in sent.stderr
     mail.start()
     mail.register("file", {"path": str(mail.folder / "out.txt")}, name="another")

@@ -14,11 +14,11 @@ from typing import Any
 import pytest
 
 from tessera.wake import states
-from tessera.wake.endpoints.protocol import Result
 from tessera.wake.errors import Unavailable
 from tessera.wake.message_text import frame
 from tessera.wake.sessions import opencode
 from tessera.wake.sessions.session import Session
+from tessera.wake.states import Result
 from tests.wake.conftest import Daemon
 
 ONE, TWO = "m_0000000000000001", "m_0000000000000002"

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tessera.wake.endpoints.run_terminal import Line
+from tessera.wake.endpoints.pty import WrapperConnection
 from tests.wake.conftest import Agent, Room
 
 
@@ -21,8 +21,8 @@ class Seat(Agent):
         endpoint = room.call(
             "register", name="p", repos=["api"], kind="pty", target={}, delivery_ack_mode="injected"
         )
-        self.line = Line(self.tell)
-        room.service.dispatcher.lines[endpoint["endpoint_id"]] = self.line
+        self.line = WrapperConnection(self.tell)
+        room.service.dispatcher.wrappers[endpoint["endpoint_id"]] = self.line
         room.service.dispatcher.forget(endpoint["endpoint_id"])
         room.step()
 
@@ -35,10 +35,10 @@ class Seat(Agent):
         now = self.room.world.elapsed_us
         if said["event"] == "look":
             reason = self.keyboard.why_not(said["message_id"], now)
-            self.line.answered(said["message_id"], {"reason": reason})
+            self.line.resolve(said["message_id"], {"reason": reason})
             return
         ended = self.deliver(said["message_id"], said["text"], now, said["lease_id"])
-        self.line.answered(said["lease_id"], {"outcome": ended.outcome, "reason": ended.reason})
+        self.line.resolve(said["lease_id"], {"outcome": ended.outcome, "reason": ended.reason})
 
 
 def test_thirty_minutes_of_typing(room: Room) -> None:
@@ -130,12 +130,12 @@ def test_a_wrapper_that_stays_away_is_gone(room: Room) -> None:
     seat = Seat(room)
     (endpoint,) = room.call("endpoints")["endpoints"]
     sent = room.send()
-    room.service.dispatcher.lines.clear()
+    room.service.dispatcher.wrappers.clear()
     seat.line.close()
     other = room.file_endpoint("later")
     room.pass_seconds(20)
     assert room.call("endpoints", endpoint_id=endpoint["endpoint_id"])["endpoints"][0]["state"] == "stale"
-    with pytest.raises(Exception, match="may still come back"):
+    with pytest.raises(Exception, match="may still reconnect"):
         room.send(endpoint_id=other["endpoint_id"])
     for _ in range(5):
         room.pass_seconds(16)

@@ -67,7 +67,7 @@ def test_lines_that_are_refused(line: bytes, code: str) -> None:
 def test_any_fields_fit_or_are_refused(op: str, fields: dict) -> None:
     """Fields of any kind become a request or a refusal that names the field; no other exception."""
     with suppress(InvalidRequest):
-        asked = protocol.ask_of({"op": op, **fields}, protocol.OPERATIONS[op])
+        asked = protocol.decode_request({"op": op, **fields}, protocol.OPERATIONS[op])
         assert isinstance(asked, protocol.OPERATIONS[op])
 
 
@@ -130,7 +130,7 @@ def test_the_largest_send_fits(room: Room) -> None:
     """A body of 8,192 bytes and metadata of 4,096 are taken, and fit on an answer's line."""
     room.file_endpoint()
     sent = room.send(body="\x01" * 8_192, metadata={"a": "x" * 4_088})
-    answer = protocol.answer({"op": "message"}, room.call("message", message_id=sent["message_id"]))
+    answer = protocol.response_line({"op": "message"}, room.call("message", message_id=sent["message_id"]))
     assert len(answer) < 131_072
     assert room.message(sent["message_id"])["body"] == "\x01" * 8_192
 
@@ -153,7 +153,7 @@ def test_pages_of_history(room: Room) -> None:
     found, after = [], 0
     while after is not None:
         page = room.call("history", after=after, limit=5, include_body=True)
-        assert len(protocol.answer({}, page)) <= 131_072
+        assert len(protocol.response_line({}, page)) <= 131_072
         found += [one["message_id"] for one in page["messages"]]
         after = page["next"]
     assert found == ids

@@ -18,7 +18,7 @@ from tests.wake.conftest import Daemon, until
 
 ROOT = Path(__file__).parents[2]
 WAKE = ROOT / "src" / "tessera" / "wake"
-GIVEN = {"Result": 1, "Standing": 1, "refused": 0, "_fail": 3}  # call -> which argument is the reason
+GIVEN = {"Result": 1, "Liveness": 1, "refused": 0, "_fail": 3}  # call -> which argument is the reason
 ANSWERS = {"ready", "why_not", "_why_not", "_closed", "_run"}  # what they return is one
 LINES = "import sys\nwhile True: print('got:', input('> '))"
 
@@ -71,7 +71,7 @@ def test_the_guide_names_reasons_that_there_are() -> None:
 @pytest.mark.parametrize(
     ("reason", "sentence"),
     [
-        ("draft", "draft. Something that nobody sent"),
+        ("draft", "draft. The input box contains an unsent draft"),
         ("command_exit_-9: out of memory", "command_exit_-9: out of memory. The endpoint's command failed"),
         ("no server running on /t", "no server running on /t"),
     ],

@@ -87,11 +87,11 @@ def test_why_nobody_takes_a_wake(room: Room) -> None:
     folder.rmdir()
     room.world.pass_seconds(20)
     reasons = {
-        None: "away is away (folder_missing)",
+        None: "away is stale (folder_missing)",
         away["endpoint_id"]: "it is stale (folder_missing)",
-        other["endpoint_id"]: "it takes wakes for web",
+        other["endpoint_id"]: "it serves web",
         ended["endpoint_id"]: "it is detached (lunch)",
-        "e_nowhere": "there is no such endpoint",
+        "e_nowhere": "it does not exist",
     }
     for endpoint_id, says in reasons.items():
         with pytest.raises(Unavailable) as refused:
@@ -150,7 +150,7 @@ def test_the_exit_code_of_a_wake_that_nobody_gets(daemon: Daemon) -> None:
 
     daemon.run("detach", old["endpoint_id"])
     said = daemon.run("retry", sent, code=1).stderr
-    assert "`tessera wake retry ID` delivers to another one" in said
+    assert "`tessera wake retry ID` to deliver to another one" in said
     assert daemon.run(*words, "d1", code=1).stderr == said
     assert "endpoint_detached" in daemon.run(*words, "d1", "--wait", "written", code=1).stdout
     daemon.register("file", {"path": str(daemon.folder / "new.txt")}, name="new")

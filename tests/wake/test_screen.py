@@ -6,13 +6,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tessera.wake.endpoints.screen_judge import REASONS, Manner, Screen, cells, stands, why_not
+from tessera.wake.endpoints.screen_analysis import REASONS, PromptStyle, Screen, cells, presence, why_not
 from tessera.wake.message_text import frame, one_line
 
 ID = "m_0123456789abcdef"
 TEXT = frame(ID, "api", "hello")
 RULE = "\u2500" * 60
-TYPED = Manner()
+TYPED = PromptStyle()
 
 
 def screen(rows: str, cursor: tuple[int, int] | None = None, width: int = 120) -> Screen:
@@ -119,7 +119,7 @@ def test_what_the_user_has_said() -> None:
     """A place without a prompt mark, one for plain lines, and a shell are places to type where that was asked
     for.
     """
-    promptless, lines, shell = Manner(promptless=True), Manner(lines=True), Manner(shell=True)
+    promptless, lines, shell = PromptStyle(promptless=True), PromptStyle(lines=True), PromptStyle(shell=True)
 
     assert why_not(screen("said before\n", (0, 1)), promptless) is None
     assert why_not(screen("half a li", (9, 0)), promptless) == "not_at_prompt"
@@ -130,8 +130,10 @@ def test_what_the_user_has_said() -> None:
     assert why_not(screen("user@host:~/x$ rm", (17, 0)), shell) == "draft"
 
 
-def standing(rows: str, cursor: tuple[int, int] | None, *, manner: Manner = TYPED, width: int = 120) -> str:
-    return stands(screen(rows, cursor, width), manner, ID, (TEXT,))
+def standing(
+    rows: str, cursor: tuple[int, int] | None, *, manner: PromptStyle = TYPED, width: int = 120
+) -> str:
+    return presence(screen(rows, cursor, width), manner, ID, (TEXT,))
 
 
 def test_a_wake_in_the_composer() -> None:
@@ -173,8 +175,8 @@ def test_a_wake_whose_beginning_has_left_the_screen() -> None:
     shown = "\n".join("  " + line for line in text.split("\n")[-30:])
     cursor = (85, 29)
 
-    assert stands(screen(shown, cursor), TYPED, ID, (text,)) == "alone"
-    assert stands(screen(shown.replace("line 90", "line x"), cursor), TYPED, ID, (text,)) == "absent"
+    assert presence(screen(shown, cursor), TYPED, ID, (text,)) == "alone"
+    assert presence(screen(shown.replace("line 90", "line x"), cursor), TYPED, ID, (text,)) == "absent"
 
 
 def test_a_stand_in() -> None:
@@ -196,4 +198,4 @@ def test_any_screen_is_read(rows: list[str], cursor: tuple[int, int] | None) -> 
     drawn = screen("\n".join(rows), cursor)
 
     assert why_not(drawn, TYPED) in (None, *REASONS)
-    assert stands(drawn, TYPED, ID, (TEXT,)) == "absent"
+    assert presence(drawn, TYPED, ID, (TEXT,)) == "absent"

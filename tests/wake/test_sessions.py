@@ -124,7 +124,7 @@ def test_what_was_attached_wins(daemon: Daemon, begin: Callable[..., Agent]) -> 
         daemon.send("k")
     first = refused.value.extra["endpoints"][0]
     said = str(refused.value)
-    assert said.startswith("2 live endpoints take wakes for this repository, so name one with --endpoint ID")
+    assert said.startswith("2 endpoints are live for this repository; choose one with --endpoint ID")
     assert f": {first} (claude " in said
     assert daemon.send("named", endpoint_id=first)["endpoint_id"] == first
     mine = daemon.register("file", {"path": str(daemon.folder / "out.txt")})["endpoint_id"]
@@ -202,7 +202,7 @@ def test_a_program_that_takes_no_messages(daemon: Daemon, begin: Callable[..., A
     """Whoever sends to it is told which program works there and what to do; `doctor` tells the same."""
     agent = begin("one")
     agent.change(messagingSocketPath=None)
-    with pytest.raises(Unavailable, match=r"no_inbox.*The agent does not take messages"):
+    with pytest.raises(Unavailable, match=r"no_inbox.*The agent does not accept messages"):
         daemon.send("k")
     assert any(
         "LOOK sessions: claude 2.1.357" in line for line in daemon.run("doctor", code=1).stdout.splitlines()
@@ -210,7 +210,7 @@ def test_a_program_that_takes_no_messages(daemon: Daemon, begin: Callable[..., A
 
 
 def test_a_program_that_has_changed_its_protocol(daemon: Daemon, begin: Callable[..., Agent]) -> None:
-    """An idle session was given a wake half a minute ago and has not taken it up: `doctor` names it, with the
+    """An idle session was given a wake half a minute ago and ignored it: `doctor` names it, with the
     version that was tried.
     """
     begin("one", "--deaf").change(version="3.0.0")
@@ -221,8 +221,8 @@ def test_a_program_that_has_changed_its_protocol(daemon: Daemon, begin: Callable
         world.now_us = real_runtime().now_us() + seconds * 1_000_000
         (found,) = [one for one in examine(daemon.client, world.runtime()) if one.topic == "sessions"]
         assert found.ok is is_ok
-    assert "claude 3.0.0 (tried: 2.1.357)" in found.says
-    assert f"{sent['message_id']} and has not taken it up: its protocol may have changed" in found.says
+    assert "claude 3.0.0 (tested with 2.1.357)" in found.detail
+    assert f"{sent['message_id']} but has not started on it: its protocol may have changed" in found.detail
 
 
 def test_a_service_that_died_while_it_handed_a_wake_over(
@@ -270,4 +270,4 @@ def test_the_doctor_says_which_sessions_get_no_wakes(daemon: Daemon, begin: Call
     said = daemon.run("doctor", code=1).stdout
 
     assert [line for line in said.splitlines() if line.startswith("none sessions: claude ")]
-    assert "gets no wakes: its folder is in no repository that gita knows (gita add PATH)" in said
+    assert "cannot receive wakes: its directory is not in a repository known to gita (gita add PATH)" in said

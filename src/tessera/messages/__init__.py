@@ -1,4 +1,7 @@
-"""Crash-safe mail between agents, in files, with a sent ledger that verifies. See `Mail` and `open`."""
+"""Crash-safe, file-based mail between agents, with a verifiable ledger of sent messages.
+
+Call `open` to get a `Mail` object.
+"""
 
 from __future__ import annotations
 
@@ -12,5 +15,20 @@ __all__ = ["AgentId", "Mail", "Message", "open"]
 
 
 def open(path: str | Path, *, runtime: Runtime | None = None, external: str | None = None) -> Mail:
-    """Open the catalog at a path. Nothing is made before somebody adds an agent or sends a message."""
+    """Open a mail catalog, the directory that holds the agents and their messages.
+
+    Nothing is created on disk until an agent is added or a message is sent.
+
+    Args:
+        path: The catalog directory. It does not have to exist yet.
+        runtime: The source of time and randomness. Defaults to the system's.
+        external: The name of an external mailbox in the catalog. Messages to or from it are not recorded in
+            any sent ledger.
+
+    Returns:
+        A `Mail` object. Close it when done, or use it as a context manager.
+
+    Raises:
+        LedgerDamaged: The path exists but cannot be opened as a directory.
+    """
     return Mail(path, runtime=runtime, external=external)

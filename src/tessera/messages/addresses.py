@@ -1,4 +1,4 @@
-"""From what somebody wrote to the one agent that was meant, or a refusal that names the candidates. Pure."""
+"""Resolution of an address or id to exactly one agent. Performs no I/O."""
 
 from __future__ import annotations
 
@@ -13,28 +13,34 @@ _CANDIDATES_SHOWN_MAX: Final = 10
 
 
 class AgentId(str):
-    """A text that names an agent by its exact id. A plain `str` is an address; neither is ever taken for
-    the other.
+    """A string that selects an agent by id instead of by address.
+
+    `Mail` treats a plain `str` as an address and an `AgentId` as an id. It never guesses from the content.
+
+    Example:
+        mail.ls(AgentId("0199b8f4-8d3a-7c21-9a44-6f85b7320ea1"))
     """
 
     __slots__ = ()
 
 
 def resolve(book: Book, wanted: str, catalog: str) -> Subject:
-    """The agent meant: by equality if it is an `AgentId`, else by ordinary address resolution.
+    """Return the agent with the given `AgentId` or address.
 
-    Raises `NotFound`, and `AmbiguousAgent` where more than one agent answers.
+    Raises `NotFound` if no agent matches and `AmbiguousAgent` if several do.
     """
-    by = _by_id if isinstance(wanted, AgentId) else _by_address
-    found = by(book.subjects, wanted)
+    lookup = _by_id if isinstance(wanted, AgentId) else _by_address
+    found = lookup(book.subjects, wanted)
     if not found:
         detail = f"no agent {wanted!r} found in catalog {catalog}"
         if book.faults:
-            detail += f"; {len(book.faults)} declaration(s) cannot be read, the first: {book.faults[0]}"
+            detail += f"; {len(book.faults)} agent file(s) cannot be read, including: {book.faults[0]}"
         raise NotFound(detail)
     if len(found) > 1:
-        shown = ", ".join(f"{one.agent.known_id} ({one.place})" for one in found[:_CANDIDATES_SHOWN_MAX])
-        raise AmbiguousAgent(f"{wanted!r} could mean {len(found)} agents: {shown}")
+        candidates = ", ".join(
+            f"{subject.agent.known_id} ({subject.place})" for subject in found[:_CANDIDATES_SHOWN_MAX]
+        )
+        raise AmbiguousAgent(f"{wanted!r} matches {len(found)} agents: {candidates}")
     return found[0]
 
 
@@ -43,12 +49,12 @@ def _by_id(subjects: Iterable[Subject], wanted: str) -> list[Subject]:
 
 
 def _by_address(subjects: Iterable[Subject], wanted: str) -> list[Subject]:
-    """Whoever is reached there now; of retired agents only if nobody is."""
+    """Return the active agents at an address, or the retired ones if there are no active ones."""
     split = {(wanted[:dot], wanted[dot + 1 :]) for dot, char in enumerate(wanted) if char == "."}
-    found = [one for one in subjects if _answers(one, wanted, split)]
-    return [one for one in found if not one.agent.retired] or found
+    found = [subject for subject in subjects if _has_address(subject, wanted, split)]
+    return [subject for subject in found if not subject.agent.retired] or found
 
 
-def _answers(subject: Subject, wanted: str, split: set[tuple[str, str]]) -> bool:
+def _has_address(subject: Subject, wanted: str, split: set[tuple[str, str]]) -> bool:
     agent = subject.agent
     return agent.local_address == wanted or (agent.host, agent.local_address) in split

@@ -1,4 +1,4 @@
-"""Who there is: the agents of a catalog, each declared by an `agent.json` in a folder of its own."""
+"""The agents of a catalog. Each is declared by an `agent.json` file in its own directory."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import msgspec
 from msgspec import Struct
 
 from tessera.core.text_decoding import decoded
-from tessera.messages import ledger_documents, name_forms
+from tessera.messages import ledger_documents, naming
 from tessera.messages.errors import LedgerDamaged
 from tessera.messages.folders import Folder
 
@@ -19,7 +19,9 @@ AGENTS: Final = "agents"
 
 
 class Agent(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """What `agent.json` says. Without an id it is a legacy agent, known by `<host>.<identity>`."""
+    """The contents of `agent.json`. An agent without an id is a legacy agent, known as
+    `<host>.<identity>`.
+    """
 
     id: str | None = None
     host: str
@@ -30,47 +32,47 @@ class Agent(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
     @property
     def legacy_identity(self) -> str:
-        """How the agent was known before ids."""
+        """The `<host>.<identity>` name that identified the agent before ids were introduced."""
         return f"{self.host}.{self.identity}" if self.host else self.identity
 
     @property
     def known_id(self) -> str:
-        """Its id; before the migration, the bytes that will be its id unless another agent keeps them."""
+        """The agent's id, or its legacy identity if it has not been migrated yet."""
         return self.id or self.legacy_identity
 
     @property
     def local_address(self) -> str:
-        """Its address on its host."""
+        """The agent's address without the host."""
         return self.address or self.identity
 
     @property
     def bus_address(self) -> str | None:
-        """Its address as others write it; None once it is retired."""
+        """The full `HOST.ADDRESS`, or None if the agent is retired."""
         return None if self.retired else f"{self.host}.{self.local_address}"
 
     @property
     def shown(self) -> str:
-        """How people see it."""
+        """The name to display: the full address, or the id if the agent is retired."""
         return self.bus_address or self.known_id
 
     def fault(self) -> str | None:
-        """What is wrong with the declaration, if anything."""
-        if self.id is not None and not name_forms.is_id(self.id):
-            return "id: 1 to 255 printable ASCII characters without space, slash or double dot"
-        if not name_forms.is_address(self.host):
-            return "host: dotted words of a-z, 0-9 and -"
-        if not name_forms.is_component(self.identity):
-            return "identity: one step of a path"
-        if self.address is not None and not name_forms.is_address(self.address):
-            return "address: dotted words of a-z, 0-9 and -"
-        if self.name is not None and name_forms.breaks_line(self.name):
-            return "name: control characters and line breaks are refused"
+        """Return a description of the first invalid field, or None if all are valid."""
+        if self.id is not None and not naming.is_id(self.id):
+            return "id: must be 1 to 255 printable ASCII characters without spaces, slashes or '..'"
+        if not naming.is_address(self.host):
+            return "host: must be dot-separated words of a-z, 0-9 and -"
+        if not naming.is_component(self.identity):
+            return "identity: must be a single path component"
+        if self.address is not None and not naming.is_address(self.address):
+            return "address: must be dot-separated words of a-z, 0-9 and -"
+        if self.name is not None and naming.breaks_line(self.name):
+            return "name: control characters and line breaks are not allowed"
         return None
 
 
 @dataclass(frozen=True, slots=True)
 class Subject:
-    """An agent and the place of its folder: `agents/<host folder>/<folder>`."""
+    """An agent and the location of its directory, `agents/<host_folder>/<folder>`."""
 
     agent: Agent
     host_folder: str
@@ -78,20 +80,20 @@ class Subject:
 
     @property
     def place(self) -> str:
-        """The folder's path within the catalog."""
+        """The path of the agent's directory, relative to the catalog."""
         return f"{AGENTS}/{self.host_folder}/{self.folder}"
 
 
 @dataclass(slots=True)
 class Book:
-    """All agents of a catalog at one instant, and the declarations that cannot be read."""
+    """A snapshot of a catalog's agents, with an error message for each unreadable declaration."""
 
     subjects: list[Subject] = field(default_factory=list)
     faults: list[str] = field(default_factory=list)
 
 
 def parse(raw: bytes, where: str) -> Agent:
-    """The agent that a declaration declares. Raises `LedgerDamaged` for one that does not hold together."""
+    """Parse an `agent.json` file. Raises `LedgerDamaged` if it is invalid."""
     try:
         agent = msgspec.convert(ledger_documents.strict_object(decoded(raw).encode()), Agent)
     except (ValueError, RecursionError) as error:
@@ -102,14 +104,14 @@ def parse(raw: bytes, where: str) -> Agent:
 
 
 def declaration(agent: Agent) -> bytes:
-    """The bytes of `agent.json`: readable, since people look at it."""
+    """Encode an agent as `agent.json`, indented for readability."""
     return msgspec.json.format(msgspec.json.encode(agent), indent=2) + b"\n"
 
 
 def read_book(root: Folder) -> Book:
-    """Every agent of a catalog. One bad declaration is named and leaves the others as they are."""
+    """Read all agents of a catalog. Invalid declarations are reported in `Book.faults` and skipped."""
     book = Book()
-    for host_folder, folder, opened in _folders(root, book):
+    for host_folder, folder, opened in _agent_directories(root, book):
         with opened:
             where = opened.where(DECLARATION)
             try:
@@ -123,13 +125,13 @@ def read_book(root: Folder) -> Book:
     return book
 
 
-def _folders(root: Folder, book: Book) -> Iterator[tuple[str, str, Folder]]:
-    """Each folder that could hold an agent, open. A link in its place is no folder."""
+def _agent_directories(root: Folder, book: Book) -> Iterator[tuple[str, str, Folder]]:
+    """Open and yield each directory that could hold an agent. Symlinks are skipped."""
     agents = root.sub_or_none(AGENTS)
     if agents is None:
         return
     with agents:
-        for host_folder in filter(name_forms.is_component, agents.names()):
+        for host_folder in filter(naming.is_component, agents.names()):
             try:
                 host = agents.sub(host_folder)
             except NotADirectoryError:
@@ -138,7 +140,7 @@ def _folders(root: Folder, book: Book) -> Iterator[tuple[str, str, Folder]]:
                 book.faults.append(f"opening {agents.where(host_folder)}: {error.strerror}")
                 continue
             with host:
-                for folder in filter(name_forms.is_component, host.names()):
+                for folder in filter(naming.is_component, host.names()):
                     try:
                         yield host_folder, folder, host.sub(folder)
                     except NotADirectoryError:

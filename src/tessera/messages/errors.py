@@ -1,4 +1,4 @@
-"""What mail refuses beside the errors that all of Tessera has: each says whether anything was changed."""
+"""Errors specific to mail. `definite` is True for those that guarantee that nothing was changed."""
 
 from __future__ import annotations
 
@@ -6,37 +6,37 @@ from tessera.core.errors import TesseraError
 
 
 class LedgerDamaged(TesseraError):
-    """Something in an agent's message state is missing, extra, substituted, corrupt or unreadable."""
+    """An agent's message files are missing, unexpected, substituted, corrupt or unreadable."""
 
     code, status, title, definite = "ledger_damaged", 409, "Ledger damaged", True
 
 
 class MessageCollision(TesseraError):
-    """The place for this message holds other bytes."""
+    """A different message already exists under this filename."""
 
     code, status, title = "message_collision", 409, "Message collision"
 
 
 class PendingStuck(TesseraError):
-    """An interrupted message cannot be finished, and holds up every later one of its sender."""
+    """An interrupted send cannot be completed and blocks the sender's later messages."""
 
     code, status, title, definite = "pending_stuck", 409, "Pending message stuck", True
 
 
 class IncompleteCoverage(TesseraError):
-    """The sent ledger cannot vouch for a complete count."""
+    """The sent ledger is missing or incomplete, so an exact count is not available."""
 
     code, status, title, definite = "incomplete_coverage", 409, "Incomplete coverage", True
 
 
 class AmbiguousAgent(TesseraError):
-    """More than one agent answers to this name."""
+    """The name matches more than one agent."""
 
     code, status, title, definite = "ambiguous_agent", 409, "Ambiguous agent", True
 
 
 class Unattributed(TesseraError):
-    """Nobody can say which agent a historical address meant."""
+    """The agent behind a message's address cannot be determined."""
 
     code, status, title, definite = "unattributed", 409, "Unattributed address", True
 

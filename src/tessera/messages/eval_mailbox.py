@@ -1,7 +1,7 @@
-"""The external eval mailbox: one flat inbox in the catalog, and messages that no ledger knows.
+"""The external eval mailbox, an inbox in the catalog that belongs to no agent.
 
-`TESSERA_EVAL_REQUESTER` names it. A message to it or from it is delivered like any other, but no sender's
-history holds it: whoever evaluates a swarm leaves no trace in what the swarm says of itself.
+`TESSERA_EVAL_REQUESTER` sets its name. Messages to or from it are delivered normally but are not recorded in
+any sent ledger, so evaluating a swarm does not alter the swarm's history.
 """
 
 from __future__ import annotations
@@ -10,22 +10,25 @@ from contextlib import ExitStack
 
 from tessera.core import limits
 from tessera.core.errors import InvalidRequest, NotFound, Unavailable
-from tessera.messages import message_text, name_forms
+from tessera.messages import message_text, naming
+from tessera.messages.address_book import ARCHIVE, INBOX, Catalog
 from tessera.messages.agents import AGENTS, Subject
-from tessera.messages.catalog import ARCHIVE, INBOX, Catalog
 from tessera.messages.mailboxes import Boxes
 from tessera.messages.sending import Draft
 
 
 def is_mailbox_name(name: str) -> bool:
-    """Whether it may name the mailbox: one step of a path that is no part of the catalog's own."""
-    return name_forms.is_component(name) and name != AGENTS
+    """Return True if `name` is a single path component that the catalog does not reserve."""
+    return naming.is_component(name) and name != AGENTS
 
 
 def open_boxes(catalog: Catalog, name: str) -> Boxes:
-    """The mailbox's inbox, and its archive if there is one. Raises `NotFound`: nobody makes it in passing."""
+    """Open the mailbox's inbox and, if present, its archive.
+
+    Raises `NotFound` if the inbox is missing. It is never created implicitly.
+    """
     if not is_mailbox_name(name):
-        raise InvalidRequest(f"the external mailbox {name!r} is no name of a folder")
+        raise InvalidRequest(f"the external mailbox {name!r} is not a valid directory name")
     home = catalog.root.sub_or_none(name)
     if home is None:
         raise NotFound(f"no external mailbox {name!r} in catalog {catalog.path}")
@@ -41,23 +44,24 @@ def open_boxes(catalog: Catalog, name: str) -> Boxes:
 
 
 def send(catalog: Catalog, sender: Subject | str, to: Subject | str, draft: Draft) -> str:
-    """Deliver a message of which at least one end is the mailbox, given by its name. Gives the filename.
+    """Deliver a message to or from the external mailbox, passed by name, and return the filename.
 
-    Raises `InvalidRequest` for an idempotency key, which needs a ledger; `NotFound`, `Unavailable`.
+    Raises `InvalidRequest` for an idempotency key, which requires a ledger. May also raise `NotFound` or
+    `Unavailable`.
     """
-    draft.checked()
+    draft.validate()
     if draft.idempotency_key is not None:
         raise InvalidRequest("external requester messages do not own an ordinary sent-message index")
     try:
         with ExitStack() as stack:
             if isinstance(to, Subject):
-                home = stack.enter_context(catalog.folder(to))
+                home = stack.enter_context(catalog.directory(to))
                 boxes = stack.enter_context(Boxes.make(home))
             else:
                 boxes = stack.enter_context(open_boxes(catalog, to))
             return _deliver(catalog, boxes, _rendered(sender, draft))
     except OSError as error:
-        raise Unavailable(f"the message may not be delivered: {error.strerror}") from error
+        raise Unavailable(f"the message may not have been delivered: {error.strerror}") from error
 
 
 def _rendered(sender: Subject | str, draft: Draft) -> bytes:
@@ -78,7 +82,7 @@ def _rendered(sender: Subject | str, draft: Draft) -> bytes:
 def _deliver(catalog: Catalog, boxes: Boxes, content: bytes) -> str:
     assert boxes.inbox is not None
     for _ in range(limits.MESSAGE_NAMES_MAX):
-        filename = name_forms.fresh_filename(catalog.runtime.now_us() // 1_000, catalog.runtime.token())
+        filename = naming.fresh_filename(catalog.runtime.now_us() // 1_000, catalog.runtime.token())
         if boxes.has(filename):
             continue
         try:

@@ -1,4 +1,4 @@
-"""The kernel's advisory lock on a file: one writer or many readers, gone with the process that held it."""
+"""Advisory reader-writer locks on a directory's `.lock` file, released when the holding process exits."""
 
 from __future__ import annotations
 
@@ -18,19 +18,21 @@ from tessera.messages.errors import LedgerDamaged
 from tessera.messages.folders import Folder
 
 NAME: Final = ".lock"
-_PAUSE_SECONDS: Final = (0.001, 0.02)  # between two tries; drawn, so that nobody is always too late,
-_PATIENCE: Final = 0.05  # and at the end of the wait this part of it, so that who waits long comes first
+_PAUSE_SECONDS: Final = (0.001, 0.02)  # Range of the random delay between attempts.
+_PAUSE_FACTOR_MIN: Final = 0.05  # The delay shrinks to this fraction, to favor long waiters.
 _OPEN: Final = os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK
 
 
 @contextmanager
-def exclusive(folder: Folder, runtime: Runtime, seconds: float = LEDGER_LOCK_SECONDS_MAX) -> Iterator[None]:
-    """Hold the lock of a folder alone. The lock's file is made if it is missing, and never removed.
+def exclusive(
+    directory: Folder, runtime: Runtime, seconds: float = LEDGER_LOCK_SECONDS_MAX
+) -> Iterator[None]:
+    """Hold a directory's lock exclusively. The lock file is created if missing and is never removed.
 
-    Raises `Unavailable` naming the holder after `seconds`, OSError, and `LedgerDamaged` if something else
-    stands in the file's place.
+    Raises `Unavailable`, naming the holder, after `seconds`. Raises `LedgerDamaged` if the lock file is not a
+    regular file, and may raise `OSError`.
     """
-    fd = _held(folder, os.O_RDWR | os.O_CREAT, runtime, seconds)
+    fd = _acquire(directory, os.O_RDWR | os.O_CREAT, runtime, seconds)
     try:
         yield
     finally:
@@ -38,12 +40,14 @@ def exclusive(folder: Folder, runtime: Runtime, seconds: float = LEDGER_LOCK_SEC
 
 
 @contextmanager
-def shared(folder: Folder, runtime: Runtime, seconds: float = LEDGER_LOCK_SECONDS_MAX) -> Iterator[bool]:
-    """Hold the lock together with other readers. Yields False, holding nothing, if nobody ever made it:
-    reading makes no file. Raises as `exclusive` does.
+def shared(directory: Folder, runtime: Runtime, seconds: float = LEDGER_LOCK_SECONDS_MAX) -> Iterator[bool]:
+    """Hold a directory's lock in shared mode and yield True.
+
+    Readers never create files, so this yields False without locking if the lock file does not exist. Raises
+    the same errors as `exclusive`.
     """
     try:
-        fd = _held(folder, os.O_RDONLY, runtime, seconds)
+        fd = _acquire(directory, os.O_RDONLY, runtime, seconds)
     except FileNotFoundError:
         yield False
         return
@@ -53,42 +57,44 @@ def shared(folder: Folder, runtime: Runtime, seconds: float = LEDGER_LOCK_SECOND
         os.close(fd)
 
 
-def _held(folder: Folder, flags: int, runtime: Runtime, seconds: float) -> int:
-    """A descriptor that holds the lock of the file which stands under its name now."""
+def _acquire(directory: Folder, flags: int, runtime: Runtime, seconds: float) -> int:
+    """Lock the current lock file and return its descriptor, retrying if the file is replaced."""
     deadline_us = runtime.elapsed_us() + int(seconds * SECOND_US)
     while True:
-        fd = os.open(NAME, flags | _OPEN, 0o666, dir_fd=folder.fd)
+        fd = os.open(NAME, flags | _OPEN, 0o666, dir_fd=directory.fd)
         try:
-            about = os.fstat(fd)
-            if not stat.S_ISREG(about.st_mode):
-                raise LedgerDamaged(f"{folder.where(NAME)} is no regular file")
-            _wait(fd, folder, flags == os.O_RDONLY, runtime, deadline_us)
-            if _stands(folder, about.st_ino):
+            status = os.fstat(fd)
+            if not stat.S_ISREG(status.st_mode):
+                raise LedgerDamaged(f"{directory.where(NAME)} is not a regular file")
+            _wait(fd, directory, flags == os.O_RDONLY, runtime, deadline_us)
+            if _is_current(directory, status.st_ino):
                 return fd
         except BaseException:
             os.close(fd)
             raise
-        os.close(fd)  # somebody put another file in its place: that one counts
+        os.close(fd)  # The lock file was replaced, so lock the new one.
 
 
-def _wait(fd: int, folder: Folder, shared: bool, runtime: Runtime, deadline_us: int) -> None:
+def _wait(fd: int, directory: Folder, shared: bool, runtime: Runtime, deadline_us: int) -> None:
     while not try_lock(fd, shared=shared):
         left_us = deadline_us - runtime.elapsed_us()
         if left_us <= 0:
-            raise Unavailable(f"{_holder(fd)} holds the lock {folder.where(NAME)}; try again", definite=True)
+            raise Unavailable(
+                f"{_holder(fd)} holds the lock {directory.where(NAME)}; try again", definite=True
+            )
         share = min(1, left_us / (LEDGER_LOCK_SECONDS_MAX * SECOND_US))
-        runtime.sleep(runtime.uniform(*_PAUSE_SECONDS) * max(_PATIENCE, share))
+        runtime.sleep(runtime.uniform(*_PAUSE_SECONDS) * max(_PAUSE_FACTOR_MIN, share))
 
 
-def _stands(folder: Folder, inode: int) -> bool:
+def _is_current(directory: Folder, inode: int) -> bool:
     try:
-        return os.stat(NAME, dir_fd=folder.fd, follow_symlinks=False).st_ino == inode
+        return os.stat(NAME, dir_fd=directory.fd, follow_symlinks=False).st_ino == inode
     except FileNotFoundError:
         return False
 
 
 def _holder(fd: int) -> str:
-    """Who holds it, as far as this system tells."""
+    """Describe the process that holds the lock, using `/proc/locks` if available."""
     inode = os.fstat(fd).st_ino
     try:
         table = Path("/proc/locks").read_text(encoding="ascii")

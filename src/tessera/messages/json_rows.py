@@ -1,4 +1,4 @@
-"""What is told to others: the coverage union, and rows as JSON. Absent and null stay different."""
+"""JSON output types for messages and ledger coverage. An absent field is distinct from a null one."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ from msgspec import UNSET, Struct, UnsetType
 
 
 class Unavailable(Struct, frozen=True, tag_field="_tag", tag="unavailable"):
-    """There is no ledger: nothing is claimed about what was sent."""
+    """Coverage of an agent that has no ledger. Nothing is known about what it sent."""
 
 
 class Since(Struct, frozen=True, tag_field="_tag", tag="since"):
-    """Everything sent at or after this instant (ms since 1970) is represented."""
+    """Coverage that includes every message sent at or after `since` (Unix time in milliseconds)."""
 
     since: int
 
 
 class Partial(Struct, frozen=True, tag_field="_tag", tag="partial"):
-    """The same, but for messages whose publication is not complete."""
+    """Coverage that starts at `since` but excludes `pending` messages whose send is unfinished."""
 
     since: int
     pending: int
@@ -34,7 +34,7 @@ _NAMES = {
 
 
 class SentMessageRow(Struct, frozen=True, rename=_NAMES):
-    """One sent message. It says `to`, never `from`."""
+    """A sent message. The sender is implied, so there is no `from` field."""
 
     filename: str
     ts: int
@@ -50,14 +50,14 @@ class SentMessageRow(Struct, frozen=True, rename=_NAMES):
 
 
 class SentMessages(Struct, frozen=True):
-    """`sent --json`."""
+    """An agent's sent messages and how complete the list is, as printed by `sent --json`."""
 
     coverage: Coverage
     messages: list[SentMessageRow]
 
 
 class MessageRow(Struct, frozen=True, rename=_NAMES):
-    """One received message."""
+    """A received message."""
 
     filename: str
     ts: int

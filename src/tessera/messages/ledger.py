@@ -1,11 +1,11 @@
-"""The files of one agent's `resources/sent`: each read strictly, none of them trusted.
+"""Strict, validating access to the files in an agent's `resources/sent` directory.
 
-index.json   the head: since when, how many rows, the newest node
-active.json  the one publication in flight
-pending/     the record it is to publish
-messages/    rows: the records that were published
-commits/     nodes: each ties a row to the node before
-keys/        receipts: which row an idempotency key stands for
+- `index.json`: the head, with the start time, row count and newest commit node
+- `active.json`: a pointer to the single in-flight publication
+- `pending/`: the record being published
+- `messages/`: rows, which are the published records
+- `commits/`: nodes, each linking a row to the previous node
+- `keys/`: receipts, each mapping an idempotency key to a row
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import Final
 
-from tessera.messages import ledger_documents, name_forms
+from tessera.messages import ledger_documents, naming
 from tessera.messages.errors import LedgerDamaged
 from tessera.messages.folders import Folder
 from tessera.messages.ledger_documents import Active, Index, Node, Receipt, Record
@@ -32,24 +32,24 @@ SUFFIX: Final = ".json"
 
 @dataclass(frozen=True, slots=True)
 class Intent:
-    """What is in flight: the pointer, the record, both, or neither."""
+    """The state of an in-flight publication: its active pointer and pending record, each optional."""
 
     active: Active | None = None
     record: Record | None = None
 
     @property
     def open(self) -> bool:
-        """Whether anything is in flight."""
+        """True if a publication is in flight."""
         return self.active is not None or self.record is not None
 
-    def refuse_disagreement(self) -> None:
-        """Raise `LedgerDamaged` where the pointer is to another record than the one that is pending."""
+    def require_consistent(self) -> None:
+        """Raise `LedgerDamaged` if the active pointer does not match the pending record."""
         if self.active is not None and self.record is not None and self.active != as_active(self.record):
             raise LedgerDamaged("active sent intent differs from pending record")
 
 
 class Ledger:
-    """One sender's ledger. The folders below `sent` are opened when first needed and made only by writers."""
+    """A sender's ledger. Subdirectories of `sent` are opened lazily and created only by writers."""
 
     def __init__(self, sent: Folder) -> None:
         self.sent = sent
@@ -65,38 +65,40 @@ class Ledger:
         self._stack.close()
 
     def make(self) -> None:
-        """Make what is missing of the folders. Raises OSError."""
+        """Create any missing subdirectories. Raises `OSError`."""
         for name in (PENDING, MESSAGES, COMMITS, KEYS):
             if name not in self._open:
                 self._open[name] = self._stack.enter_context(self.sent.make_sub(name))
 
-    def folder(self, name: str) -> Folder | None:
-        """One of the folders, or None while nobody has made it. Raises OSError."""
+    def directory(self, name: str) -> Folder | None:
+        """Return a subdirectory, or None if it does not exist yet. Raises `OSError`."""
         if name not in self._open:
-            folder = self.sent.sub_or_none(name)
-            if folder is None:
+            directory = self.sent.sub_or_none(name)
+            if directory is None:
                 return None
-            self._open[name] = self._stack.enter_context(folder)
+            self._open[name] = self._stack.enter_context(directory)
         return self._open[name]
 
     def made(self, name: str) -> Folder:
-        """One of the folders, for a writer that has made them."""
+        """Return a subdirectory that an earlier call to `make` opened."""
         return self._open[name]
 
     def index(self) -> Index | None:
-        """The head. Raises `LedgerDamaged`, OSError."""
+        """Return the head, or None if there is none. Raises `LedgerDamaged` or `OSError`."""
         raw = self.sent.read_or_none(INDEX)
         return (
             None if raw is None else ledger_documents.parse(Index, raw, f"sent head {self.sent.where(INDEX)}")
         )
 
-    def refuse_headless(self) -> None:
-        """Raise `LedgerDamaged` for state that a head should cover; there is none. Raises OSError."""
+    def require_empty(self) -> None:
+        """Raise `LedgerDamaged` if a ledger without a head contains other state. May raise `OSError`."""
         if self.intent().open or any(self.names(name) for name in (MESSAGES, COMMITS, KEYS)):
             raise LedgerDamaged(f"sender state exists without a sent head: {self.sent.path}")
 
     def intent(self) -> Intent:
-        """What is in flight; at most one record is. Raises `LedgerDamaged`, OSError."""
+        """Read the in-flight state, which has at most one pending record. Raises `LedgerDamaged` or
+        `OSError`.
+        """
         raw = self.sent.read_or_none(ACTIVE)
         where = f"active sent intent {self.sent.where(ACTIVE)}"
         active = None if raw is None else ledger_documents.parse(Active, raw, where)
@@ -107,7 +109,7 @@ class Ledger:
 
     def _pending(self, name: str) -> Record:
         stem = _stem(name, "pending sent record")
-        if not name_forms.is_digest(stem):
+        if not naming.is_digest(stem):
             raise LedgerDamaged(f"invalid pending sent record digest {name!r}")
         record = self._parsed(PENDING, name, Record, "pending sent record")
         assert record is not None
@@ -116,38 +118,39 @@ class Ledger:
         return record
 
     def row(self, filename: str) -> Record | None:
-        """The row of a message, or None. Raises `LedgerDamaged`, OSError."""
+        """Return a message's row, or None. Raises `LedgerDamaged` or `OSError`."""
         row = self._parsed(MESSAGES, filename + SUFFIX, Record, "sent record")
         if row is not None and row.filename != filename:
             raise LedgerDamaged(f"sent record filename does not match its payload: {filename}{SUFFIX}")
         return row
 
     def node(self, name: str) -> Node | None:
-        """The node of a digest, or None. Raises `LedgerDamaged`, OSError."""
+        """Return the commit node with this digest, or None. Raises `LedgerDamaged` or `OSError`."""
         node = self._parsed(COMMITS, name + SUFFIX, Node, "sent commit")
         if node is not None and ledger_documents.digest(node) != name:
             raise LedgerDamaged(f"sent commit filename mismatch: {name}{SUFFIX}")
         return node
 
     def receipt(self, name: str) -> Receipt | None:
-        """The receipt of a key's digest, or None. Raises `LedgerDamaged`, OSError."""
+        """Return the receipt with this key digest, or None. Raises `LedgerDamaged` or `OSError`."""
         receipt = self._parsed(KEYS, name + SUFFIX, Receipt, "sent idempotency receipt")
         if receipt is not None and ledger_documents.key_digest(receipt.to, receipt.key) != name:
             raise LedgerDamaged(f"sent key filename mismatch: {name}{SUFFIX}")
         return receipt
 
-    def names(self, folder: str) -> list[str]:
-        """What is in one of the folders, without temporary names. Raises `LedgerDamaged`, OSError."""
-        opened = self.folder(folder)
+    def names(self, directory: str) -> list[str]:
+        """List a subdirectory, excluding temporary files. Raises `LedgerDamaged` or `OSError`."""
+        opened = self.directory(directory)
         return [] if opened is None else opened.names()
 
-    def stems(self, folder: str, what: str) -> list[str]:
-        """The same without the suffix that all of them must have."""
-        return [_stem(name, what) for name in self.names(folder)]
+    def stems(self, directory: str, label: str) -> list[str]:
+        """List a subdirectory with the `.json` suffixes removed. Raises `LedgerDamaged` if one is missing."""
+        return [_stem(name, label) for name in self.names(directory)]
 
     def tip(self, index: Index) -> tuple[Node, Record] | None:
-        """The newest node with its row, both checked; None for an empty ledger. This costs the same however
-        long the history is. Raises `LedgerDamaged`, OSError.
+        """Return the newest node and its row, both validated, or None if the ledger is empty.
+
+        Runs in constant time. Raises `LedgerDamaged` or `OSError`.
         """
         if index.tip is None:
             return None
@@ -159,7 +162,9 @@ class Ledger:
         return node, self.committed_row(node)
 
     def committed_row(self, node: Node) -> Record:
-        """The row that a node ties in. Raises `LedgerDamaged` if it is not there or is another one."""
+        """Return the row that a node commits. Raises `LedgerDamaged` if it is missing or its digest
+        differs.
+        """
         row = self.row(node.filename)
         if row is None:
             raise LedgerDamaged(f"missing committed sent record {node.filename}")
@@ -168,36 +173,36 @@ class Ledger:
         return row
 
     def _parsed(
-        self, folder: str, name: str, kind: type[ledger_documents.Kind], what: str
+        self, directory: str, name: str, kind: type[ledger_documents.Kind], label: str
     ) -> ledger_documents.Kind | None:
-        opened = self.folder(folder)
+        opened = self.directory(directory)
         raw = None if opened is None else opened.read_or_none(name)
-        return None if raw is None else ledger_documents.parse(kind, raw, f"{what} {name}")
+        return None if raw is None else ledger_documents.parse(kind, raw, f"{label} {name}")
 
 
-def _stem(name: str, what: str) -> str:
+def _stem(name: str, label: str) -> str:
     if not name.endswith(SUFFIX):
-        raise LedgerDamaged(f"unexpected {what} entry {name!r}")
+        raise LedgerDamaged(f"unexpected {label} entry {name!r}")
     return name.removesuffix(SUFFIX)
 
 
 def as_active(record: Record) -> Active:
-    """The pointer to a record in flight."""
+    """Build the active pointer for an in-flight record."""
     return Active(1, record.filename, ledger_documents.digest(record))
 
 
 def next_node(index: Index, record: Record) -> Node:
-    """The node that ties a record to all that went before."""
+    """Build the commit node that appends a record to the chain."""
     return Node(1, index.count + 1, index.tip, record.filename, ledger_documents.digest(record))
 
 
 def as_receipt(record: Record) -> Receipt:
-    """The receipt of a keyed record."""
+    """Build the receipt for a record that has an idempotency key."""
     assert record.idempotency_key is not None
     return Receipt(1, record.to, record.idempotency_key, record.filename, ledger_documents.digest(record))
 
 
 def receipt_name(record: Record) -> str:
-    """Where the receipt of a keyed record is kept, without suffix."""
+    """Return the filename of a record's receipt, without the suffix."""
     assert record.idempotency_key is not None
     return ledger_documents.key_digest(record.to, record.idempotency_key)

@@ -1,7 +1,7 @@
-"""The documents of the sent ledger: their shapes, canonical bytes and digests, and the strict parser.
+"""The sent ledger's document types, with their canonical encoding, digests and strict parser.
 
-Canonical bytes are compact JSON in declared key order, raw UTF-8, without a final newline. A digest is the
-SHA-256 of the canonical bytes of a *value*: a file whose keys stand in another order still has its digest.
+The canonical encoding is compact JSON in declared key order, as raw UTF-8 without a trailing newline. A
+digest is the SHA-256 of a value's canonical encoding, so reordering the keys in a file does not change it.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Final, TypeVar
 import msgspec
 from msgspec import UNSET, Struct, UnsetType
 
-from tessera.messages import name_forms
+from tessera.messages import naming
 from tessera.messages.errors import LedgerDamaged
 
 U64_MAX: Final = 2**64 - 1
@@ -22,15 +22,15 @@ _encode = msgspec.json.Encoder().encode
 
 
 class Document(Struct, frozen=True, forbid_unknown_fields=True, gc=False):
-    """A document of the ledger."""
+    """Base class for ledger documents."""
 
     def fault(self) -> str | None:
-        """What is wrong with its values, if anything. Each document says so itself."""
-        raise NotImplementedError  # one that forgot must not pass for sound
+        """Return a description of the first invalid value, or None if the document is valid."""
+        raise NotImplementedError  # A subclass without validation must not pass as valid.
 
 
 class Index(Document, frozen=True):
-    """`index.json`, the head: since when (ms), how many rows, and the digest of the newest node."""
+    """The head, `index.json`: start time in milliseconds, row count and digest of the newest node."""
 
     version: int
     since: int
@@ -38,34 +38,34 @@ class Index(Document, frozen=True):
     tip: str | None
 
     def fault(self) -> str | None:
-        """A version, a range, or a count that contradicts the tip."""
+        """Validate the version, the integer ranges, and that the count agrees with the tip."""
         if self.version != 1:
             return f"unsupported sent head version {self.version}"
         if (self.count == 0) != (self.tip is None):
             return "sent head count/tip mismatch"
-        if self.tip is not None and not name_forms.is_digest(self.tip):
+        if self.tip is not None and not naming.is_digest(self.tip):
             return "invalid sent head tip"
         return _range_fault(self.since, self.count)
 
 
 class Active(Document, frozen=True, rename={"record_digest": "recordDigest"}):
-    """`active.json`: the one publication in flight."""
+    """The pointer to the single in-flight publication, stored as `active.json`."""
 
     version: int
     filename: str
     record_digest: str
 
     def fault(self) -> str | None:
-        """A version, or a name or digest that is none."""
+        """Validate the version, filename and digest."""
         if self.version != 1:
             return f"unsupported active sent version {self.version}"
-        if not name_forms.is_filename(self.filename):
+        if not naming.is_filename(self.filename):
             return "invalid active sent filename"
-        return None if name_forms.is_digest(self.record_digest) else "invalid active sent digest"
+        return None if naming.is_digest(self.record_digest) else "invalid active sent digest"
 
 
 class Node(Document, frozen=True, rename={"row_digest": "rowDigest"}):
-    """`commits/<digest>.json`: ties one row to all that went before."""
+    """A commit node, `commits/<digest>.json`, which links a row to the previous node."""
 
     version: int
     ordinal: int
@@ -74,20 +74,18 @@ class Node(Document, frozen=True, rename={"row_digest": "rowDigest"}):
     row_digest: str
 
     def fault(self) -> str | None:
-        """A version, or a name or digest that is none."""
+        """Validate the version, filename, digests and ordinal."""
         if self.version != 1:
             return f"unsupported sent commit version {self.version}"
-        if not name_forms.is_filename(self.filename):
+        if not naming.is_filename(self.filename):
             return "invalid sent commit filename"
-        if self.previous is not None and not name_forms.is_digest(self.previous):
+        if self.previous is not None and not naming.is_digest(self.previous):
             return "invalid sent commit predecessor"
-        return (
-            _range_fault(self.ordinal) if name_forms.is_digest(self.row_digest) else "invalid sent row digest"
-        )
+        return _range_fault(self.ordinal) if naming.is_digest(self.row_digest) else "invalid sent row digest"
 
 
 class Receipt(Document, frozen=True, rename={"record_digest": "recordDigest"}):
-    """`keys/<digest of [to, key]>.json`: which row an idempotency key stands for."""
+    """A mapping from an idempotency key to its row, stored as `keys/<digest of [to, key]>.json`."""
 
     version: int
     to: str
@@ -96,12 +94,12 @@ class Receipt(Document, frozen=True, rename={"record_digest": "recordDigest"}):
     record_digest: str
 
     def fault(self) -> str | None:
-        """A version, or a name or digest that is none."""
+        """Validate the version, filename and digest."""
         if self.version != 1:
             return f"unsupported sent key version {self.version}"
-        if not name_forms.is_filename(self.filename):
+        if not naming.is_filename(self.filename):
             return "invalid sent key filename"
-        return None if name_forms.is_digest(self.record_digest) else "invalid sent key digest"
+        return None if naming.is_digest(self.record_digest) else "invalid sent key digest"
 
 
 _RECORD_NAMES: Final = {
@@ -112,7 +110,7 @@ _RECORD_NAMES: Final = {
 
 
 class Record(Document, frozen=True, rename=_RECORD_NAMES):
-    """A sent message: `pending/<digest>.json` first, then the same bytes as `messages/<filename>.json`."""
+    """A sent message, stored first as `pending/<digest>.json` and then as `messages/<filename>.json`."""
 
     version: int
     filename: str
@@ -132,11 +130,11 @@ class Record(Document, frozen=True, rename=_RECORD_NAMES):
     to_kind: str | UnsetType | None = UNSET
 
     def fault(self) -> str | None:
-        """A version, a filename, or endpoint fields that its version does not have."""
+        """Validate the version, filename, timestamp and version-specific endpoint fields."""
         kinds = (self.from_kind, self.to_kind)
         if self.version not in (1, 2):
             return f"unsupported sent record version {self.version}"
-        if not name_forms.is_filename(self.filename):
+        if not naming.is_filename(self.filename):
             return "invalid sent record filename"
         if self.version == 1 and {self.from_address, self.to_address, *kinds} != {UNSET}:
             return "version-1 sent record carries version-2 endpoint fields"
@@ -149,77 +147,77 @@ Kind = TypeVar("Kind", bound=Document)
 
 
 def canonical_bytes(document: Document) -> bytes:
-    """The bytes that are written, and hashed."""
+    """Return the canonical encoding that is written to disk and hashed."""
     return _encode(document)
 
 
 def digest(document: Document) -> str:
-    """SHA-256 of the canonical bytes, in lower-case hex."""
+    """Return the SHA-256 of the canonical encoding, in lowercase hex."""
     return hashlib.sha256(_encode(document)).hexdigest()
 
 
 def key_digest(to: str, key: str) -> str:
-    """The name under which the receipt of a key is kept; the sender is whoever owns the ledger."""
+    """Return the digest that names a key's receipt. The sender is implied by the ledger."""
     return hashlib.sha256(_encode([to, key])).hexdigest()
 
 
-def parse(kind: type[Kind], raw: bytes, what: str) -> Kind:
-    """The document in a file, or `LedgerDamaged` naming `what` it was read from.
+def parse(kind: type[Kind], raw: bytes, label: str) -> Kind:
+    """Parse and validate a document, or raise `LedgerDamaged` with `label` in the message.
 
-    Unknown, missing and repeated keys, wrong types, numbers out of range, a byte-order mark, lone surrogates,
-    trailing bytes and unsupported versions are all refused.
+    Rejects unknown, missing and duplicate keys, wrong types, out-of-range numbers, a byte-order mark, lone
+    surrogates, trailing bytes and unsupported versions.
     """
     try:
         document = msgspec.json.decode(raw, type=kind)
-        if _encode(document) != raw:  # not as written: it may hold what that parser lets through
+        if _encode(document) != raw:  # Non-canonical input needs the stricter parser.
             document = msgspec.convert(strict_object(raw), kind)
-    except (ValueError, RecursionError) as error:  # msgspec's errors are ValueErrors
-        raise LedgerDamaged(f"reading {what}: {error}") from error
+    except (ValueError, RecursionError) as error:  # msgspec's errors subclass ValueError.
+        raise LedgerDamaged(f"reading {label}: {error}") from error
     document = _without_nulls(document)
     if (fault := document.fault()) is not None:
-        raise LedgerDamaged(f"{fault}: {what}")
+        raise LedgerDamaged(f"{fault}: {label}")
     return document
 
 
 def strict_object(raw: bytes) -> object:
-    """Exactly one JSON object in strict UTF-8, without repeated keys, or numbers that are not integers.
+    """Parse one JSON value from strict UTF-8, rejecting duplicate keys and non-integer numbers.
 
-    Raises ValueError or RecursionError for anything else.
+    Raises `ValueError` or `RecursionError` for invalid input.
     """
     value = json.loads(
         raw.decode("utf-8"),
-        object_pairs_hook=_without_repeats,
-        parse_float=_no_number,
-        parse_constant=_no_number,
+        object_pairs_hook=_reject_duplicates,
+        parse_float=_reject_number,
+        parse_constant=_reject_number,
         parse_int=_integer,
     )
-    _encode(value)  # a lone surrogate cannot be written
+    _encode(value)  # Raises on a lone surrogate.
     return value
 
 
-def _without_repeats(pairs: list[tuple[str, object]]) -> dict[str, object]:
+def _reject_duplicates(pairs: list[tuple[str, object]]) -> dict[str, object]:
     members = dict(pairs)
     if len(members) != len(pairs):
-        raise ValueError("a key is given twice")
+        raise ValueError("duplicate key")
     return members
 
 
-def _no_number(literal: str) -> object:
-    raise ValueError(f"{literal} is no integer")
+def _reject_number(literal: str) -> object:
+    raise ValueError(f"{literal} is not an integer")
 
 
 def _integer(literal: str) -> int:
     if literal.startswith("-") or len(literal) > 20:
-        raise ValueError("an integer out of range")
+        raise ValueError("integer out of range")
     return int(literal)
 
 
 def _range_fault(*numbers: int) -> str | None:
-    return None if all(0 <= number <= U64_MAX for number in numbers) else "an integer out of range"
+    return None if all(0 <= number <= U64_MAX for number in numbers) else "integer out of range"
 
 
 def _without_nulls(document: Kind) -> Kind:
-    """Null in a field that may be left out means that it was left out."""
+    """Treat null in a record's optional fields as absent."""
     if not isinstance(document, Record):
         return document
     optional = ("from_address", "to_address", "from_kind", "to_kind")

@@ -1,8 +1,8 @@
-"""Who an endpoint of an old row was: legacy identities that a migration gave anew, and what follows.
+"""Attribution of version 1 rows whose sender or recipient is an ambiguous legacy identity.
 
-Before ids, an agent was known by `<host>.<identity>`; the migration made these bytes its id. Where a retired
-agent and a live one shared them, the live one kept them and the retired one got a new id: in a row of
-version 1 they then denote either, and only the owner of the row knows itself.
+Before ids existed, an agent was known as `<host>.<identity>`, and migration made that string its id. If a
+retired and an active agent shared the string, the active agent kept it and the retired one got a new id. In a
+version 1 row the string can then mean either agent, so it can only be attributed to the row's owner.
 """
 
 from __future__ import annotations
@@ -13,22 +13,22 @@ from typing import Any, Final, Literal, TypeAlias
 import msgspec
 from msgspec import Struct
 
-from tessera.messages import ledger_documents, name_forms
+from tessera.messages import ledger_documents, naming
 from tessera.messages.errors import LedgerDamaged
 from tessera.messages.folders import Folder
 
-CONTROL: Final = ".st2"  # the format's own folder in a catalog
+CONTROL: Final = ".st2"  # The catalog's metadata directory.
 COLLISIONS: Final = "legacy-id-collisions.json"
 COLLISIONS_SCHEMA: Final = "st2.catalog-legacy-id-collisions.v1"
 MIGRATION: Final = "agent-id-migration.json"
 
-Contested: TypeAlias = dict[str, frozenset[str]]  # legacy identity -> the ids given in its stead
+Contested: TypeAlias = dict[str, frozenset[str]]  # Legacy identity -> the ids assigned in its place.
 
 
 class Collision(
     Struct, frozen=True, forbid_unknown_fields=True, rename={"legacy_bus_identity": "legacyBusIdentity"}
 ):
-    """One legacy identity, the agent that kept it, and the ids that others got."""
+    """A shared legacy identity, the agent that kept it, and the ids assigned to the others."""
 
     legacy_bus_identity: str
     keeper: str
@@ -36,14 +36,14 @@ class Collision(
 
 
 class Collisions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`legacy-id-collisions.json`."""
+    """The contents of `legacy-id-collisions.json`."""
 
     schema: Literal["st2.catalog-legacy-id-collisions.v1"]
     entries: list[Collision]
 
 
 class Reassigned(Struct, frozen=True, forbid_unknown_fields=True, rename="camel"):
-    """One agent that got an id in its legacy identity's stead."""
+    """An agent that was assigned a new id in place of its legacy identity."""
 
     legacy_bus_identity: str
     kept_by_agent_id: str
@@ -55,7 +55,7 @@ class Reassigned(Struct, frozen=True, forbid_unknown_fields=True, rename="camel"
 
 
 class Migration(Struct, frozen=True, forbid_unknown_fields=True, rename={"migrated_at_ms": "migratedAtMs"}):
-    """`agent-id-migration.json`, the other public form of the same."""
+    """The contents of `agent-id-migration.json`, an alternative format for collision metadata."""
 
     schema: Literal["st2.agent-id-migration.v1"]
     migrated_at_ms: int
@@ -64,7 +64,7 @@ class Migration(Struct, frozen=True, forbid_unknown_fields=True, rename={"migrat
 
 @dataclass(frozen=True, slots=True)
 class Party:
-    """One end of a message. `id` is the authority to answer; None if nobody can say who was meant."""
+    """A message's sender or recipient. `id` is the id to reply to, or None if it cannot be attributed."""
 
     kind: str
     value: str
@@ -72,13 +72,14 @@ class Party:
 
     @property
     def shown(self) -> str:
-        """The value, or the bytes marked as what they are: an address of the past, and nobody's id."""
+        """The value to display, marked as a historical address if it cannot be attributed."""
         return self.value if self.id is not None else f"{self.value} (historical address)"
 
 
 def attribute(value: str, kind: object, version: int, owner: str | None, contested: Contested) -> Party:
-    """Who an endpoint of a row was. `owner` is the id of the agent whose state holds the row, if this end is
-    that agent, else None.
+    """Determine which agent a row's sender or recipient refers to.
+
+    `owner` is the id of the row's owner if this endpoint is the owner, and None otherwise.
     """
     kind = kind if isinstance(kind, str) else "agent"
     if kind != "agent" or version != 1 or value not in contested:
@@ -87,8 +88,9 @@ def attribute(value: str, kind: object, version: int, owner: str | None, contest
 
 
 def read(root: Folder) -> Contested:
-    """All legacy identities given anew, out of both files. Raises `LedgerDamaged` unless each is absent or
-    whole: what cannot be read is never taken for empty.
+    """Read the reassigned legacy identities from both metadata files.
+
+    A missing file counts as empty. An unreadable or invalid file raises `LedgerDamaged`.
     """
     try:
         control = root.sub_or_none(CONTROL)
@@ -101,23 +103,26 @@ def read(root: Folder) -> Contested:
         raise LedgerDamaged(f"reading collision metadata: {error.strerror}") from error
     pairs = [
         *(
-            (one.legacy_bus_identity, given)
-            for one in getattr(collisions, "entries", ())
-            for given in one.reassigned
+            (entry.legacy_bus_identity, assigned)
+            for entry in getattr(collisions, "entries", ())
+            for assigned in entry.reassigned
         ),
-        *((one.legacy_bus_identity, one.reassigned_agent_id) for one in getattr(migration, "reassigned", ())),
+        *(
+            (entry.legacy_bus_identity, entry.reassigned_agent_id)
+            for entry in getattr(migration, "reassigned", ())
+        ),
     ]
     contested: dict[str, set[str]] = {}
-    for legacy, given in pairs:
-        if not (name_forms.is_id(legacy) and name_forms.is_id(given)):
-            raise LedgerDamaged(f"collision metadata names an id that is none: {legacy!r}, {given!r}")
-        contested.setdefault(legacy, set()).add(given)
-    return {legacy: frozenset(given) for legacy, given in contested.items()}
+    for legacy, assigned in pairs:
+        if not (naming.is_id(legacy) and naming.is_id(assigned)):
+            raise LedgerDamaged(f"collision metadata contains an invalid id: {legacy!r}, {assigned!r}")
+        contested.setdefault(legacy, set()).add(assigned)
+    return {legacy: frozenset(assigned) for legacy, assigned in contested.items()}
 
 
 def encode(contested: Contested) -> bytes:
-    """The bytes of `legacy-id-collisions.json`."""
-    entries = [Collision(legacy, legacy, sorted(given)) for legacy, given in sorted(contested.items())]
+    """Encode collisions as `legacy-id-collisions.json`."""
+    entries = [Collision(legacy, legacy, sorted(assigned)) for legacy, assigned in sorted(contested.items())]
     return msgspec.json.encode(Collisions(COLLISIONS_SCHEMA, entries))
 
 

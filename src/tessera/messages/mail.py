@@ -1,4 +1,4 @@
-"""Mail as its users meet it: one open catalog, and what can be asked of it."""
+"""The public mail API: `Mail` and `Message`."""
 
 from __future__ import annotations
 
@@ -17,31 +17,36 @@ from tessera.messages import (
     abandon,
     addresses,
     change_agents,
+    eval_mailbox,
     json_rows,
     legacy_identities,
     mailboxes,
     message_text,
-    name_forms,
+    naming,
     read_ledger,
     sending,
     threads,
     verify,
 )
-from tessera.messages import eval_mailbox as external
+from tessera.messages.address_book import Catalog
 from tessera.messages.addresses import AgentId
 from tessera.messages.agents import Book, Subject
-from tessera.messages.catalog import Catalog
 from tessera.messages.errors import LedgerDamaged, Unattributed
 from tessera.messages.ledger_documents import Record
 from tessera.messages.mailboxes import Boxes
 from tessera.messages.sending import Draft
 
-Endpoint: TypeAlias = Subject | str  # an agent, or the external mailbox by its name
+Endpoint: TypeAlias = Subject | str  # An agent, or the name of the external mailbox.
 
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """One received message: what it says, and its bytes as they arrived."""
+    """A received message.
+
+    Attributes:
+        row: The parsed headers and body.
+        raw: The message file exactly as delivered.
+    """
 
     row: json_rows.MessageRow
     raw: bytes
@@ -50,14 +55,26 @@ class Message:
 class Mail:
     """Crash-safe mail between the agents of a catalog.
 
-    An agent is named by its address (`str`) or by its exact id (`AgentId`). Everything may raise `NotFound`
-    and `AmbiguousAgent` for a name, `LedgerDamaged` for what is not whole on the disk, and `Unavailable`.
+    Methods select an agent by address (`str`) or by id (`AgentId`). Any method may raise `NotFound` or
+    `AmbiguousAgent` if a name does not match exactly one agent, `LedgerDamaged` if files on disk are damaged,
+    and `Unavailable` after a disk error or lock timeout.
+
+    Example:
+        with tessera.messages.open("catalog") as mail:
+            mail.send("dev3.builder", "dev4.reviewer", "Please review pull 7.")
     """
 
     def __init__(
         self, path: str | Path, *, runtime: Runtime | None = None, external: str | None = None
     ) -> None:
-        """Open a catalog; `external` names the mailbox that no ledger knows. Nothing is made."""
+        """Open a catalog without creating anything on disk.
+
+        Args:
+            path: The catalog directory. It does not have to exist yet.
+            runtime: The source of time and randomness. Defaults to the system's.
+            external: The name of an external mailbox in the catalog. Messages to or from it are not recorded
+                in any sent ledger.
+        """
         self.catalog = Catalog(path, runtime or real_runtime())
         self._external = external or None
 
@@ -70,7 +87,7 @@ class Mail:
         self.close()
 
     def close(self) -> None:
-        """Let go of the catalog."""
+        """Close the catalog directory."""
         self.catalog.close()
 
     def send(
@@ -84,9 +101,32 @@ class Mail:
         tags: Sequence[str] = (),
         idempotency_key: str | None = None,
     ) -> str:
-        """Send a message and give its filename; see `sending.send`."""
+        """Deliver a message and record it in the sender's ledger.
+
+        If a send is interrupted, repeating it completes the original message instead of sending a second one.
+        Without an idempotency key, that holds only while the original is still pending.
+
+        Args:
+            sender: The sender's address or `AgentId`.
+            to: The recipient's address or `AgentId`.
+            body: The message text. A trailing newline is added if missing.
+            subject: A single-line subject.
+            in_reply_to: The filename of the message that this one replies to.
+            tags: Labels for the message. A tag cannot be blank or contain a comma.
+            idempotency_key: A key that deduplicates sends from this sender to this recipient.
+
+        Returns:
+            The message's filename. A repeated idempotency key returns the original filename.
+
+        Raises:
+            InvalidRequest: The body or a header is invalid or too large.
+            InvalidState: The sender or recipient is retired or has no id yet.
+            IdempotencyConflict: The key was already used with different content.
+            PendingStuck: An earlier interrupted send cannot be completed. See `abandon`.
+            MessageCollision: The recipient has a different message under the same filename.
+        """
         draft = Draft(body, subject, in_reply_to, tags, idempotency_key)
-        draft.checked()
+        draft.validate()
         book = self.catalog.book()
         return self._send(book, self._endpoint(book, sender), self._endpoint(book, to), draft)
 
@@ -99,25 +139,48 @@ class Mail:
         subject: str | None = None,
         idempotency_key: str | None = None,
     ) -> str:
-        """Answer a message of one's own inbox or archive; its sender is found by id, wherever it lives now.
+        """Reply to a message in the sender's inbox or archive.
 
-        Without a subject the answer takes the message's, after `re: `. Raises `Unattributed` if nobody can
-        say who wrote, besides what `send` raises.
+        The original author is found by id, so the reply arrives even if the author's address has changed.
+        Also raises the same errors as `send`.
+
+        Args:
+            sender: The replying agent's address or `AgentId`.
+            filename: The message to reply to.
+            body: The reply's text.
+            subject: A single-line subject. Defaults to `re: ` and the original subject.
+            idempotency_key: A key that deduplicates sends from this sender to the author.
+
+        Returns:
+            The reply's filename.
+
+        Raises:
+            NotFound: The message or its author does not exist.
+            Unattributed: The message's author cannot be determined.
         """
         book = self.catalog.book()
-        me = self._endpoint(book, sender)
-        says = self._found(me, filename)
-        if subject is None and says.subject is not None:
-            subject = name_forms.one_line(says.subject)
-            subject = subject if subject[:3].lower() == "re:" else name_forms.one_line(f"re: {subject}")
+        replier = self._endpoint(book, sender)
+        parsed = self._parse_message(replier, filename)
+        if subject is None and parsed.subject is not None:
+            subject = naming.one_line(parsed.subject)
+            subject = subject if subject[:3].lower() == "re:" else naming.one_line(f"re: {subject}")
         draft = Draft(body, subject, filename, (), idempotency_key)
-        return self._send(book, me, self._author(book, says, filename), draft)
+        return self._send(book, replier, self._author(book, parsed, filename), draft)
 
     def sent(
         self, wanted: str, *, include_body: bool = False, since: int | None = None, to: str | None = None
     ) -> json_rows.SentMessages:
-        """What an agent has sent, by time, and what that covers. `since` (ms) is strict. `to` is the
-        recipient's id, such as `mail.find(address).agent.id`: an address matches nothing.
+        """List the messages that an agent has sent, oldest first.
+
+        Args:
+            wanted: The agent's address or `AgentId`.
+            include_body: Include each message's body.
+            since: Only messages sent strictly after this Unix time in milliseconds.
+            to: Only messages to this recipient id, such as `mail.find(address).agent.id`. An address matches
+                nothing.
+
+        Returns:
+            The messages, and a `coverage` value that shows how complete the list is.
         """
         contested = self.catalog.contested()
         history = read_ledger.read(self.catalog, self.catalog.find(wanted))
@@ -137,91 +200,226 @@ class Mail:
         from_: str | None = None,
         since: int | None = None,
     ) -> list[json_rows.MessageRow]:
-        """What is in an agent's inbox, or archive, oldest first. `since` (ms) is strict.
+        """List the messages in an agent's inbox or archive.
 
-        `from_` is a sender's address, the one of the message or the present one, or its id.
+        Args:
+            wanted: The agent's address or `AgentId`.
+            archive: List the archive instead of the inbox.
+            include_body: Include each message's body.
+            from_: Only messages from this sender, given as its id, current address or address at send time.
+            since: Only messages sent strictly after this Unix time in milliseconds.
+
+        Returns:
+            The matching messages, oldest first.
         """
         book = self.catalog.book()
         endpoint = self._endpoint(book, wanted)
         rows = []
-        with self._boxes(endpoint) as opened:
-            for filename in opened.listed(archive=archive):
-                content = opened.message(filename, archive=archive)
-                if content is not None and (since is None or name_forms.filename_ms(filename) > since):
+        with self._boxes(endpoint) as boxes:
+            for filename in boxes.listed(archive=archive):
+                content = boxes.message(filename, archive=archive)
+                if content is not None and (since is None or naming.filename_ms(filename) > since):
                     rows.append(_row(filename, mailboxes.parsed(content, filename), include_body))
         if from_ is None:
             return rows
-        senders = {from_, *(one.agent.known_id for one in book.subjects if one.agent.bus_address == from_)}
+        senders = {
+            from_,
+            *(entry.agent.known_id for entry in book.subjects if entry.agent.bus_address == from_),
+        }
         return [row for row in rows if row.from_ == from_ or row.from_id in senders]
 
     def read(self, wanted: str, filename: str, *, archive: bool = False) -> Message:
-        """One message of the inbox, or else of the archive; of the archive alone if told so."""
+        """Read a message from an agent's inbox or archive, without moving it.
+
+        Args:
+            wanted: The agent's address or `AgentId`.
+            filename: The message to read.
+            archive: Search only the archive.
+
+        Returns:
+            The parsed message and its raw bytes.
+
+        Raises:
+            NotFound: The message does not exist.
+        """
         endpoint = self._endpoint(self.catalog.book(), wanted)
-        with self._boxes(endpoint) as opened:
-            content = _content(opened, filename, archive=archive)
+        with self._boxes(endpoint) as boxes:
+            content = _content(boxes, filename, archive=archive)
         return Message(_row(filename, mailboxes.parsed(content, filename), True), content)
 
     def archive(self, wanted: str, filename: str) -> None:
-        """Put a message of the inbox away; again changes nothing."""
+        """Move a message from the inbox to the archive. Does nothing if it is already archived.
+
+        Args:
+            wanted: The agent's address or `AgentId`.
+            filename: The message to archive.
+
+        Raises:
+            NotFound: The message does not exist.
+            MessageCollision: The archive has a different message under the same filename.
+        """
         endpoint = self._endpoint(self.catalog.book(), wanted)
         _require_filename(filename)
-        with self._boxes(endpoint, make=True) as opened:
-            opened.put_away(filename)
+        with self._boxes(endpoint, make=True) as boxes:
+            boxes.move_to_archive(filename)
 
     def thread(self, wanted: str, filename: str) -> threads.Thread:
-        """The conversation that a message of one's own boxes belongs to."""
-        self._found(self._endpoint(self.catalog.book(), wanted), filename)
+        """Collect the conversation that a message belongs to from all agents' mailboxes.
+
+        Args:
+            wanted: The address or `AgentId` of an agent that received the message.
+            filename: Any message in the conversation.
+
+        Returns:
+            The conversation in time order and in tree order, and any read errors.
+
+        Raises:
+            NotFound: The message is not in the agent's inbox or archive.
+        """
+        self._parse_message(self._endpoint(self.catalog.book(), wanted), filename)
         return threads.gather(self.catalog, filename)
 
     def verify(self, wanted: str | None = None) -> Iterator[verify.AgentReport]:
-        """The report of one agent, or of each agent in turn."""
+        """Verify sent ledgers. Damage is described in the reports instead of being raised.
+
+        Args:
+            wanted: The address or `AgentId` of the agent to verify. Defaults to all agents.
+
+        Returns:
+            An iterator that verifies one agent at a time and yields its report.
+        """
         subjects = self.catalog.book().subjects if wanted is None else [self.catalog.find(wanted)]
         return verify.verify(self.catalog, subjects)
 
-    def stuck(self, sender: str) -> abandon.Lost:
-        """The message in flight that `abandon` would give up."""
-        return abandon.look(self.catalog, self.catalog.find(sender))
+    def stuck(self, sender: str) -> abandon.AbandonedMessage:
+        """Preview the interrupted message that `abandon` would abandon.
 
-    def abandon(self, sender: str) -> abandon.Lost:
-        """Give up the message in flight; see `abandon.abandon`."""
+        Args:
+            sender: The sender's address or `AgentId`.
+
+        Returns:
+            The message, and whether its recipient received it.
+
+        Raises:
+            NotFound: No message is in flight.
+            InvalidState: The message was delivered, and the next send will complete it.
+        """
+        return abandon.preview(self.catalog, self.catalog.find(sender))
+
+    def abandon(self, sender: str) -> abandon.AbandonedMessage:
+        """Abandon an interrupted send so that the sender can send again.
+
+        The message is moved to the sender's `resources/sent/abandoned` directory. A copy that was already
+        delivered stays with the recipient.
+
+        Args:
+            sender: The sender's address or `AgentId`.
+
+        Returns:
+            The abandoned message, and whether its recipient received it.
+
+        Raises:
+            NotFound: No message is in flight.
+            InvalidState: The message was delivered, and the next send will complete it.
+        """
         return abandon.abandon(self.catalog, self.catalog.find(sender))
 
     def agents(self) -> Book:
-        """Every agent, and the declarations that cannot be read."""
+        """List all agents, including retired ones.
+
+        Returns:
+            A snapshot with the agents in `subjects` and errors for unreadable declarations in `faults`.
+        """
         return self.catalog.book()
 
     def find(self, wanted: str) -> Subject:
-        """One agent."""
+        """Look up an agent.
+
+        Args:
+            wanted: The agent's address or `AgentId`.
+
+        Returns:
+            The agent's declaration and the location of its directory.
+        """
         return self.catalog.find(wanted)
 
     def shown(self, wanted: str) -> str:
-        """How people see an agent, or the external mailbox."""
+        """Return the display name of an agent or the external mailbox.
+
+        Args:
+            wanted: An address, an `AgentId` or the external mailbox's name.
+
+        Returns:
+            The agent's full address (its id if retired), or the mailbox's name.
+        """
         endpoint = self._endpoint(self.catalog.book(), wanted)
         return endpoint.agent.shown if isinstance(endpoint, Subject) else endpoint
 
     def add_agent(self, bus_address: str, *, name: str | None = None, id: str | None = None) -> Subject:
-        """Declare a new agent at `HOST.ADDRESS`; see `registry.add`."""
+        """Add an agent, creating the catalog if necessary.
+
+        Args:
+            bus_address: The agent's `HOST.ADDRESS`. A moved or retired agent's address can be reused.
+            name: A display name. It is not used for routing.
+            id: The agent's permanent id. Defaults to a new UUIDv7.
+
+        Returns:
+            The new agent.
+
+        Raises:
+            InvalidRequest: The address, name or id is invalid.
+            InvalidState: The address or id is already in use.
+        """
         return change_agents.add(self.catalog, bus_address, name, id)
 
     def move_agent(self, wanted: str, bus_address: str) -> Subject:
-        """Give an agent another address; see `registry.move`."""
+        """Change an agent's address within its host, keeping its id, mail and history.
+
+        Args:
+            wanted: The agent's current address or `AgentId`.
+            bus_address: The new `HOST.ADDRESS`.
+
+        Returns:
+            The updated agent.
+
+        Raises:
+            InvalidRequest: The new address is invalid or on a different host.
+            InvalidState: The new address is in use, or the agent is retired.
+        """
         return change_agents.move(self.catalog, wanted, bus_address)
 
     def retire_agent(self, wanted: str) -> Subject:
-        """Take an agent out of service; see `registry.retire`."""
+        """Retire an agent, freeing its address but keeping its id, mail and history.
+
+        Args:
+            wanted: The agent's address or `AgentId`. Retiring an agent twice has no further effect.
+
+        Returns:
+            The retired agent.
+        """
         return change_agents.retire(self.catalog, wanted)
 
     def migrate_ids(self) -> list[Subject]:
-        """Give ids to agents that have none; see `registry.migrate_ids`."""
+        """Assign a permanent id to each agent that lacks one.
+
+        The id is `<host>.<identity>`. A retired agent that shares that name with an active agent gets a new
+        UUIDv7 instead. An interrupted migration is safe to run again.
+
+        Returns:
+            The agents that changed.
+
+        Raises:
+            AmbiguousAgent: It is unclear which agent keeps a shared name. Nothing was changed.
+        """
         return change_agents.migrate_ids(self.catalog)
 
     def _send(self, book: Book, sender: Endpoint, to: Endpoint, draft: Draft) -> str:
         if isinstance(sender, Subject) and isinstance(to, Subject):
             return sending.send(self.catalog, book, sender, to, draft)
-        return external.send(self.catalog, sender, to, draft)
+        return eval_mailbox.send(self.catalog, sender, to, draft)
 
     def _endpoint(self, book: Book, wanted: str) -> Endpoint:
-        """A declared agent first; only a name that no agent has can be the external mailbox."""
+        """Resolve a name to an agent, falling back to the external mailbox only if no agent matches."""
         try:
             return addresses.resolve(book, wanted, self.catalog.path)
         except NotFound:
@@ -229,55 +427,55 @@ class Mail:
                 return wanted
             raise
 
-    def _author(self, book: Book, says: message_text.Parsed, filename: str) -> Endpoint:
-        """Who wrote a message of one's inbox."""
-        if says.from_id is not None:
-            return addresses.resolve(book, AgentId(says.from_id), self.catalog.path)
-        if not says.from_:
+    def _author(self, book: Book, parsed: message_text.Parsed, filename: str) -> Endpoint:
+        """Return the author of a received message."""
+        if parsed.from_id is not None:
+            return addresses.resolve(book, AgentId(parsed.from_id), self.catalog.path)
+        if not parsed.from_:
             raise Unattributed(f"message {filename} has no `from` to reply to")
-        if legacy_identities.attribute(says.from_, None, 1, None, self.catalog.contested()).id is None:
+        if legacy_identities.attribute(parsed.from_, None, 1, None, self.catalog.contested()).id is None:
             detail = (
-                f"{says.from_!r} is a historical address with no attributable subject: it is not replied to"
+                f"cannot reply to {parsed.from_!r}: it is a historical address with no attributable agent"
             )
             raise Unattributed(detail)
         try:
-            return addresses.resolve(book, AgentId(says.from_), self.catalog.path)
+            return addresses.resolve(book, AgentId(parsed.from_), self.catalog.path)
         except NotFound:
-            if says.from_ == self._external:
-                return says.from_
+            if parsed.from_ == self._external:
+                return parsed.from_
             raise
 
     @contextmanager
     def _boxes(self, endpoint: Endpoint, *, make: bool = False) -> Iterator[Boxes]:
         try:
             if not isinstance(endpoint, Subject):
-                with external.open_boxes(self.catalog, endpoint) as opened:
-                    yield opened
+                with eval_mailbox.open_boxes(self.catalog, endpoint) as boxes:
+                    yield boxes
                 return
             with (
-                self.catalog.folder(endpoint) as home,
-                Boxes.make(home) if make else Boxes.open(home) as opened,
+                self.catalog.directory(endpoint) as home,
+                Boxes.make(home) if make else Boxes.open(home) as boxes,
             ):
-                yield opened
+                yield boxes
         except OSError as error:
             name = endpoint.agent.shown if isinstance(endpoint, Subject) else endpoint
-            raise LedgerDamaged(f"the boxes of {name} cannot be used: {error.strerror}") from error
+            raise LedgerDamaged(f"cannot access the mailboxes of {name}: {error.strerror}") from error
 
-    def _found(self, endpoint: Endpoint, filename: str) -> message_text.Parsed:
-        with self._boxes(endpoint) as opened:
-            return mailboxes.parsed(_content(opened, filename), filename)
+    def _parse_message(self, endpoint: Endpoint, filename: str) -> message_text.Parsed:
+        with self._boxes(endpoint) as boxes:
+            return mailboxes.parsed(_content(boxes, filename), filename)
 
 
 def _require_filename(filename: str) -> None:
-    if not name_forms.is_filename(filename):
-        raise NotFound(f"{filename!r} is no message filename")
+    if not naming.is_filename(filename):
+        raise NotFound(f"{filename!r} is not a valid message filename")
 
 
-def _content(opened: Boxes, filename: str, *, archive: bool = False) -> bytes:
+def _content(boxes: Boxes, filename: str, *, archive: bool = False) -> bytes:
     _require_filename(filename)
-    content = None if archive else opened.message(filename)
+    content = None if archive else boxes.message(filename)
     if content is None:
-        content = opened.message(filename, archive=True)
+        content = boxes.message(filename, archive=True)
     if content is None:
         raise NotFound(f"no message {filename!r} in the {'archive' if archive else 'inbox or the archive'}")
     return content
@@ -295,31 +493,31 @@ def _sent_row(
         record.in_reply_to,
         record.tags,
         record.priority,
-        _present(record.idempotency_key),
+        _or_unset(record.idempotency_key),
         record.body if include_body else UNSET,
         record.to_address if party.id is not None else record.to,
         record.to_kind,
     )
 
 
-def _row(filename: str, says: message_text.Parsed, include_body: bool) -> json_rows.MessageRow:
+def _row(filename: str, parsed: message_text.Parsed, include_body: bool) -> json_rows.MessageRow:
     return json_rows.MessageRow(
         filename,
-        name_forms.filename_ms(filename),
-        says.from_,
-        says.subject,
-        says.in_reply_to,
-        says.tags,
-        says.priority,
-        _present(says.from_id),
-        _present(says.idempotency_key),
-        _present(says.stream),
-        _present(says.event_id),
-        _present(says.event_key),
-        says.body if include_body else UNSET,
+        naming.filename_ms(filename),
+        parsed.from_,
+        parsed.subject,
+        parsed.in_reply_to,
+        parsed.tags,
+        parsed.priority,
+        _or_unset(parsed.from_id),
+        _or_unset(parsed.idempotency_key),
+        _or_unset(parsed.stream),
+        _or_unset(parsed.event_id),
+        _or_unset(parsed.event_key),
+        parsed.body if include_body else UNSET,
     )
 
 
-def _present(value: str | None) -> str | UnsetType:
-    """What is absent is left out; what is empty is told."""
+def _or_unset(value: str | None) -> str | UnsetType:
+    """Map None to `UNSET` so that the field is omitted from JSON. An empty string is kept."""
     return UNSET if value is None else value

@@ -1,4 +1,6 @@
-"""An agent's inbox and archive: files that arrive whole, never change, and are moved by their owner alone."""
+"""An agent's inbox and archive. Messages arrive atomically, never change, and are moved only by their
+owner.
+"""
 
 from __future__ import annotations
 
@@ -6,14 +8,14 @@ from contextlib import ExitStack
 from types import TracebackType
 
 from tessera.core.errors import NotFound
-from tessera.messages import message_text, name_forms
-from tessera.messages.catalog import ARCHIVE, INBOX, RESOURCES
+from tessera.messages import message_text, naming
+from tessera.messages.address_book import ARCHIVE, INBOX, RESOURCES
 from tessera.messages.errors import LedgerDamaged, MessageCollision
 from tessera.messages.folders import Folder
 
 
 class Boxes:
-    """The open boxes of one agent. One that nobody has made is an empty one."""
+    """An agent's open inbox and archive. A missing directory is treated as empty."""
 
     def __init__(self, inbox: Folder | None, archive: Folder | None, stack: ExitStack) -> None:
         self.inbox = inbox
@@ -22,7 +24,7 @@ class Boxes:
 
     @classmethod
     def open(cls, home: Folder) -> Boxes:
-        """The boxes of the agent whose folder this is. Raises OSError."""
+        """Open the mailboxes in an agent's directory. Raises `OSError`."""
         with ExitStack() as stack:
             resources = home.sub_or_none(RESOURCES)
             if resources is None:
@@ -36,7 +38,7 @@ class Boxes:
 
     @classmethod
     def make(cls, home: Folder, *, sync: bool = False) -> Boxes:
-        """The same, made where they are missing. Raises OSError."""
+        """Open the mailboxes in an agent's directory, creating them if missing. Raises `OSError`."""
         with home.make_sub(RESOURCES, sync=sync) as resources, ExitStack() as stack:
             inbox, archive = (
                 stack.enter_context(resources.make_sub(name, sync=sync)) for name in (INBOX, ARCHIVE)
@@ -52,12 +54,13 @@ class Boxes:
         self._stack.close()
 
     def has(self, filename: str) -> bool:
-        """Whether a message of this name is in either."""
+        """Return True if the inbox or archive contains this message."""
         return any(box is not None and box.has(filename) for box in (self.inbox, self.archive))
 
     def deliver(self, filename: str, content: bytes) -> None:
-        """Let a message stand in the inbox, durably. The same one there already, or in the archive, is
-        success. Raises `MessageCollision` for other bytes in its place, OSError.
+        """Durably write a message to the inbox, unless an identical one was already delivered or archived.
+
+        Raises `MessageCollision` if a different message has the same filename. May raise `OSError`.
         """
         assert self.inbox is not None
         if self._is_archived(filename, content):
@@ -69,8 +72,8 @@ class Boxes:
                 raise MessageCollision(
                     f"message filename collision with different bytes: {filename}"
                 ) from None
-            self.inbox.settle(filename)
-        if self._is_archived(filename, content):  # meanwhile, by its recipient: it does not come back
+            self.inbox.sync_file(filename)
+        if self._is_archived(filename, content):  # The recipient archived it in the meantime.
             self.inbox.remove(filename)
 
     def _is_archived(self, filename: str, content: bytes) -> bool:
@@ -79,9 +82,11 @@ class Boxes:
             raise MessageCollision(f"archived message differs from pending send {filename}")
         return archived is not None
 
-    def put_away(self, filename: str) -> None:
-        """Move a message from the inbox to the archive, durably; again changes nothing. Raises `NotFound`,
-        `MessageCollision` if the archive holds other bytes under its name, OSError.
+    def move_to_archive(self, filename: str) -> None:
+        """Durably move a message from the inbox to the archive. Idempotent.
+
+        Raises `MessageCollision` if the archive has a different message under the same filename. May also
+        raise `NotFound` or `OSError`.
         """
         content = None if self.inbox is None else self.inbox.read_or_none(filename)
         archived = None if self.archive is None else self.archive.read_or_none(filename)
@@ -93,33 +98,39 @@ class Boxes:
         assert self.archive is not None
         try:
             self.inbox.link_to(filename, self.archive)
-        except FileNotFoundError:  # another one of the agent's processes was faster
+        except FileNotFoundError:  # Another process archived it first.
             return
         except FileExistsError:
             if self.archive.read(filename) != content:
-                raise MessageCollision(f"the archive holds other bytes under {filename}") from None
-            self.archive.settle(filename)
+                raise MessageCollision(
+                    f"the archive already has a different message named {filename}"
+                ) from None
+            self.archive.sync_file(filename)
         self.inbox.remove(filename)
 
     def listed(self, *, archive: bool = False) -> list[str]:
-        """The filenames in one box, oldest first. What is archived is not in the inbox any more, whatever a
-        restored copy says. Raises `LedgerDamaged`, OSError.
+        """Return the filenames in the inbox or archive, oldest first.
+
+        An archived message is left out of the inbox even if a restore put a copy back there. Raises
+        `LedgerDamaged` or `OSError`.
         """
         box = self.archive if archive else self.inbox
-        names = [] if box is None else [name for name in box.names() if name_forms.is_filename(name)]
+        names = [] if box is None else [name for name in box.names() if naming.is_filename(name)]
         if archive or self.archive is None:
             return names
-        gone = set(self.archive.names())
-        return [name for name in names if name not in gone]
+        archived = set(self.archive.names())
+        return [name for name in names if name not in archived]
 
     def message(self, filename: str, *, archive: bool = False) -> bytes | None:
-        """The bytes of a message in one box, or None. Raises `LedgerDamaged`, OSError."""
+        """Return a message's bytes from the inbox or archive, or None. Raises `LedgerDamaged` or
+        `OSError`.
+        """
         box = self.archive if archive else self.inbox
         return None if box is None else box.read_or_none(filename)
 
 
 def text_of(content: bytes, where: str) -> str:
-    """A message's text. Raises `LedgerDamaged` for one that is not UTF-8."""
+    """Decode a message. Raises `LedgerDamaged` if it is not valid UTF-8."""
     try:
         return content.decode("utf-8")
     except UnicodeDecodeError as error:
@@ -127,5 +138,5 @@ def text_of(content: bytes, where: str) -> str:
 
 
 def parsed(content: bytes, where: str) -> message_text.Parsed:
-    """What a message says. Raises `LedgerDamaged`."""
+    """Decode and parse a message. Raises `LedgerDamaged` if it is not valid UTF-8."""
     return message_text.parse(text_of(content, where))

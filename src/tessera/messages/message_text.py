@@ -1,7 +1,7 @@
-"""A message as its recipient gets it: a few header lines, then the body. Rendered strictly, read leniently.
+"""The text format of a delivered message: header lines, then the body. Parsing is lenient.
 
-Nothing is quoted or escaped, so nothing that could end a line may be rendered: `forms.require_line` stands
-before every field.
+Header values are not quoted or escaped, so callers must validate each one with `naming.require_line`
+before rendering.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from msgspec import Struct
 
 
 class Parsed(Struct, frozen=True):
-    """What the text of a message says; None for what it does not say."""
+    """A parsed message. Missing headers are None."""
 
     body: str
     from_: str | None = None
@@ -44,7 +44,7 @@ def render(
     tags: Sequence[str] = (),
     idempotency_key: str | None = None,
 ) -> str:
-    """The text of a message. The body gets a final newline if it has none."""
+    """Render a message's headers and body, adding a trailing newline to the body if it lacks one."""
     lines = {
         "from": from_,
         "from-id": from_id,
@@ -58,8 +58,10 @@ def render(
 
 
 def parse(text: str) -> Parsed:
-    """What a message says. A text that does not open with `---`, or does not close its header, is all body;
-    unknown header lines are passed over, of a repeated one the last counts.
+    """Parse a message's headers and body.
+
+    Text without a complete `---` header block is treated as all body. Unknown headers are ignored, and the
+    last of a repeated header wins.
     """
     opener = next((opener for opener in ("---\n", "---\r\n") if text.startswith(opener)), None)
     close = -1 if opener is None else text.find("\n---", len(opener))

@@ -1,7 +1,7 @@
-"""Reading a sent ledger: from the head to the first message ever, and nothing more or less than that.
+"""Reading and validating a complete sent ledger.
 
-A read never writes. It answers what is there and how far that may be relied on, or refuses the whole ledger
-(`LedgerDamaged`): what is missing, extra, substituted, corrupt or unreadable is never passed over.
+A read never writes. It returns the history and its coverage, or raises `LedgerDamaged` if any file is
+missing, unexpected, substituted, corrupt or unreadable.
 """
 
 from __future__ import annotations
@@ -10,21 +10,30 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from tessera.messages import file_lock, ledger_documents
-from tessera.messages import ledger as ledger_files
+from tessera.messages.address_book import RESOURCES, SENT, Catalog
 from tessera.messages.agents import Subject
-from tessera.messages.catalog import RESOURCES, SENT, Catalog
 from tessera.messages.errors import LedgerDamaged
 from tessera.messages.folders import Folder
 from tessera.messages.json_rows import Coverage, Partial, Since, Unavailable
-from tessera.messages.ledger import COMMITS, KEYS, MESSAGES, SUFFIX, Intent, Ledger
+from tessera.messages.ledger import (
+    COMMITS,
+    KEYS,
+    MESSAGES,
+    SUFFIX,
+    Intent,
+    Ledger,
+    as_receipt,
+    next_node,
+    receipt_name,
+)
 from tessera.messages.ledger_documents import Index, Record
 
-_TRIES: Final = 3  # of a read without a lock, while somebody makes the ledger
+_TRIES: Final = 3  # Attempts at an unlocked read that races with ledger creation.
 
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """All that an agent has sent, by time and filename, and what that covers."""
+    """An agent's sent messages, sorted by time and filename, and their coverage."""
 
     coverage: Coverage
     rows: list[Record] = field(default_factory=list)
@@ -32,21 +41,21 @@ class History:
 
 @dataclass(slots=True)
 class Chain:
-    """What the head reaches: rows by filename, newest first, and the digests of their nodes."""
+    """The rows reachable from the head, by filename and newest first, and the digests of their nodes."""
 
     rows: dict[str, Record] = field(default_factory=dict)
     nodes: set[str] = field(default_factory=set)
 
     @property
     def newest(self) -> Record | None:
-        """The row of the tip."""
+        """The most recently committed row."""
         return next(iter(self.rows.values()), None)
 
 
 def read(catalog: Catalog, subject: Subject) -> History:
-    """What an agent has sent. Raises `LedgerDamaged`, and `Unavailable` if its lock stays held."""
+    """Read an agent's sent history. Raises `LedgerDamaged`, or `Unavailable` on a lock timeout."""
     try:
-        with catalog.folder(subject) as home:
+        with catalog.directory(subject) as home:
             return _read_home(catalog, home)
     except OSError as error:
         named = f" {error.filename}" if error.filename else ""
@@ -69,18 +78,18 @@ def _read_home(catalog: Catalog, home: Folder) -> History:
                     return walk(ledger)
                 except LedgerDamaged:
                     if held or not sent.has(file_lock.NAME):
-                        raise  # else a writer made the lock meanwhile, and what was seen is half of its work
-    raise LedgerDamaged(f"{sent.where(file_lock.NAME)} comes and goes")
+                        raise  # Otherwise a writer started during the read, so retry.
+    raise LedgerDamaged(f"{sent.where(file_lock.NAME)} was repeatedly created and removed during the read")
 
 
 def walk(ledger: Ledger) -> History:
-    """The ledger's history, under its lock. Raises `LedgerDamaged`, OSError."""
+    """Validate a locked ledger and return its history. Raises `LedgerDamaged` or `OSError`."""
     index = ledger.index()
     if index is None:
-        ledger.refuse_headless()
+        ledger.require_empty()
         return History(Unavailable())
     intent = ledger.intent()
-    intent.refuse_disagreement()
+    intent.require_consistent()
     chain = _chain(ledger, index)
     is_cleanup = _is_cleanup(ledger, intent, chain)
     _check_intent(intent, chain)
@@ -92,7 +101,7 @@ def walk(ledger: Ledger) -> History:
 
 
 def _chain(ledger: Ledger, index: Index) -> Chain:
-    """Every row that the head reaches, newest first. It ends exactly at the first."""
+    """Follow the chain from the head, checking that it has exactly `index.count` rows."""
     chain = Chain()
     name = index.tip
     for ordinal in range(index.count, 0, -1):
@@ -102,19 +111,21 @@ def _chain(ledger: Ledger, index: Index) -> Chain:
         if node is None:
             raise LedgerDamaged(f"missing sent commit node {name}")
         if node.ordinal != ordinal:
-            raise LedgerDamaged(f"sent commit ordinal mismatch: {name} says {node.ordinal}, not {ordinal}")
+            raise LedgerDamaged(
+                f"sent commit ordinal mismatch: {name} has {node.ordinal}, expected {ordinal}"
+            )
         if node.filename in chain.rows:
             raise LedgerDamaged(f"sent commit chain references one row more than once: {node.filename}")
         chain.rows[node.filename] = ledger.committed_row(node)
         chain.nodes.add(name)
         name = node.previous
     if name is not None:
-        raise LedgerDamaged(f"sent commit count/genesis mismatch: {name} goes on before the first")
+        raise LedgerDamaged(f"sent commit count/genesis mismatch: {name} precedes the first node")
     return chain
 
 
 def _is_cleanup(ledger: Ledger, intent: Intent, chain: Chain) -> bool:
-    """Whether all that is left to do is to remove the pending record of the newest row."""
+    """Return True if the only step left is to remove the newest row's pending record."""
     record = intent.record
     if record is None or intent.active is not None or ledger.row(record.filename) is None:
         return False
@@ -126,7 +137,7 @@ def _is_cleanup(ledger: Ledger, intent: Intent, chain: Chain) -> bool:
 
 
 def _check_intent(intent: Intent, chain: Chain) -> None:
-    """A pointer is to the newest row, or to a record that is still to become one."""
+    """Check that the active pointer refers to the newest row or to an uncommitted pending record."""
     active = intent.active
     if active is None:
         return
@@ -142,7 +153,7 @@ def _check_intent(intent: Intent, chain: Chain) -> None:
 
 
 def _check_rows(ledger: Ledger, intent: Intent, index: Index, chain: Chain) -> None:
-    """Rows and nodes are exactly those that the head reaches, and those of the one in flight."""
+    """Check that every row and node is either reachable from the head or part of the in-flight send."""
     explained = chain.nodes
     for filename in ledger.stems(MESSAGES, "sent record"):
         if filename in chain.rows:
@@ -152,25 +163,28 @@ def _check_rows(ledger: Ledger, intent: Intent, index: Index, chain: Chain) -> N
         extra = ledger.row(filename)
         if extra is None or ledger_documents.digest(extra) != intent.active.record_digest:
             raise LedgerDamaged(f"active sent intent differs from uncommitted row {filename}")
-        explained = explained | {ledger_documents.digest(ledger_files.next_node(index, extra))}
+        explained = explained | {ledger_documents.digest(next_node(index, extra))}
     for name in ledger.stems(COMMITS, "sent commit"):
         if name not in explained:
             raise LedgerDamaged(f"unexplained sent commit node {name}")
 
 
 def _check_receipts(ledger: Ledger, intent: Intent, chain: Chain) -> None:
-    """Every keyed row has its receipt, and every receipt its row; the one in flight may lack it."""
-    in_flight = {one.filename for one in (intent.active, intent.record) if one is not None}
+    """Check that rows with idempotency keys and receipts match one to one.
+
+    The in-flight row may lack its receipt.
+    """
+    in_flight = {document.filename for document in (intent.active, intent.record) if document is not None}
     keyed = [row for row in chain.rows.values() if row.idempotency_key is not None]
-    expected = {ledger_files.receipt_name(row): row for row in keyed}
+    expected = {receipt_name(row): row for row in keyed}
     found = set(ledger.stems(KEYS, "sent key"))
     for name in found:
         receipt = ledger.receipt(name)
         if name not in expected:
             raise LedgerDamaged(f"unexplained sent idempotency receipt {name}{SUFFIX}")
-        if receipt != ledger_files.as_receipt(expected[name]):
+        if receipt != as_receipt(expected[name]):
             raise LedgerDamaged(f"sent idempotency receipt differs from committed row: {name}{SUFFIX}")
     for row in keyed:
-        name = ledger_files.receipt_name(row)
+        name = receipt_name(row)
         if expected[name] is not row or (name not in found and row.filename not in in_flight):
             raise LedgerDamaged(f"committed sent row is missing its idempotency receipt: {row.filename}")

@@ -1,4 +1,4 @@
-"""Recovery: the steps of publication read backwards, to find how far the last one came, then carried out."""
+"""Crash recovery, which determines how far an interrupted publication got and completes it."""
 
 from __future__ import annotations
 
@@ -19,37 +19,39 @@ Recipients = Callable[[Record], AbstractContextManager[Boxes]]
 def recover(
     ledger: Ledger, index: Index, recipients: Recipients, owner: str, runtime: Runtime
 ) -> tuple[Index, Record | None]:
-    """Step 2: finish what is in flight. Gives the head as it is then, and the record whose pending record was
-    there: whoever sends the same again is told its filename.
+    """Complete any in-flight publication (step 2), and return the new head and the pending record found.
 
-    `recipients` opens the boxes of a record's recipient, `owner` is the tag of the sender's temporary files.
-    Raises `LedgerDamaged`, `PendingStuck` if the recipient cannot be found, `MessageCollision`, OSError.
+    The record lets a repeated send return the original filename. `recipients` opens a record's destination
+    mailboxes, and `owner` is the tag on the sender's temporary files.
+
+    Raises `PendingStuck` if the recipient cannot be found, and may raise `LedgerDamaged`, `MessageCollision`
+    or `OSError`.
     """
     intent = ledger.intent()
     _sweep(ledger, owner, everywhere=intent.open)
     committed = _committed(ledger, index, intent)
     if committed is not None:
-        ledger.sent.settle(INDEX)  # whoever wrote it may have died before it was durable
-        publish.carry_out(Publication(ledger, index, committed, None), runtime, "committed")
+        ledger.sent.sync_file(INDEX)  # The writer may have crashed before syncing the head.
+        publish.run_steps(Publication(ledger, index, committed, None), runtime, "committed")
         return index, intent.record
     if intent.record is None:
         return index, None
-    intent.refuse_disagreement()
-    one = Publication(ledger, index, intent.record, None)
+    intent.require_consistent()
+    publication = Publication(ledger, index, intent.record, None)
     row = ledger.row(intent.record.filename)
     if row is not None:
         if row != intent.record:
             raise LedgerDamaged(f"active sent intent differs from sender row {row.filename}")
-        publish.carry_out(one, runtime)  # its row proves that it was delivered
-        return one.index, intent.record
-    with recipients(intent.record) as one.recipient:
-        _sweep_inbox(one.recipient, owner)
-        publish.carry_out(one, runtime)
-    return one.index, intent.record
+        publish.run_steps(publication, runtime)  # The row proves that the message was delivered.
+        return publication.index, intent.record
+    with recipients(intent.record) as publication.recipient:
+        _sweep_inbox(publication.recipient, owner)
+        publish.run_steps(publication, runtime)
+    return publication.index, intent.record
 
 
 def _committed(ledger: Ledger, index: Index, intent: Intent) -> Record | None:
-    """The newest row, if what is in flight is its publication: only the cleaning up is left."""
+    """Return the newest row if the in-flight publication already committed it and only needs cleanup."""
     active, record = intent.active, intent.record
     tip = ledger.tip(index) if intent.open else None
     newest = None if tip is None else tip[1]
@@ -71,8 +73,10 @@ def _committed(ledger: Ledger, index: Index, intent: Intent) -> Record | None:
 
 
 def _sweep(ledger: Ledger, owner: str, *, everywhere: bool) -> None:
-    """Take away the temporary files of dead processes. The large folders are looked at only when something is
-    in flight: nobody dies in them otherwise.
+    """Remove temporary files left by crashed processes.
+
+    The large directories are scanned only if a publication is in flight, because only then can they contain
+    leftovers.
     """
     ledger.sent.sweep(owner)
     for name in (PENDING, MESSAGES, COMMITS, KEYS) if everywhere else (PENDING,):

@@ -1,4 +1,4 @@
-"""Sending: who writes to whom, what exactly is to be published, and whether it was published before.
+"""Sending a message: building its record, detecting duplicates and publishing it.
 
 Why: docs/decisions/messages.md#what-the-format-leaves-open
 """
@@ -13,9 +13,9 @@ from msgspec import UNSET
 
 from tessera.core import limits
 from tessera.core.errors import IdempotencyConflict, InvalidRequest, InvalidState, Unavailable
-from tessera.messages import file_lock, ledger_documents, legacy_identities, message_text, name_forms, publish
+from tessera.messages import file_lock, ledger_documents, legacy_identities, message_text, naming, publish
+from tessera.messages.address_book import RESOURCES, SENT, Catalog, owner_tag
 from tessera.messages.agents import Book, Subject
-from tessera.messages.catalog import RESOURCES, SENT, Catalog, owner_tag
 from tessera.messages.errors import LedgerDamaged, PendingStuck, Unattributed
 from tessera.messages.ledger import Ledger, receipt_name
 from tessera.messages.ledger_documents import Index, Record
@@ -26,7 +26,7 @@ from tessera.messages.recover import recover
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """What somebody wants to say. The texts are as given; `checked` refuses what cannot be sent."""
+    """The unvalidated content of a message to send."""
 
     body: str
     subject: str | None = None
@@ -34,28 +34,28 @@ class Draft:
     tags: Sequence[str] = ()
     idempotency_key: str | None = None
 
-    def checked(self) -> None:
-        """Refuse (`InvalidRequest`) what a header line cannot carry unchanged, and what exceeds a limit."""
-        name_forms.require_key(self.idempotency_key)
-        name_forms.require_line(self.subject, "subject")
-        name_forms.require_line(self.in_reply_to, "in_reply_to")
+    def validate(self) -> None:
+        """Raise `InvalidRequest` if a header value is invalid or a size limit is exceeded."""
+        naming.require_key(self.idempotency_key)
+        naming.require_line(self.subject, "subject")
+        naming.require_line(self.in_reply_to, "in_reply_to")
         if len(self.tags) > limits.MESSAGE_TAGS_MAX:
             raise InvalidRequest(f"tags: more than {limits.MESSAGE_TAGS_MAX}")
-        for place, tag in enumerate(self.tags):
-            name_forms.require_line(tag, f"tags[{place}]")
+        for position, tag in enumerate(self.tags):
+            naming.require_line(tag, f"tags[{position}]")
             if "," in tag or not tag.strip():
-                raise InvalidRequest(f"tags[{place}]: a tag is a word without comma")
+                raise InvalidRequest(f"tags[{position}]: a tag cannot be blank or contain a comma")
         try:
             size = len(self.body.encode())
         except UnicodeEncodeError as error:
-            raise InvalidRequest("body: a lone surrogate is no Unicode text") from error
+            raise InvalidRequest("body: contains a lone surrogate, which is not valid Unicode") from error
         if size > limits.MESSAGE_BODY_BYTES_MAX:
             raise InvalidRequest(f"body: larger than {limits.MESSAGE_BODY_BYTES_MAX:,} bytes")
 
 
 @dataclass(frozen=True, slots=True)
 class Sender:
-    """An agent that sends now, with its open ledger and the head as it is."""
+    """A sending agent with its locked ledger and current head."""
 
     catalog: Catalog
     subject: Subject
@@ -65,31 +65,32 @@ class Sender:
 
 
 def send(catalog: Catalog, book: Book, sender: Subject, to: Subject, draft: Draft) -> str:
-    """Publish a message from one agent to another and give its filename.
+    """Publish a message from one agent to another and return its filename.
 
-    A keyed message that was sent before gives the filename of then; the same key with other content is
-    `IdempotencyConflict`. Without a key, a message that an interrupted send had begun is finished instead of
-    being sent twice. Raises `PendingStuck`, `LedgerDamaged`, `MessageCollision`; `Unavailable` for trouble
-    with the disk, after which sending the same again goes on from there.
+    A repeated idempotency key returns the original filename, or raises `IdempotencyConflict` if the content
+    differs. Without a key, repeating an interrupted send completes it instead of sending a duplicate.
+
+    Raises `Unavailable` after a disk error, in which case it is safe to send again. May also raise
+    `PendingStuck`, `LedgerDamaged` or `MessageCollision`.
     """
-    draft.checked()
+    draft.validate()
     for subject in (sender, to):
         _require_current(subject)
     try:
         with (
-            _at_work(catalog, book, sender) as (at_work, recovered),
-            catalog.folder(to, catalog.temps_of(sender)) as home,
+            _locked_sender(catalog, book, sender) as (locked, recovered),
+            catalog.directory(to, catalog.temps_of(sender)) as home,
             Boxes.make(home) as boxes,
         ):
-            record = _record(at_work, to, draft, boxes)
-            earlier = _earlier(at_work, record, recovered)
+            record = _record(locked, to, draft, boxes)
+            earlier = _duplicate_of(locked, record, recovered)
             if earlier is not None:
                 return earlier
-            one = Publication(at_work.ledger, at_work.index, record, boxes)
-            publish.carry_out(one, catalog.runtime)
+            publication = Publication(locked.ledger, locked.index, record, boxes)
+            publish.run_steps(publication, catalog.runtime)
             return record.filename
     except OSError as error:
-        detail = f"the message may not be sent yet: {error.strerror}; sending it again goes on from there"
+        detail = f"the message may not have been sent: {error.strerror}; send it again to resume"
         raise Unavailable(detail) from error
 
 
@@ -101,16 +102,16 @@ def _require_current(subject: Subject) -> None:
 
 
 @contextmanager
-def _at_work(catalog: Catalog, book: Book, sender: Subject) -> Iterator[tuple[Sender, Record | None]]:
-    """Steps 1 and 2 under the sender's lock, and the ledger as it is then."""
+def _locked_sender(catalog: Catalog, book: Book, sender: Subject) -> Iterator[tuple[Sender, Record | None]]:
+    """Lock the sender's ledger, run steps 1 and 2, and yield the sender and any recovered record."""
     with (
-        catalog.folder(sender, catalog.temps_of(sender)) as home,
+        catalog.directory(sender, catalog.temps_of(sender)) as home,
         home.make_sub(RESOURCES) as resources,
         resources.make_sub(SENT) as sent,
         file_lock.exclusive(sent, catalog.runtime),
         Ledger(sent) as ledger,
     ):
-        if ledger.index() is None:  # nobody can say who made these folders, nor how far he came
+        if ledger.index() is None:  # The process that created these directories may not have synced them.
             home.sync()
             resources.sync()
         contested = catalog.contested()
@@ -122,7 +123,7 @@ def _at_work(catalog: Catalog, book: Book, sender: Subject) -> Iterator[tuple[Se
 
 @dataclass(frozen=True, slots=True)
 class _Recipients:
-    """Opens the boxes of whoever an interrupted message was to go to."""
+    """A callable that opens the mailboxes of an interrupted message's recipient."""
 
     catalog: Catalog
     book: Book
@@ -131,47 +132,50 @@ class _Recipients:
 
     @contextmanager
     def __call__(self, record: Record) -> Iterator[Boxes]:
-        """The boxes. Raises `PendingStuck` if nobody can say whose, or they are gone."""
+        """Open the recipient's mailboxes. Raises `PendingStuck` if the recipient is unknown or gone."""
         try:
             to = recipient_of(record, self.book, self.contested, self.catalog.path)
         except (LookupError, InvalidState, Unattributed) as error:
             raise stuck(record, str(error)) from error
         try:
-            home = self.catalog.folder(to, self.catalog.temps_of(self.sender))
+            home = self.catalog.directory(to, self.catalog.temps_of(self.sender))
         except FileNotFoundError as error:
-            raise stuck(record, f"the folder {to.place} is gone") from error
+            raise stuck(record, f"the directory {to.place} no longer exists") from error
         with home, Boxes.make(home, sync=True) as boxes:
             yield boxes
 
 
 def recipient_of(record: Record, book: Book, contested: legacy_identities.Contested, catalog: str) -> Subject:
-    """The agent that a record was addressed to, by exact id. Raises LookupError if it is not there any more,
-    `Unattributed` if its legacy bytes denote more than one, `InvalidState` if it is no agent.
+    """Return a record's recipient, matched by id.
+
+    Raises `LookupError` unless exactly one agent has the id, `Unattributed` for an ambiguous legacy identity,
+    and `InvalidState` if the recipient is not an agent.
     """
     party = legacy_identities.attribute(record.to, record.to_kind, record.version, None, contested)
     if party.id is None:
         raise Unattributed(f"{record.to!r} is a legacy bus identity that a migration reassigned")
     if party.kind != "agent":
         raise InvalidState(f"{record.to!r} is a {party.kind} address")
-    found = [one for one in book.subjects if one.agent.known_id == party.id]
+    found = [subject for subject in book.subjects if subject.agent.known_id == party.id]
     if len(found) != 1:
         raise LookupError(f"{len(found)} agents have the id {party.id!r} in catalog {catalog}")
     return found[0]
 
 
-def stuck(record: Record, why: str) -> PendingStuck:
-    """The refusal that names an interrupted message and the way out."""
+def stuck(record: Record, reason: str) -> PendingStuck:
+    """Build the `PendingStuck` error for an interrupted message, including how to resolve it."""
     return PendingStuck(
-        f"an interrupted message {record.filename} to {record.to!r} cannot be finished: {why}. "
-        "Restore its recipient, or give it up with `tessera message abandon`"
+        f"an interrupted message {record.filename} to {record.to!r} cannot be finished: {reason}. "
+        "Restore its recipient, or abandon it with `tessera message abandon`"
     )
 
 
-def _record(at_work: Sender, to: Subject, draft: Draft, boxes: Boxes) -> Record:
-    """Step 3: endpoints, filename and exact bytes. What the record says is what a reader of the rendered text
-    would read.
+def _record(locked: Sender, to: Subject, draft: Draft, boxes: Boxes) -> Record:
+    """Build the record with its endpoints, filename and rendered text (step 3).
+
+    The fields are parsed back from the rendered text so that they match what the recipient reads.
     """
-    agent, recipient = at_work.subject.agent, to.agent
+    agent, recipient = locked.subject.agent, to.agent
     rendered = message_text.render(
         agent.shown,
         draft.body,
@@ -181,20 +185,20 @@ def _record(at_work: Sender, to: Subject, draft: Draft, boxes: Boxes) -> Record:
         tags=[tag.strip() for tag in draft.tags],
         idempotency_key=draft.idempotency_key,
     )
-    says = message_text.parse(rendered)
-    filename = _unused_filename(at_work, boxes)
+    parsed = message_text.parse(rendered)
+    filename = _unused_filename(locked, boxes)
     return Record(
         version=2,
         filename=filename,
-        ts=name_forms.filename_ms(filename),
+        ts=naming.filename_ms(filename),
         from_=agent.known_id,
         to=recipient.known_id,
-        subject=says.subject,
-        in_reply_to=says.in_reply_to,
-        tags=says.tags,
-        priority=says.priority,
-        idempotency_key=says.idempotency_key,
-        body=says.body,
+        subject=parsed.subject,
+        in_reply_to=parsed.in_reply_to,
+        tags=parsed.tags,
+        priority=parsed.priority,
+        idempotency_key=parsed.idempotency_key,
+        body=parsed.body,
         rendered_message=rendered,
         from_address=agent.bus_address or UNSET,
         to_address=recipient.bus_address or UNSET,
@@ -203,47 +207,51 @@ def _record(at_work: Sender, to: Subject, draft: Draft, boxes: Boxes) -> Record:
     )
 
 
-def _unused_filename(at_work: Sender, boxes: Boxes) -> str:
-    """A filename of now that neither the sender nor the recipient has seen. A clock that was put back does
-    not reach behind the head's promise.
+def _unused_filename(locked: Sender, boxes: Boxes) -> str:
+    """Generate a filename that neither the sender nor the recipient has used.
+
+    The timestamp is never earlier than the ledger's start time, even if the clock was set back.
     """
-    runtime = at_work.catalog.runtime
+    runtime = locked.catalog.runtime
     for _ in range(limits.MESSAGE_NAMES_MAX):
-        now_ms = max(runtime.now_us() // 1_000, at_work.index.since)
-        filename = name_forms.fresh_filename(now_ms, runtime.token())
-        if at_work.ledger.row(filename) is None and not boxes.has(filename):
+        now_ms = max(runtime.now_us() // 1_000, locked.index.since)
+        filename = naming.fresh_filename(now_ms, runtime.token())
+        if locked.ledger.row(filename) is None and not boxes.has(filename):
             return filename
     raise Unavailable("no unused message filename was found; try again", definite=True)
 
 
-def _earlier(at_work: Sender, record: Record, recovered: Record | None) -> str | None:
-    """The filename of the same operation, if this message was published before: under its key ever, without a
-    key only if the recovery that just ran has finished it.
+def _duplicate_of(locked: Sender, record: Record, recovered: Record | None) -> str | None:
+    """Return the original filename if this message is a duplicate, or None.
+
+    With an idempotency key, any earlier send can match. Without one, only the send that was just recovered
+    can.
     """
     if record.idempotency_key is None:
-        same = recovered is not None and _same_operation(at_work, recovered, record)
+        same = recovered is not None and _same_operation(locked, recovered, record)
         return recovered.filename if recovered is not None and same else None
-    receipt = at_work.ledger.receipt(receipt_name(record))
+    receipt = locked.ledger.receipt(receipt_name(record))
     if receipt is None:
         return None
-    row = at_work.ledger.row(receipt.filename)
+    row = locked.ledger.row(receipt.filename)
     if row is None or ledger_documents.digest(row) != receipt.record_digest:
         raise LedgerDamaged(f"sent key record mismatch: {receipt.filename}")
-    if not _same_operation(at_work, row, record):
+    if not _same_operation(locked, row, record):
         raise IdempotencyConflict("message idempotency key reused with different content")
     return row.filename
 
 
-def _same_operation(at_work: Sender, earlier: Record, record: Record) -> bool:
-    """Whether two records say the same between the same two: addresses and the text as rendered may differ,
-    since agents move.
+def _same_operation(locked: Sender, earlier: Record, record: Record) -> bool:
+    """Return True if two records have the same sender, recipient and content.
+
+    Addresses and rendered text are ignored, because agents can change address.
     """
-    return _operation(at_work, earlier) == _operation(at_work, record)
+    return _operation(locked, earlier) == _operation(locked, record)
 
 
-def _operation(at_work: Sender, record: Record) -> tuple[object, ...]:
-    owner = at_work.subject.agent.known_id
-    contested = at_work.contested
+def _operation(locked: Sender, record: Record) -> tuple[object, ...]:
+    owner = locked.subject.agent.known_id
+    contested = locked.contested
     return (
         legacy_identities.attribute(record.from_, record.from_kind, record.version, owner, contested),
         legacy_identities.attribute(record.to, record.to_kind, record.version, None, contested),

@@ -1,4 +1,4 @@
-"""A conversation: a message, what it answers, and all that answers it, out of every agent's boxes."""
+"""Reconstruction of a conversation from all agents' mailboxes."""
 
 from __future__ import annotations
 
@@ -6,15 +6,15 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 
 from tessera.core.errors import NotFound
-from tessera.messages import mailboxes, name_forms
-from tessera.messages.catalog import Catalog
+from tessera.messages import mailboxes
+from tessera.messages.address_book import Catalog
 from tessera.messages.errors import LedgerDamaged
 from tessera.messages.mailboxes import Boxes
 
 
 @dataclass(frozen=True, slots=True)
 class Post:
-    """One message of a conversation; `depth` counts the messages that it answers, directly or not."""
+    """A message in a conversation. `depth` is its distance from the first message."""
 
     filename: str
     from_: str | None
@@ -25,7 +25,10 @@ class Post:
 
 @dataclass(slots=True)
 class Thread:
-    """A conversation, oldest first, or as a tree. What could not be read is named: it may be a part."""
+    """A conversation in time order (`posts`) and in tree order (`tree`).
+
+    `unreadable` lists read errors. If it is not empty, the conversation may be incomplete.
+    """
 
     posts: list[Post] = field(default_factory=list)
     tree: list[Post] = field(default_factory=list)
@@ -33,43 +36,39 @@ class Thread:
 
 
 def gather(catalog: Catalog, filename: str) -> Thread:
-    """The conversation that holds a message. Raises `NotFound` if no box holds it."""
+    """Return the conversation that contains a message. Raises `NotFound` if no mailbox has the message."""
     thread = Thread()
     posts: dict[str, Post] = {}
     for subject in catalog.book().subjects:
         try:
-            with catalog.folder(subject) as home, Boxes.open(home) as opened:
-                _read_all(opened, posts, thread.unreadable, subject.place)
+            with catalog.directory(subject) as home, Boxes.open(home) as boxes:
+                _read_all(boxes, posts, thread.unreadable, subject.place)
         except (OSError, LedgerDamaged) as error:
             thread.unreadable.append(f"{subject.place}: {error}")
     if filename not in posts:
-        raise NotFound(f"no box holds a message {filename!r}")
-    answers: dict[str | None, list[Post]] = defaultdict(list)
-    for post in sorted(
-        posts.values(), key=lambda post: (name_forms.filename_ms(post.filename), post.filename)
-    ):
-        answers[post.in_reply_to].append(post)
-    thread.tree = _below(_root(posts, filename), posts, answers)
-    thread.posts = sorted(
-        thread.tree, key=lambda post: (name_forms.filename_ms(post.filename), post.filename)
-    )
+        raise NotFound(f"message {filename!r} is not in any mailbox")
+    replies: dict[str | None, list[Post]] = defaultdict(list)
+    for _, post in sorted(posts.items()):  # Filenames start with a fixed-width timestamp.
+        replies[post.in_reply_to].append(post)
+    thread.tree = _depth_first(_root(posts, filename), posts, replies)
+    thread.posts = sorted(thread.tree, key=lambda post: post.filename)
     return thread
 
 
-def _read_all(opened: Boxes, posts: dict[str, Post], unreadable: list[str], place: str) -> None:
+def _read_all(boxes: Boxes, posts: dict[str, Post], unreadable: list[str], place: str) -> None:
     for archive in (False, True):
-        for filename in opened.listed(archive=archive):
+        for filename in boxes.listed(archive=archive):
             try:
-                content = opened.message(filename, archive=archive)
+                content = boxes.message(filename, archive=archive)
                 if content is not None:
-                    says = mailboxes.parsed(content, filename)
-                    posts[filename] = Post(filename, says.from_, says.subject, says.in_reply_to)
+                    parsed = mailboxes.parsed(content, filename)
+                    posts[filename] = Post(filename, parsed.from_, parsed.subject, parsed.in_reply_to)
             except (OSError, LedgerDamaged) as error:
                 unreadable.append(f"{place}: {error}")
 
 
 def _root(posts: dict[str, Post], filename: str) -> str:
-    """The message that began it, as far as any box still has it. A circle of answers ends where it closes."""
+    """Return the earliest available ancestor of a message, stopping if the replies form a cycle."""
     seen = {filename}
     while (parent := posts[filename].in_reply_to) in posts and parent not in seen:
         assert parent is not None
@@ -78,13 +77,13 @@ def _root(posts: dict[str, Post], filename: str) -> str:
     return filename
 
 
-def _below(root: str, posts: dict[str, Post], answers: dict[str | None, list[Post]]) -> list[Post]:
-    """The root and all that answers it, each below what it answers; each message once."""
-    told: dict[str, Post] = {}
-    waiting = [(posts[root], 0)]
-    while waiting:
-        post, depth = waiting.pop()
-        if post.filename not in told:
-            told[post.filename] = Post(post.filename, post.from_, post.subject, post.in_reply_to, depth)
-            waiting += [(answer, depth + 1) for answer in reversed(answers[post.filename])]
-    return list(told.values())
+def _depth_first(root: str, posts: dict[str, Post], replies: dict[str | None, list[Post]]) -> list[Post]:
+    """Return the root and its replies in depth-first order, each message once."""
+    visited: dict[str, Post] = {}
+    stack = [(posts[root], 0)]
+    while stack:
+        post, depth = stack.pop()
+        if post.filename not in visited:
+            visited[post.filename] = Post(post.filename, post.from_, post.subject, post.in_reply_to, depth)
+            stack += [(reply, depth + 1) for reply in reversed(replies[post.filename])]
+    return list(visited.values())

@@ -1,4 +1,4 @@
-"""Verification: the whole ledger as a reader sees it, and what a reader passes over for others' sake."""
+"""Ledger verification: the checks of a normal read, plus a consistency check of each row."""
 
 from __future__ import annotations
 
@@ -7,16 +7,19 @@ from collections.abc import Iterable, Iterator
 from msgspec import Struct
 
 from tessera.core.errors import TesseraError
-from tessera.messages import legacy_identities, message_text, name_forms, read_ledger
+from tessera.messages import legacy_identities, message_text, naming, read_ledger
+from tessera.messages.address_book import Catalog
 from tessera.messages.agents import Subject
-from tessera.messages.catalog import Catalog
 from tessera.messages.errors import LedgerDamaged
 from tessera.messages.json_rows import Coverage
 from tessera.messages.ledger_documents import Record
 
 
 class AgentReport(Struct, frozen=True):
-    """What verification found of one agent. A partial ledger is sound: its next send completes it."""
+    """The verification result for one agent.
+
+    Partial coverage is not an error, because the next send completes the pending message.
+    """
 
     id: str
     address: str | None
@@ -27,7 +30,7 @@ class AgentReport(Struct, frozen=True):
 
 
 class Report(Struct, frozen=True):
-    """`verify --json`."""
+    """The verification result for a catalog, as printed by `verify --json`."""
 
     ok: bool
     agents: list[AgentReport]
@@ -35,7 +38,7 @@ class Report(Struct, frozen=True):
 
 
 def verify(catalog: Catalog, subjects: Iterable[Subject]) -> Iterator[AgentReport]:
-    """The report of each agent, as it is found."""
+    """Verify each agent's ledger and yield its report."""
     contested = catalog.contested()
     for subject in subjects:
         yield _report(catalog, subject, contested)
@@ -53,21 +56,24 @@ def _report(catalog: Catalog, subject: Subject, contested: legacy_identities.Con
 
 
 def _audit(row: Record, owner: str, contested: legacy_identities.Contested) -> None:
-    """Whether a row agrees with itself: a whole chain of rows that lie would pass a reader."""
-    says = message_text.parse(row.rendered_message)
+    """Raise `LedgerDamaged` if a row's fields disagree with its filename, owner or rendered text.
+
+    A normal read checks only the hash chain and would accept such a row.
+    """
+    parsed = message_text.parse(row.rendered_message)
     sender = legacy_identities.attribute(row.from_, row.from_kind, row.version, owner, contested)
     wrong = [
         name
         for name, agrees in {
-            "ts": row.ts == name_forms.filename_ms(row.filename),
+            "ts": row.ts == naming.filename_ms(row.filename),
             "from": sender.id == owner,
-            "subject": row.subject == says.subject,
-            "inReplyTo": row.in_reply_to == says.in_reply_to,
-            "tags": row.tags == says.tags,
-            "idempotencyKey": row.idempotency_key == says.idempotency_key,
-            "body": row.body == says.body,
+            "subject": row.subject == parsed.subject,
+            "inReplyTo": row.in_reply_to == parsed.in_reply_to,
+            "tags": row.tags == parsed.tags,
+            "idempotencyKey": row.idempotency_key == parsed.idempotency_key,
+            "body": row.body == parsed.body,
         }.items()
         if not agrees
     ]
     if wrong:
-        raise LedgerDamaged(f"sent record {row.filename} contradicts itself: {', '.join(wrong)}")
+        raise LedgerDamaged(f"sent record {row.filename} has inconsistent fields: {', '.join(wrong)}")

@@ -1,8 +1,10 @@
-"""Wakes: prompts delivered into live agent terminals, at most once at a time, acknowledged, never
-forgotten.
+"""Delivery of wakes: prompts that start a running agent's next turn.
 
-`README.md` beside this file is its map. Nothing of the queue is imported here, and nothing there imports
-this.
+Wakes are stored durably, written to each agent one at a time, and tracked until they are acknowledged. Use
+`CoordinationEngineAdapter` to send one, or `Client` for the full protocol. Both need a running `tessera wake
+serve`.
+
+This package is independent of the task queue. Its `README.md` describes the modules.
 """
 
 from __future__ import annotations
@@ -20,14 +22,14 @@ __all__ = [
     "WakeRequest",
 ]  # fmt: skip
 
-_HOMES = {
+_MODULES = {
     "AmbiguousEndpoint": "errors", "Client": "client", "CoordinationEngineAdapter": "adapter",
     "Unavailable": "errors", "WakeError": "errors", "WakeReceipt": "adapter", "WakeRequest": "adapter",
 }  # fmt: skip
 
 
 def __getattr__(name: str) -> Any:
-    """The public names, each out of its module when it is asked for."""
-    if name not in _HOMES:
+    """Import public names lazily, to keep start-up fast."""
+    if name not in _MODULES:
         raise AttributeError(name)
-    return getattr(import_module(f"tessera.wake.{_HOMES[name]}"), name)
+    return getattr(import_module(f"tessera.wake.{_MODULES[name]}"), name)

@@ -1,5 +1,6 @@
-"""Acknowledgements as files: a sandboxed agent that may write its workspace but open no socket leaves a
-file named like the wake in `.tessera/acks/` of its repository.
+"""File-based acknowledgements, for sandboxed agents that cannot open a socket.
+
+The agent creates a file named after the wake's id in its repository's `.tessera/acks/` directory.
 """
 
 from __future__ import annotations
@@ -10,28 +11,26 @@ import re
 import stat
 from pathlib import Path
 
-from tessera.wake.limits import DROPS_MAX
+from tessera.wake.limits import ACK_FILES_MAX
 
-FOLDER = Path(".tessera") / "acks"
-SANDBOXED = frozenset({errno.EPERM, errno.EACCES})  # what a sandbox says to whoever opens a socket
+DIRECTORY = Path(".tessera") / "acks"
+SANDBOXED = frozenset({errno.EPERM, errno.EACCES})  # Errors from connecting to a socket in a sandbox.
 _NAME = re.compile(r"^m_[0-9a-f]{16}$")
 
 
 def found(repository: Path) -> list[str]:
-    """The ids of the wakes that have a file. A folder or file that is a link or another user's is not looked
-    at.
-    """
-    folder = repository / FOLDER
+    """Return the ids of the wakes acknowledged by file. Symlinks and other users' files are ignored."""
+    directory = repository / DIRECTORY
     try:
-        if not stat.S_ISDIR(folder.lstat().st_mode):
+        if not stat.S_ISDIR(directory.lstat().st_mode):
             return []
-        with os.scandir(folder) as entries:
+        with os.scandir(directory) as entries:
             ids = []
             for entry in entries:
-                own = entry.stat(follow_symlinks=False)
-                if _NAME.match(entry.name) and stat.S_ISREG(own.st_mode) and own.st_uid == os.geteuid():
+                status = entry.stat(follow_symlinks=False)
+                if _NAME.match(entry.name) and stat.S_ISREG(status.st_mode) and status.st_uid == os.geteuid():
                     ids.append(entry.name)
-                if len(ids) == DROPS_MAX:
+                if len(ids) == ACK_FILES_MAX:
                     break
             return sorted(ids)
     except OSError:
@@ -39,14 +38,14 @@ def found(repository: Path) -> list[str]:
 
 
 def leave(repository: Path, message_id: str) -> Path:
-    """Leave the file of one acknowledgement."""
-    folder = repository / FOLDER
-    folder.mkdir(parents=True, exist_ok=True)
-    path = folder / message_id
+    """Create the acknowledgement file for a wake and return its path."""
+    directory = repository / DIRECTORY
+    directory.mkdir(parents=True, exist_ok=True)
+    path = directory / message_id
     path.touch(mode=0o600)
     return path
 
 
 def clear(repository: Path, message_id: str) -> None:
-    """The acknowledgement is stored: its file may go."""
-    (repository / FOLDER / message_id).unlink(missing_ok=True)
+    """Remove an acknowledgement file after the acknowledgement has been stored."""
+    (repository / DIRECTORY / message_id).unlink(missing_ok=True)

@@ -1,4 +1,4 @@
-"""The seam to whoever decides that an agent should be woken: one call, one receipt. (Adapter contract.)"""
+"""The adapter through which a coordination engine sends wakes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,17 @@ CLIENT_ID = "coordination-engine"
 
 
 class WakeRequest(Struct, frozen=True):
-    """Wake whoever works on a repository. The lease is the idempotency key, the trigger the correlation."""
+    """A request to wake the agent working in a repository.
+
+    Attributes:
+        target_repo: The repository's name in gita's registry.
+        prompt: The text to deliver, up to 8 KiB of UTF-8.
+        lease_id: The caller's lease id, used as the idempotency key.
+        trigger_id: The id of the event that caused the wake, stored as the correlation id.
+        endpoint_id: The endpoint to use. Required if the repository has several live endpoints.
+        metadata: JSON to store with the wake. `lease_id` and `trigger_id` are added to it, and the total is
+            limited to 4 KiB.
+    """
 
     target_repo: str
     prompt: str
@@ -24,8 +34,15 @@ class WakeRequest(Struct, frozen=True):
 
 
 class WakeReceipt(Struct, frozen=True):
-    """The wake is stored: endpoint and message are its durable identity. No proof that anybody has read
-    it. `deferred_reason` says what a repeated wake waits for, such as `endpoint_detached`.
+    """Confirmation that a wake is durably stored. It does not prove that the agent has read it.
+
+    Attributes:
+        message_id: The wake's id.
+        endpoint_id: The endpoint that the wake is assigned to.
+        state: `pending`, `awaiting_ack`, `injected`, `acknowledged` or `failed`.
+        deduplicated: True if the request repeated an earlier one, so no new wake was created.
+        rebound: True if this request moved the wake from an ended endpoint to a live one.
+        deferred_reason: Why a repeated wake is still waiting, such as `endpoint_detached`.
     """
 
     message_id: str
@@ -37,20 +54,34 @@ class WakeReceipt(Struct, frozen=True):
 
 
 class CoordinationEngineAdapter:
-    """Wakes through the service behind a socket, by default the one of this user."""
+    """A client that sends idempotent wakes on behalf of a coordination engine.
+
+    Args:
+        socket: The path of the wake service's socket. Defaults to the current user's socket.
+    """
 
     def __init__(self, socket: str | Path | None = None) -> None:
         self._path = socket
 
     def wake(self, request: WakeRequest) -> WakeReceipt:
-        """Admit a wake for exactly one live endpoint of the repository. Refuses with `Unavailable` when
-        none is live and with `AmbiguousEndpoint` when several are and none is named; then no message was
-        made.
+        """Queue a wake for exactly one live endpoint of the repository.
 
-        The same request again always gives the same message. If that message's endpoint has ended, it moves
-        to the one live endpoint that there is.
+        Repeating a request returns the same wake. If that wake's endpoint has ended and exactly one other is
+        live, the wake moves there.
+
+        Args:
+            request: The repository, prompt and ids of the wake.
+
+        Returns:
+            A receipt for the stored wake.
+
+        Raises:
+            Unavailable: No endpoint is live. No wake was created.
+            AmbiguousEndpoint: Several endpoints are live and the request names none. No wake was created.
+            WakeError: The request failed for another reason, given by `code`, such as `no_service`,
+                `unknown_repo` or `idempotency_conflict`.
         """
-        answer = Client(self._path).call(
+        response = Client(self._path).call(
             "send",
             client_id=CLIENT_ID,
             idempotency_key=request.lease_id,
@@ -63,10 +94,10 @@ class CoordinationEngineAdapter:
             metadata={**request.metadata, "lease_id": request.lease_id, "trigger_id": request.trigger_id},
         )
         return WakeReceipt(
-            message_id=answer["message_id"],
-            endpoint_id=answer["endpoint_id"],
-            state=answer["state"],
-            deduplicated=answer["deduplicated"],
-            rebound=answer["rebound"],
-            deferred_reason=answer.get("deferred_reason"),
+            message_id=response["message_id"],
+            endpoint_id=response["endpoint_id"],
+            state=response["state"],
+            deduplicated=response["deduplicated"],
+            rebound=response["rebound"],
+            deferred_reason=response.get("deferred_reason"),
         )

@@ -1,5 +1,7 @@
-"""Admitting a wake: checked, bound to exactly one live endpoint, stored once for each key. And what binds it
-anew: the same wake again, and a retry. (Adapter contract, "Wake mapping".)
+"""The `send` and `retry` operations.
+
+A new wake is validated, assigned to exactly one live endpoint, and stored once per idempotency key. A
+repeated send or a retry can reassign the wake if its endpoint has ended.
 """
 
 from __future__ import annotations
@@ -27,34 +29,36 @@ from tessera.wake.queries import deferred_reason
 from tessera.wake.rows import EndpointRow, MessageRow
 from tessera.wake.store import Transaction
 
-NAMED_MAX: Final = 10  # endpoints in the text of a refusal
+NAMED_MAX: Final = 10  # Endpoints listed in an error message.
 
 
-def check_sizes(ask: Send) -> str:
-    """The metadata as text. Refuses what is too large, and a body with nothing in it."""
-    size = len(ask.body.encode())
+def check_sizes(request: Send) -> str:
+    """Reject an empty body or an oversized body or metadata, and return the metadata as JSON text."""
+    size = len(request.body.encode())
     if size > BODY_BYTES_MAX:
         raise BodyTooLarge(limit=BODY_BYTES_MAX, got=size)
-    if not ask.body.strip():
+    if not request.body.strip():
         raise InvalidRequest("the body is empty", field="body")
-    metadata = json_text(ask.metadata)
+    metadata = json_text(request.metadata)
     size = len(metadata.encode())
     if size > METADATA_BYTES_MAX:
         raise MetadataTooLarge(limit=METADATA_BYTES_MAX, got=size)
     return metadata
 
 
-def send(tx: Transaction, ask: Send, metadata: str) -> dict[str, Any]:
-    """Admit a wake, or find the one that its key already belongs to. Refuses `unavailable` and
-    `ambiguous_endpoint` without making a message, and a key's other use with `idempotency_conflict`.
+def send(tx: Transaction, request: Send, metadata: str) -> dict[str, Any]:
+    """Store a new wake, or return the existing one with the same idempotency key.
+
+    Raises `Unavailable` or `AmbiguousEndpoint` without creating a wake, and `IdempotencyConflict` if the key
+    was used for different content.
     """
-    known: MessageRow | None = tx.one(
-        "message_of_key", client_id=ask.client_id, idempotency_key=ask.idempotency_key
+    existing: MessageRow | None = tx.one(
+        "message_of_key", client_id=request.client_id, idempotency_key=request.idempotency_key
     )
-    if known is not None:
-        return _again(tx, known, ask, metadata)
-    endpoint = _taker(tx, ask.target_repo, ask.endpoint_id)
-    answer = {
+    if existing is not None:
+        return _resend(tx, existing, request, metadata)
+    endpoint = _choose_endpoint(tx, request.target_repo, request.endpoint_id)
+    response = {
         "message_id": None,
         "deduplicated": False,
         "rebound": False,
@@ -62,21 +66,22 @@ def send(tx: Transaction, ask: Send, metadata: str) -> dict[str, Any]:
         "endpoint_id": endpoint.endpoint_id,
         "next_attempt_at": tx.now,
     }
-    if ask.dry_run:
-        return answer
-    message_id = "m_" + hashlib.sha256(tx.runtime.token().encode()).hexdigest()[:16]  # a body cannot guess it
+    if request.dry_run:
+        return response
+    # The id is unpredictable, so a body cannot forge the frame around it.
+    message_id = "m_" + hashlib.sha256(tx.runtime.token().encode()).hexdigest()[:16]
     tx.runtime.reach("wake.send.read")
     tx.write(
         "add_message",
         message_id=message_id,
-        client_id=ask.client_id,
-        idempotency_key=ask.idempotency_key,
-        correlation_id=ask.correlation_id,
-        sender_repo=ask.sender_repo,
-        target_repo=ask.target_repo,
-        provenance=ask.provenance,
+        client_id=request.client_id,
+        idempotency_key=request.idempotency_key,
+        correlation_id=request.correlation_id,
+        sender_repo=request.sender_repo,
+        target_repo=request.target_repo,
+        provenance=request.provenance,
         metadata=metadata,
-        body=ask.body,
+        body=request.body,
         endpoint_id=endpoint.endpoint_id,
         ack_mode=endpoint.ack_mode,
         max_attempts=endpoint.max_attempts,
@@ -85,135 +90,152 @@ def send(tx: Transaction, ask: Send, metadata: str) -> dict[str, Any]:
     )
     tx.event("admitted", message_id, endpoint.endpoint_id)
     tx.runtime.reach("wake.send.written")
-    return answer | {"message_id": message_id}
+    return response | {"message_id": message_id}
 
 
-def retry(tx: Transaction, ask: Retry) -> dict[str, Any]:
-    """Start a failed wake's attempts anew. A wake whose endpoint has ended, failed or still waiting, moves to
-    the one that is named, or to the only live one. Any other state refuses with `invalid_state`.
+def retry(tx: Transaction, request: Retry) -> dict[str, Any]:
+    """Reset a failed wake's attempts, or move a pending wake off an endpoint that has ended.
+
+    A wake whose endpoint has ended moves to the requested endpoint or the only live one. Raises
+    `InvalidState` for a wake in any other state.
     """
-    row = message(tx, ask.message_id)
+    row = message(tx, request.message_id)
     old: EndpointRow = tx.one("endpoint", endpoint_id=row.endpoint_id)
     has_ended = transitions.may_rebind_from(old, tx.now, TTL_MS)
-    is_left = has_ended and row.state == states.PENDING and row.lease_id is None
-    if row.state != states.FAILED and not is_left:
-        raise InvalidState(f"a retry needs a failed message; this one is {row.state}", state=row.state)
-    if ask.expect_total_attempts not in (None, row.total_attempts):
-        raise InvalidState("it was tried again since", state=row.state, total_attempts=row.total_attempts)
+    is_stranded = has_ended and row.state == states.PENDING and row.lease_id is None
+    if row.state != states.FAILED and not is_stranded:
+        raise InvalidState(f"only a failed message can be retried; this one is {row.state}", state=row.state)
+    if request.expect_total_attempts not in (None, row.total_attempts):
+        raise InvalidState(
+            "the message has had further attempts", state=row.state, total_attempts=row.total_attempts
+        )
     endpoint = None
     if has_ended:
-        if is_left or ask.endpoint_id is not None or endpoint_registry.serving(tx, row.target_repo):
-            endpoint = _taker(tx, row.target_repo, ask.endpoint_id)
-    elif ask.endpoint_id not in (None, row.endpoint_id):
-        raise InvalidState("the message's own endpoint has not ended", state=row.state)
+        if is_stranded or request.endpoint_id is not None or endpoint_registry.serving(tx, row.target_repo):
+            endpoint = _choose_endpoint(tx, row.target_repo, request.endpoint_id)
+    elif request.endpoint_id not in (None, row.endpoint_id):
+        raise InvalidState("cannot move the message until its endpoint ends", state=row.state)
     after = row if endpoint is None else transitions.rebound(row, tx.now, endpoint)
     tx.runtime.reach("wake.retry.read")
     if row.state == states.FAILED:
-        after = change(tx, row, transitions.retried(after, tx.now), "retried", reason=ask.reason)
+        after = change(tx, row, transitions.retried(after, tx.now), "retried", reason=request.reason)
     else:
         after = change(tx, row, after, "rebound", previous=row.endpoint_id)
     tx.runtime.reach("wake.retry.written")
-    answer = {"state": after.state, "attempt_count": after.attempt_count, "retry_count": after.retry_count}
+    response = {"state": after.state, "attempt_count": after.attempt_count, "retry_count": after.retry_count}
     if endpoint is not None:
-        return answer | _moved(row, after)
-    return answer | ({"deferred_reason": f"endpoint_{old.state}"} if has_ended else {})
+        return response | _moved(row, after)
+    return response | ({"deferred_reason": f"endpoint_{old.state}"} if has_ended else {})
 
 
-def _taker(tx: Transaction, repo: str, named: str | None) -> EndpointRow:
-    """The live endpoint for a repository's wakes: the one that is named, or the only one; never an
-    arbitrary one of several. Refuses `unavailable`, saying who is away, and `ambiguous_endpoint`.
+def _choose_endpoint(tx: Transaction, repo: str, named: str | None) -> EndpointRow:
+    """Return the requested endpoint, or else the repository's only live endpoint.
+
+    Never picks among several. Raises `AmbiguousEndpoint`, or `Unavailable` with a list of any stale
+    endpoints.
     """
     live = endpoint_registry.serving(tx, repo, named)
     if named is not None:
         live = [row for row in live if row.endpoint_id == named]
         if not live:
-            why = _why_unfit(tx.one("endpoint", endpoint_id=named))
+            why = _why_unavailable(tx.one("endpoint", endpoint_id=named))
             raise Unavailable(
                 f"the endpoint is not live for this repository: {why}", reason="endpoint_not_live"
             )
     if len(live) > 1:
         names = ", ".join(f"{row.endpoint_id} ({row.name})" for row in live[:NAMED_MAX])
         raise AmbiguousEndpoint(
-            f"{len(live)} live endpoints take wakes for this repository, so name one with --endpoint ID"
+            f"{len(live)} endpoints are live for this repository; choose one with --endpoint ID"
             f" (endpoint_id in a request): {names}",
             endpoints=[row.endpoint_id for row in live],
         )
     if live:
         return live[0]
-    away = [
-        f"{row.name} is away ({row.reason})"
+    stale = [
+        f"{row.name} is stale ({row.reason})"
         for row in tx.all("open_endpoints")
         if row.state == states.STALE and repo in msgspec.json.decode(row.repos)
     ]
-    if not away:
+    if not stale:
         raise Unavailable(reason="no_endpoint")
-    detail = f"no live endpoint takes wakes for this repository: {', '.join(away)}; no message was made"
+    detail = f"this repository has no live endpoint: {', '.join(stale)}; no message was created"
     raise Unavailable(detail, reason="no_endpoint")
 
 
-def _why_unfit(row: EndpointRow | None) -> str:
+def _why_unavailable(row: EndpointRow | None) -> str:
     if row is None:
-        return "there is no such endpoint"
+        return "it does not exist"
     if row.state == states.LIVE:
-        return f"it takes wakes for {', '.join(msgspec.json.decode(row.repos))}"
+        return f"it serves {', '.join(msgspec.json.decode(row.repos))}"
     return f"it is {row.state}" + (f" ({row.reason})" if row.reason not in (None, row.state) else "")
 
 
-def _again(tx: Transaction, known: MessageRow, ask: Send, metadata: str) -> dict[str, Any]:
-    """The key is known: the same wake is answered with its message, another one is refused. If its endpoint
-    has ended, the wake moves to the one that is named, or to the only live one.
+def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str) -> dict[str, Any]:
+    """Handle a send that reuses an idempotency key.
+
+    Returns the existing wake if the content matches and raises `IdempotencyConflict` otherwise. If the wake's
+    endpoint has ended, the wake moves to the requested endpoint or the only live one.
     """
     differs = [
-        name for name in ("sender_repo", "target_repo", "body") if getattr(ask, name) != getattr(known, name)
+        name
+        for name in ("sender_repo", "target_repo", "body")
+        if getattr(request, name) != getattr(existing, name)
     ]
     if differs:
-        raise IdempotencyConflict(message_id=known.message_id, differs=differs)
-    found = _found(tx, known, ask, metadata)
-    old: EndpointRow = tx.one("endpoint", endpoint_id=known.endpoint_id)
-    goes_elsewhere = ask.endpoint_id != known.endpoint_id and _may_take(tx, ask.endpoint_id)
-    if goes_elsewhere and old.state == states.LIVE:
+        raise IdempotencyConflict(message_id=existing.message_id, differs=differs)
+    response = _duplicate_response(tx, existing, request, metadata)
+    old: EndpointRow = tx.one("endpoint", endpoint_id=existing.endpoint_id)
+    wants_move = request.endpoint_id != existing.endpoint_id and _names_open_endpoint(tx, request.endpoint_id)
+    if wants_move and old.state == states.LIVE:
         raise IdempotencyConflict(
             "the message belongs to another endpoint, which is live",
-            message_id=known.message_id,
+            message_id=existing.message_id,
             differs=["endpoint_id"],
         )
-    if known.state in (states.ACKNOWLEDGED, states.INJECTED):
-        return found
+    if existing.state in (states.ACKNOWLEDGED, states.INJECTED):
+        return response
     if not transitions.may_rebind_from(old, tx.now, TTL_MS):
-        if goes_elsewhere:
-            raise Unavailable("the previous endpoint may still come back", reason="endpoint_stale")
-        return found
-    live = endpoint_registry.serving(tx, known.target_repo)
-    if goes_elsewhere:
-        endpoint = _taker(tx, known.target_repo, ask.endpoint_id)
-        if known.lease_id is not None:
-            raise Unavailable("an attempt is under way", reason="attempt_in_flight")
-    elif ask.endpoint_id is None and len(live) == 1 and known.lease_id is None:
+        if wants_move:
+            raise Unavailable(
+                "the previous endpoint is stale and may still reconnect", reason="endpoint_stale"
+            )
+        return response
+    live = endpoint_registry.serving(tx, existing.target_repo)
+    if wants_move:
+        endpoint = _choose_endpoint(tx, existing.target_repo, request.endpoint_id)
+        if existing.lease_id is not None:
+            raise Unavailable("a delivery attempt is in progress", reason="attempt_in_flight")
+    elif request.endpoint_id is None and len(live) == 1 and existing.lease_id is None:
         endpoint = live[0]
     else:
-        return found  # it stays stored, and says what it waits for
-    if ask.dry_run:
-        return found
+        return response  # The wake stays put, and `deferred_reason` explains why.
+    if request.dry_run:
+        return response
     tx.runtime.reach("wake.rebind.read")
     after = change(
-        tx, known, transitions.rebound(known, tx.now, endpoint), "rebound", previous=known.endpoint_id
+        tx,
+        existing,
+        transitions.rebound(existing, tx.now, endpoint),
+        "rebound",
+        previous=existing.endpoint_id,
     )
     tx.runtime.reach("wake.rebind.written")
     moved = {"state": after.state, "next_attempt_at": after.next_attempt_at, "deferred_reason": None}
-    return found | moved | _moved(known, after)
+    return response | moved | _moved(existing, after)
 
 
-def _may_take(tx: Transaction, named: str | None) -> bool:
-    """Whether a repeated wake asks for an endpoint that could take it. One that has ended cannot: who names
-    it repeats what was asked before the wake moved.
+def _names_open_endpoint(tx: Transaction, named: str | None) -> bool:
+    """Return True if a repeated send names an endpoint that has not ended.
+
+    A request that names an ended endpoint is a repeat from before the wake moved, not a request to move it.
     """
     other: EndpointRow | None = tx.one("endpoint", endpoint_id=named)
     return named is not None and (other is None or other.state not in states.ENDED)
 
 
-def _found(tx: Transaction, row: MessageRow, ask: Send, metadata: str) -> dict[str, Any]:
-    """The answer to a wake that is known. Refuses nothing and changes nothing."""
-    found: dict[str, Any] = {
+def _duplicate_response(tx: Transaction, row: MessageRow, request: Send, metadata: str) -> dict[str, Any]:
+    """Build the response for a duplicate send, without changing anything."""
+    response: dict[str, Any] = {
         "message_id": row.message_id,
         "deduplicated": True,
         "rebound": False,
@@ -225,13 +247,13 @@ def _found(tx: Transaction, row: MessageRow, ask: Send, metadata: str) -> dict[s
     }
     differs = [
         name
-        for name, given, kept in (
+        for name, given, stored in (
             ("metadata", metadata, row.metadata),
-            ("correlation_id", ask.correlation_id, row.correlation_id),
+            ("correlation_id", request.correlation_id, row.correlation_id),
         )
-        if given != kept
+        if given != stored
     ]
-    return found | ({"differs": differs} if differs else {})
+    return response | ({"differs": differs} if differs else {})
 
 
 def _moved(before: MessageRow, after: MessageRow) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""The record of every admitted wake, one line each, from which wakes can be sent again."""
+"""The capture file, a JSON Lines record of every accepted wake that `tessera wake replay` can resend."""
 
 from __future__ import annotations
 
@@ -19,20 +19,20 @@ REPLAY_CLIENT = "tamq-replay"
 PAGE = 200
 
 
-class _Known(msgspec.Struct):
-    """What every line of ours has."""
+class _CapturedLine(msgspec.Struct):
+    """The one field that identifies a line as a captured wake."""
 
     message_id: str
 
 
 class Capture:
-    """The file. It follows the store: what a death or a full disk has kept out of it is written later."""
+    """The capture file. It may lag behind the store after a crash or a full disk, and catches up later."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
 
     def newest_first(self) -> Iterator[str]:
-        """The message ids of its lines, from the end. A line that is not ours is passed over."""
+        """Yield the captured message ids, newest first, skipping unrecognized lines."""
         if not self.path.exists() or not self.path.stat().st_size:
             return
         with self.path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as text:
@@ -44,9 +44,7 @@ class Capture:
                 end = start - 1
 
     def end_line(self) -> None:
-        """Make sure that the next line begins a line: a last one that a death has cut off is cut away, one
-        that lacks only its end gets it.
-        """
+        """Repair the end of the file by removing a truncated last line or adding a missing newline."""
         if not self.path.exists() or not self.path.stat().st_size:
             return
         with self.path.open("r+b") as file:
@@ -60,7 +58,7 @@ class Capture:
                 file.truncate(start)
 
     def append(self, rows: list[MessageRow]) -> None:
-        """Add the lines of these messages, all or none. The file is its owner's alone."""
+        """Append all of the messages or none of them. The file is readable only by its owner."""
         flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC
         descriptor = os.open(self.path, flags, 0o600)
         try:
@@ -78,21 +76,21 @@ class Capture:
 
 
 def _message_id(line: bytes) -> str | None:
-    """The id of a line of ours, None for any other."""
+    """Return the message id of a captured line, or None if the line is not recognized."""
     try:
-        return msgspec.json.decode(line, type=_Known).message_id
+        return msgspec.json.decode(line, type=_CapturedLine).message_id
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         return None
 
 
 def newest_known(tx: Transaction, message_ids: Iterable[str]) -> int:
-    """The number of the first of these messages that the store has; 0 if it has none of them."""
+    """Return the sequence number of the first of these messages found in the store, or 0."""
     rows = (tx.one("message", message_id=message_id) for message_id in message_ids)
     return next((row.seq for row in rows if row is not None), 0)
 
 
 def missing(tx: Transaction, after: int) -> list[MessageRow]:
-    """A page of what the store has admitted after this number."""
+    """Return a page of the wakes with a sequence number greater than `after`."""
     return tx.all(
         "history_up",
         after=after,
@@ -124,19 +122,21 @@ def _line(row: MessageRow) -> dict[str, Any]:
 
 
 def replay_of(line: dict[str, Any], originals: dict[str, str]) -> dict[str, Any]:
-    """The send that repeats a captured line. Its key is the original message's id, or a digest of what it
-    says. Raises KeyError or TypeError when the line is no captured send.
+    """Build the `send` request that replays a captured line.
 
-    A line that a replay has made repeats what that replay repeated, so it gets the same key. `originals`
-    keeps the keys of such lines by message id, for a replay of a replay names the id of the one before.
+    The idempotency key is the original message id, or a digest of the content if there is no id. A line that
+    came from an earlier replay gets that replay's key. `originals` tracks those keys by message id, so chains
+    of replays resolve to the first wake.
+
+    Raises `KeyError` or `TypeError` if the line is not a captured wake.
     """
     content = {name: line[name] for name in ("sender_repo", "target_repo", "body")}
     content["metadata"] = line.get("metadata") or {}
-    about = {name: line[name] for name in ("correlation_id", "provenance") if line.get(name) is not None}
+    optional = {name: line[name] for name in ("correlation_id", "provenance") if line.get(name) is not None}
     key = message_id = line.get("message_id")
     if line.get("client_id") == REPLAY_CLIENT and isinstance(line.get("idempotency_key"), str):
         key = originals.get(line["idempotency_key"], line["idempotency_key"])
         originals[str(message_id)] = key
     if not isinstance(key, str) or not key:
         key = f"sha256:{hashlib.sha256(json_text(content).encode()).hexdigest()}"
-    return {**content, **about, "client_id": REPLAY_CLIENT, "idempotency_key": key}
+    return {**content, **optional, "client_id": REPLAY_CLIENT, "idempotency_key": key}

@@ -1,4 +1,4 @@
-"""Asking the wake service: one connection for each operation, so that a restart of it needs no ceremony."""
+"""The wake service client. It opens a connection per operation, so service restarts need no handling."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from tessera.wake import folders
 from tessera.wake.errors import (
     BodyTooLarge,
     LineTooLong,
@@ -17,52 +16,100 @@ from tessera.wake.errors import (
     ProtocolMismatch,
     from_wire,
 )
+from tessera.wake.folders import socket_path
 from tessera.wake.limits import BODY_BYTES_MAX, CLIENT_SECONDS_MAX, LINE_BYTES_MAX
 from tessera.wake.protocol import PROTOCOL, REQUIRED
 
 
 class Client:
-    """The service behind a socket, by default the one of this user."""
+    """A client for the wake service's Unix socket protocol.
+
+    Args:
+        path: The path of the service's socket. Defaults to the current user's socket.
+        seconds: The timeout for connecting and for each read or write.
+
+    Example:
+        endpoints = Client().call("endpoints", repo="api")["endpoints"]
+    """
 
     def __init__(self, path: str | Path | None = None, *, seconds: float = CLIENT_SECONDS_MAX) -> None:
-        self.path = Path(path) if path is not None else folders.socket_path()
+        self.path = Path(path) if path is not None else socket_path()
         self._seconds = seconds
-        self._greeted = False
+        self._is_compatible = False
 
     def call(self, op: str, **fields: Any) -> dict[str, Any]:
-        """The answer's fields. The first call of a client asks first whether the service speaks the same
-        major version and has what is required, and sends nothing else if not. Raises the refusal as a
-        WakeError.
+        """Run an operation on the service.
+
+        The first call checks compatibility with `ping`, and does not send the request if that fails.
+
+        Args:
+            op: The operation, such as `send`, `ack`, `message`, `history` or `endpoints`.
+            **fields: The request's fields. Those set to None are omitted.
+
+        Returns:
+            The response's fields.
+
+        Raises:
+            WakeError: The service rejected the request or could not be reached. `code` gives the cause.
         """
-        if not self._greeted:
+        if not self._is_compatible:
             self.ping()
-        return self._ask(op, fields)
+        return self._request(op, fields)
 
     def ping(self) -> dict[str, Any]:
-        """Who answers; refuses another major version and a missing capability."""
-        answer = self._ask("ping", {})
-        offered = answer.get("protocols") or [answer.get("protocol")]
-        majors = {str(one).split(".")[0] for one in offered}
+        """Check that the service is running and compatible with this client.
+
+        Returns:
+            The service's version, capabilities, limits and defaults.
+
+        Raises:
+            WakeError: The service is unreachable (`no_service`), uses another major protocol version
+                (`protocol_mismatch`), or lacks a required capability (`missing_capability`).
+        """
+        response = self._request("ping", {})
+        offered = response.get("protocols") or [response.get("protocol")]
+        majors = {str(item).split(".")[0] for item in offered}
         if PROTOCOL.split(".")[0] not in majors:
-            raise ProtocolMismatch(f"the service speaks {', '.join(map(str, offered))}, this is {PROTOCOL}")
-        if missing := [one for one in REQUIRED if one not in answer.get("capabilities", [])]:
-            raise MissingCapability(f"the service lacks {', '.join(missing)}", missing=missing)
-        self._greeted = True
-        return answer
+            raise ProtocolMismatch(
+                f"the service uses protocol {', '.join(map(str, offered))}, not {PROTOCOL}"
+            )
+        if missing := [item for item in REQUIRED if item not in response.get("capabilities", [])]:
+            raise MissingCapability(f"the service does not support {', '.join(missing)}", missing=missing)
+        self._is_compatible = True
+        return response
 
     def follow(self, **fields: Any) -> Iterator[dict[str, Any]]:
-        """The service's events as they happen, from `after` on, until it hangs up."""
-        if not self._greeted:
+        """Stream the service's events until it closes the connection.
+
+        Args:
+            **fields: `after` is the sequence number to resume after, and defaults to the newest event.
+                `types`, `endpoint_id` and `client_id` filter the events.
+
+        Yields:
+            The subscription's confirmation, then each event. An idle stream sends `keepalive` events. A
+            reader that falls behind gets a final `lagged` event with `resume_after`.
+
+        Raises:
+            WakeError: The service rejected the subscription or could not be reached.
+        """
+        if not self._is_compatible:
             self.ping()
         with self.connect() as connection, connection.makefile("rb") as lines:
             connection.sendall(request_line("subscribe", fields))
-            yield _answer(lines.readline())
+            yield _parse_response(lines.readline())
             connection.settimeout(None)
             for line in lines:
                 yield json.loads(line)
 
     def connect(self) -> socket.socket:
-        """A connection; raises NoService when there is none to be had."""
+        """Open a raw connection to the service.
+
+        Returns:
+            A connected socket, which the caller must close.
+
+        Raises:
+            WakeError: The service could not be reached (`no_service`).
+        """
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         connection.settimeout(self._seconds)
         try:
@@ -70,36 +117,36 @@ class Client:
         except OSError as error:
             connection.close()
             raise NoService(
-                f"no wake service answers at {self.path} ({error.strerror}): "
+                f"cannot connect to the wake service at {self.path} ({error.strerror}): "
                 "start it with `tessera wake serve`",
                 errno=error.errno,
             ) from error
         return connection
 
-    def _ask(self, op: str, fields: dict[str, Any]) -> dict[str, Any]:
+    def _request(self, op: str, fields: dict[str, Any]) -> dict[str, Any]:
         line = request_line(op, fields)
-        if len(line) > LINE_BYTES_MAX:  # the service would hang up before it has read it
+        if len(line) > LINE_BYTES_MAX:  # The service would disconnect before reading it all.
             raise (
                 BodyTooLarge(limit=BODY_BYTES_MAX) if "body" in fields else LineTooLong(limit=LINE_BYTES_MAX)
             )
         try:
             with self.connect() as connection, connection.makefile("rb") as lines:
                 connection.sendall(line)
-                return _answer(lines.readline(LINE_BYTES_MAX + 1))
+                return _parse_response(lines.readline(LINE_BYTES_MAX + 1))
         except OSError as error:
-            raise NoService(f"the wake service at {self.path} did not answer: {error}") from error
+            raise NoService(f"the wake service at {self.path} did not respond: {error}") from error
 
 
 def request_line(op: str, fields: dict[str, Any]) -> bytes:
-    """One request as it travels; fields that are None are left out."""
+    """Encode a request as a JSON line, omitting fields that are None."""
     given = {name: value for name, value in fields.items() if value is not None}
     return json.dumps({"op": op, "protocol": PROTOCOL, **given}, separators=(",", ":")).encode() + b"\n"
 
 
-def _answer(line: bytes) -> dict[str, Any]:
+def _parse_response(line: bytes) -> dict[str, Any]:
     if not line.endswith(b"\n"):
-        raise NoService("the wake service hung up before it answered")
-    answer: dict[str, Any] = json.loads(line)
-    if not answer.get("ok"):
-        raise from_wire(answer.get("error") or {})
-    return answer
+        raise NoService("the wake service closed the connection without responding")
+    response: dict[str, Any] = json.loads(line)
+    if not response.get("ok"):
+        raise from_wire(response.get("error") or {})
+    return response

@@ -1,4 +1,4 @@
-"""`tessera wake serve`: connections in, wakes out, until a signal or a replaced socket."""
+"""The `tessera wake serve` process, which handles connections and runs the delivery loop."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from tessera.core.clock_and_chance import Runtime
 from tessera.wake import endpoint_registry, protocol, queries, states
-from tessera.wake.endpoints.run_terminal import Line
+from tessera.wake.endpoints.pty import WrapperConnection
 from tessera.wake.errors import Busy, Internal, InvalidRequest, LineTooLong, ShuttingDown, TimedOut, WakeError
 from tessera.wake.folders import make_private
 from tessera.wake.gita_registry import Registry
@@ -29,118 +29,119 @@ from tessera.wake.limits import (
 )
 from tessera.wake.protocol import Attach, Subscribe
 from tessera.wake.service import Service
-from tessera.wake.socket import Listening, check_peer, listen
+from tessera.wake.socket import Listener, check_peer, listen
 
 log = logging.getLogger("tessera.wake")
-REPLACED_EXIT: Final = 3  # the socket's path leads elsewhere: a supervisor starts another service
+REPLACED_EXIT: Final = 3  # The socket was removed or replaced, so a supervisor should restart us.
 WATCH_SECONDS: Final = 1.0
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 def serve(
-    run_folder: Path,
-    state_folder: Path,
+    run_directory: Path,
+    state_directory: Path,
     registry_path: Path,
     runtime: Runtime,
     ready: Callable[[Path], None],
 ) -> int:
-    """Serve until SIGTERM or SIGINT (exit code 0) or until the socket is replaced (3). `ready` is told the
-    socket's path once clients can connect.
+    """Run the service and return its exit code: 0 after SIGTERM or SIGINT, 3 if the socket is replaced.
+
+    `ready` is called with the socket's path once clients can connect.
     """
-    with listen(run_folder) as listening:
-        make_private(state_folder)
-        return asyncio.run(_serve(listening, state_folder, registry_path, runtime, ready))
+    with listen(run_directory) as listener:
+        make_private(state_directory)
+        return asyncio.run(_serve(listener, state_directory, registry_path, runtime, ready))
 
 
 async def _serve(
-    listening: Listening,
-    state_folder: Path,
+    listener: Listener,
+    state_directory: Path,
     registry_path: Path,
     runtime: Runtime,
     ready: Callable[[Path], None],
 ) -> int:
     loop = asyncio.get_running_loop()
     loop.set_default_executor(ThreadPoolExecutor(DELIVERIES_MAX + 8, thread_name_prefix="wake"))
-    service = Service(state_folder, Registry(registry_path, runtime), runtime)
-    daemon = Daemon(service, listening)
+    service = Service(state_directory, Registry(registry_path, runtime), runtime)
+    daemon = Daemon(service, listener)
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, daemon.stop, 0)
     await service.start()
-    server = await asyncio.start_unix_server(daemon.connection, sock=listening.socket, limit=LINE_BYTES_MAX)
-    working = [asyncio.create_task(work()) for work in (daemon.deliver, daemon.watch)]
-    ready(listening.path)
+    server = await asyncio.start_unix_server(daemon.connection, sock=listener.socket, limit=LINE_BYTES_MAX)
+    loops = [asyncio.create_task(work()) for work in (daemon.deliver, daemon.watch)]
+    ready(listener.path)
     try:
         return await daemon.until_stopped()
     finally:
         server.close()
-        for work in working:
+        for work in loops:
             work.cancel()
-        await asyncio.gather(*working, return_exceptions=True)
-        await daemon.hang_up()
+        await asyncio.gather(*loops, return_exceptions=True)
+        await daemon.close_connections()
         await service.close()
 
 
 class Daemon:
-    """The connections and the two loops beside them."""
+    """The service's client connections, delivery loop and watch loop."""
 
-    def __init__(self, service: Service, listening: Listening) -> None:
+    def __init__(self, service: Service, listener: Listener) -> None:
         self._service = service
-        self._listening = listening
+        self._listener = listener
         self._loop = asyncio.get_running_loop()
         self._stopped: asyncio.Future[int] = self._loop.create_future()
         self._connections: set[asyncio.Task[Any]] = set()
         self._subscribers: set[asyncio.Event] = set()
-        service.store.after_commit = self._tell_subscribers
+        service.store.after_commit = self._notify_subscribers
 
     def stop(self, code: int) -> None:
-        """Answer nothing new; what has begun ends."""
+        """Begin shutting down. New requests are rejected, and those in progress may finish."""
         if not self._stopped.done():
             self._stopped.set_result(code)
 
     async def until_stopped(self) -> int:
-        """The exit code."""
+        """Wait for `stop` and return the exit code."""
         return await self._stopped
 
-    async def hang_up(self) -> None:
-        """End every connection."""
+    async def close_connections(self) -> None:
+        """Close all client connections."""
         for task in self._connections:
             task.cancel()
         await asyncio.gather(*self._connections, return_exceptions=True)
 
     async def deliver(self) -> None:
-        """Do what is due, again and again."""
-        dispatcher, more = self._service.dispatcher, self._service.more
+        """Run the dispatcher whenever work is due, until cancelled."""
+        dispatcher, work_pending = self._service.dispatcher, self._service.work_pending
         while True:
-            more.clear()
+            work_pending.clear()
             try:
                 await dispatcher.step()
                 wait = await dispatcher.soon()
-            except WakeError as refusal:
-                log.warning("deliveries wait: %s", refusal.detail)
+            except WakeError as error:
+                log.warning("deliveries are paused: %s", error.detail)
                 wait = WATCH_SECONDS
             except Exception:
-                log.exception("deliveries go on after something unforeseen")
+                log.exception("unexpected error in the delivery loop; continuing")
                 wait = WATCH_SECONDS
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(wait):
-                    await more.wait()
+                    await work_pending.wait()
 
     async def watch(self) -> None:
-        """Whether the socket is still the one behind its path; and what lies as files."""
+        """Periodically check that the socket is still in place, and collect acknowledgement files."""
         while True:
             await asyncio.sleep(WATCH_SECONDS)
-            if self._listening.replaced():
-                log.error("%s was removed or replaced: stopping", self._listening.path)
+            if self._listener.replaced():
+                log.error("%s was removed or replaced: stopping", self._listener.path)
                 self.stop(REPLACED_EXIT)
             try:
-                await self._service.collect_drops()
-            except WakeError as refusal:
-                log.warning("acknowledgements wait: %s", refusal.detail)
+                await self._service.collect_ack_files()
+            except WakeError as error:
+                log.warning("cannot collect acknowledgement files: %s", error.detail)
             except Exception:
-                log.exception("acknowledgements go on after something unforeseen")
+                log.exception("unexpected error while collecting acknowledgement files; continuing")
 
     async def connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """One client."""
+        """Serve one client connection."""
         task = asyncio.current_task()
         assert task is not None
         self._connections.add(task)
@@ -148,123 +149,125 @@ class Daemon:
             check_peer(writer.get_extra_info("socket"))
             if len(self._connections) > CONNECTIONS_MAX:
                 raise Busy
-            while await self._one(reader, writer):
+            while await self._handle_request(reader, writer):
                 pass
-        except WakeError as refusal:
+        except WakeError as error:
             with contextlib.suppress(ConnectionError, TimeoutError):
-                await _send(writer, protocol.refusal({}, refusal))
+                await _send(writer, protocol.error_line({}, error))
         except (ConnectionError, TimeoutError, asyncio.CancelledError):
-            pass  # nobody is left to tell
+            pass  # The connection is gone, so no error can be sent.
         finally:
             self._connections.discard(task)
             writer.close()
 
-    async def _one(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
-        """Answer one line; whether another one may follow."""
-        line = await _line(reader, READ_SECONDS_MAX)
+    async def _handle_request(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
+        """Handle one request, and return True if the connection can take another."""
+        line = await _read_line(reader, READ_SECONDS_MAX)
         if line is None:
             return False
-        request: dict[str, Any] = {}
+        payload: dict[str, Any] = {}
         try:
-            request = protocol.parse(line)
+            payload = protocol.parse(line)
             if self._stopped.done():
                 raise ShuttingDown
-            if request.get("op") in ("attach", "subscribe"):
-                protocol.check_version(request)
-                stream = self._attach if request["op"] == "attach" else self._subscribe
-                await stream(request, (reader, writer))
+            if payload.get("op") in ("attach", "subscribe"):
+                protocol.check_version(payload)
+                stream = self._attach if payload["op"] == "attach" else self._subscribe
+                await stream(payload, (reader, writer))
                 return False
-            answer = protocol.answer(request, await self._service.handle(request))
-        except WakeError as refusal:
-            answer = protocol.refusal(request, refusal)
+            response = protocol.response_line(payload, await self._service.handle(payload))
+        except WakeError as error:
+            response = protocol.error_line(payload, error)
         except (ConnectionError, TimeoutError):
             raise
         except Exception:
-            log.exception("an operation failed unforeseen")
-            answer = protocol.refusal(request, Internal())
-        await _send(writer, answer)
+            log.exception("unexpected error while handling a request")
+            response = protocol.error_line(payload, Internal())
+        await _send(writer, response)
         return True
 
-    async def _attach(self, request: dict[str, Any], streams: Streams) -> None:
-        """The connection of a wrapper: it is what its endpoint lives by."""
-        ask: Attach = protocol.ask_of(request, Attach)
+    async def _attach(self, payload: dict[str, Any], streams: Streams) -> None:
+        """Serve the connection from a `wake run` wrapper. Its endpoint is live while the connection is
+        open.
+        """
+        request: Attach = protocol.decode_request(payload, Attach)
         reader, writer = streams
-        row = await self._service.run(endpoint_registry.endpoint, ask.endpoint_id)
+        row = await self._service.run(endpoint_registry.endpoint, request.endpoint_id)
         if row.kind != "pty":
-            raise InvalidRequest("only a pty endpoint has a connection", field="endpoint_id")
-        await self._service.run(endpoint_registry.resumed, ask.endpoint_id, ask.resume_token)
+            raise InvalidRequest("only a pty endpoint can attach", field="endpoint_id")
+        await self._service.run(endpoint_registry.resumed, request.endpoint_id, request.resume_token)
         dispatcher = self._service.dispatcher
-        line = Line(lambda event: _send(writer, protocol.line_of(event)))
-        if (before := dispatcher.lines.get(ask.endpoint_id)) is not None:
+        line = WrapperConnection(lambda event: _send(writer, protocol.line_of(event)))
+        if (before := dispatcher.wrappers.get(request.endpoint_id)) is not None:
             before.close()
-        dispatcher.lines[ask.endpoint_id] = line
-        dispatcher.forget(ask.endpoint_id)
+        dispatcher.wrappers[request.endpoint_id] = line
+        dispatcher.forget(request.endpoint_id)
         try:
-            await _send(writer, protocol.answer(request, {"attached": True}))
-            self._service.more.set()
-            while (said := await _line(reader, TTL_MS / 1_000)) is not None:
-                self._heard(line, protocol.parse(said))
-        except WakeError as refusal:
-            log.warning("a wrapper is hung up on: %s", refusal.detail)
+            await _send(writer, protocol.response_line(payload, {"attached": True}))
+            self._service.work_pending.set()
+            while (message := await _read_line(reader, TTL_MS / 1_000)) is not None:
+                self._on_wrapper_message(line, protocol.parse(message))
+        except WakeError as error:
+            log.warning("closing the connection to `wake run`: %s", error.detail)
         finally:
             line.close()
-            if dispatcher.lines.get(ask.endpoint_id) is line:
-                del dispatcher.lines[ask.endpoint_id]
+            if dispatcher.wrappers.get(request.endpoint_id) is line:
+                del dispatcher.wrappers[request.endpoint_id]
                 leaving = self._service.run(
-                    endpoint_registry.stands, ask.endpoint_id, states.STALE, "not_connected"
+                    endpoint_registry.set_liveness, request.endpoint_id, states.STALE, "not_connected"
                 )
                 await asyncio.shield(leaving)
 
-    def _heard(self, line: Line, said: dict[str, Any]) -> None:
-        about = said.get("lease_id") if said.get("op") == "inject_result" else said.get("message_id")
-        if isinstance(about, str):
-            line.answered(about, said)
-        self._service.more.set()
+    def _on_wrapper_message(self, line: WrapperConnection, message: dict[str, Any]) -> None:
+        key = message.get("lease_id") if message.get("op") == "inject_result" else message.get("message_id")
+        if isinstance(key, str):
+            line.resolve(key, message)
+        self._service.work_pending.set()
 
-    async def _subscribe(self, request: dict[str, Any], streams: Streams) -> None:
-        """The log from a number on, then as it grows. Who falls too far behind is told where to go on."""
-        ask: Subscribe = protocol.ask_of(request, Subscribe)
+    async def _subscribe(self, payload: dict[str, Any], streams: Streams) -> None:
+        """Stream events after a sequence number. A subscriber that lags is sent a cursor and disconnected."""
+        request: Subscribe = protocol.decode_request(payload, Subscribe)
         writer = streams[1]
         high = await self._service.run(queries.last_event)
-        after = high if ask.after is None else ask.after
-        await _send(writer, protocol.answer(request, {"subscribed": True, "from": after}))
-        news = asyncio.Event()
-        self._subscribers.add(news)
+        after = high if request.after is None else request.after
+        await _send(writer, protocol.response_line(payload, {"subscribed": True, "from": after}))
+        new_events = asyncio.Event()
+        self._subscribers.add(new_events)
         try:
             while True:
-                news.clear()
+                new_events.clear()
                 rows = await self._service.run(queries.events, after, EVENTS_WAITING_MAX + 1)
                 if len(rows) > EVENTS_WAITING_MAX and after >= high:
                     await _send(writer, _lagged(after))
                     return
-                for row in await self._service.run(queries.fitting, rows, ask):
+                for row in await self._service.run(queries.matching_events, rows, request):
                     try:
-                        await _send(writer, protocol.line_of(queries.event_shown(row)))
+                        await _send(writer, protocol.line_of(queries.event_to_json(row)))
                     except TimeoutError:
-                        writer.write(_lagged(row.seq))  # found by whoever reads again what was on its way
+                        writer.write(_lagged(row.seq))  # Arrives after the buffered events.
                         return
                 if rows:
                     after = rows[-1].seq
                     continue
                 try:
                     async with asyncio.timeout(KEEPALIVE_SECONDS):
-                        await news.wait()
+                        await new_events.wait()
                 except TimeoutError:
                     await _send(writer, protocol.line_of({"event": "keepalive"}))
         finally:
-            self._subscribers.discard(news)
+            self._subscribers.discard(new_events)
 
-    def _tell_subscribers(self) -> None:
-        """From the store's thread."""
-        self._loop.call_soon_threadsafe(self._news)
+    def _notify_subscribers(self) -> None:
+        """Notify subscribers of new events. Called from the store's thread."""
+        self._loop.call_soon_threadsafe(self._wake_subscribers)
 
-    def _news(self) -> None:
-        for news in self._subscribers:
-            news.set()
+    def _wake_subscribers(self) -> None:
+        for new_events in self._subscribers:
+            new_events.set()
 
 
-async def _line(reader: asyncio.StreamReader, seconds: float) -> bytes | None:
-    """The next line without its end; None when the client has gone."""
+async def _read_line(reader: asyncio.StreamReader, seconds: float) -> bytes | None:
+    """Read a line without its newline, or return None if the client has disconnected."""
     try:
         async with asyncio.timeout(seconds):
             return (await reader.readuntil(b"\n"))[:-1]
@@ -273,11 +276,11 @@ async def _line(reader: asyncio.StreamReader, seconds: float) -> bytes | None:
     except asyncio.LimitOverrunError as error:
         raise LineTooLong(limit=LINE_BYTES_MAX) from error
     except TimeoutError as error:
-        raise TimedOut(f"no whole line came in {seconds:g} seconds") from error
+        raise TimedOut(f"no complete request was received within {seconds:g} seconds") from error
 
 
 def _lagged(after: int) -> bytes:
-    """The last line to a subscriber that does not keep up: where to go on."""
+    """Build the final message for a lagging subscriber, with the cursor to resume from."""
     return protocol.line_of({"event": "lagged", "resume_after": after})
 
 

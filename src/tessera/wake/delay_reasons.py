@@ -1,6 +1,7 @@
-"""Why a wake waits or an attempt failed: each word that a receipt may carry, and what it means to a person.
+"""Reason codes for delayed wakes and failed attempts, with an explanation of each.
 
-The table in docs/states.md is made from here. After a colon may follow what the system said.
+A code may be followed by a colon and details from the system. The table in docs/states.md is generated from
+this module.
 """
 
 from __future__ import annotations
@@ -13,88 +14,93 @@ from tessera.wake import states
 
 ACK_TIMEOUT: Final = "ack_timeout"
 
-# word -> what it means, and what to do where something can be done
+# Reason code -> what it means and, if applicable, how to fix it.
 SENTENCES: Final[dict[str, str]] = {
-    states.USER_TYPING: "Somebody is typing there; it is looked at again once the keys are quiet.",
-    states.DRAFT: "Something that nobody sent stands in the composer: send it or clear it.",
-    "dialog": "The program asks a question there: answer it.",
-    states.BUSY: "The agent is in the middle of a turn and gets the wake when that has ended.",
-    states.BLOCKED: "The agent asks its user something, and gets the wake after the answer.",
-    "session_not_found": "The agent's process runs, but its session is not found now.",
-    "no_inbox": "The agent does not take messages from other programs: see `tessera wake doctor`.",
-    "no_prompt": "No prompt mark at the cursor; `wake attach --promptless` is for programs without one.",
-    "not_at_prompt": "The cursor stands in other text than a prompt: the program is probably busy.",
-    "line_mode": "The program reads plain lines, with no composer: start it with `wake run --plain`.",
-    "no_bracketed_paste": "The program asks for no bracketed paste: start it with `wake run --plain`.",
-    "output_waits": "The program has not read yet what was typed before.",
-    "another_wake": "Another wake is being typed there.",
-    "too_long_for_one_line": "Too long for one line; `wake attach --bracketed` if the program takes pastes.",
-    "shell_in_front": "A shell there would run the wake; `--allow-shell` of `attach` and `run` allows it.",
-    "terminal_in_front": "What runs behind ssh, docker or tmux cannot be seen; `--allow-shell` allows it.",
-    "editor_in_front": "An editor, a pager or a chooser is open there: leave it.",
-    "password": "The terminal does not show what is typed, as for a password.",
-    "pane_in_mode": "The pane is in copy mode or a chooser: leave it with q.",
-    "pane_input_off": "The pane takes no input: turn it on with `tmux select-pane -e`.",
-    "pane_dead": "The pane's program has ended.",
-    "pane_changed": "Another program or server took the pane's place just before the paste.",
+    states.USER_TYPING: "The user is typing. Delivery resumes when the typing stops.",
+    states.DRAFT: "The input box contains an unsent draft. Send it or clear it.",
+    "dialog": "The program is asking a question. Answer it.",
+    states.BUSY: "The agent is in the middle of a turn and will get the wake when the turn ends.",
+    states.BLOCKED: "The agent is waiting for an answer from its user and will get the wake afterwards.",
+    "session_not_found": "The agent's process is running, but its session cannot be found.",
+    "no_inbox": "The agent does not accept messages from other programs. Run `tessera wake doctor`.",
+    "no_prompt": "There is no prompt at the cursor. If the program has none, use `wake attach --promptless`.",
+    "not_at_prompt": "The cursor is not at a prompt. The program is probably busy.",
+    "line_mode": "The program reads plain lines and has no input box. Start it with `wake run --plain`.",
+    "no_bracketed_paste": "The program has not enabled bracketed paste. Start it with `wake run --plain`.",
+    "output_waits": "The program has not yet read its earlier input.",
+    "another_wake": "Another wake is being typed into this terminal.",
+    "too_long_for_one_line": "The wake is too long for one line. Try `wake attach --bracketed`.",
+    "shell_in_front": "A shell would execute the wake. To allow it, attach or run with `--allow-shell`.",
+    "terminal_in_front": "ssh, docker or tmux hides the running program. Override with `--allow-shell`.",
+    "editor_in_front": "An editor, pager or picker is open in the terminal. Close it.",
+    "password": "The terminal is hiding input, probably for a password prompt.",
+    "pane_in_mode": "The pane is in copy mode or a tmux menu. Press q to leave it.",
+    "pane_input_off": "The pane's input is disabled. Enable it with `tmux select-pane -e`.",
+    "pane_dead": "The pane's program has exited.",
+    "pane_changed": "The pane's program or tmux server was replaced just before the paste.",
     "pane_changed_before_enter": "The pane changed after the paste, so Enter was not pressed.",
-    "tmux_timeout": "The tmux server does not answer.",
-    "tmux_missing": "The wake service cannot run tmux: start it with tmux on its PATH.",
-    "unforeseen": "Something unforeseen went wrong; the service's log has it, and it is tried again.",
-    "not_connected": "The terminal's `wake run` has no connection to the service now.",
-    "wrapper_silent": "The terminal's `wake run` did not answer in time.",
-    "wrapper_unclear": "The terminal's `wake run` answered with something that this service does not know.",
-    "service_restarted": "The service was started anew and has not looked at the endpoint yet.",
-    "stale": "The endpoint is away and may come back.",
-    "folder_missing": "The folder of the endpoint's file is not there.",
-    "not_a_file": "The endpoint's file is no regular file.",
-    "cannot look at it": "The endpoint's file cannot be looked at.",
+    "tmux_timeout": "The tmux server is not responding.",
+    "tmux_missing": "The wake service cannot run tmux. Restart the service with tmux on its PATH.",
+    "unforeseen": "An unexpected error occurred, and delivery will be retried. See the service's log.",
+    "not_connected": "The terminal's `wake run` process is not connected to the service.",
+    "wrapper_silent": "The terminal's `wake run` process did not respond in time.",
+    "wrapper_unclear": "The terminal's `wake run` process sent an unrecognized response.",
+    "service_restarted": "The service restarted and has not checked the endpoint yet.",
+    "stale": "The endpoint is unreachable but may reconnect.",
+    "folder_missing": "The directory of the endpoint's file does not exist.",
+    "not_a_file": "The endpoint's path is not a regular file.",
+    "cannot look at it": "The endpoint's file cannot be accessed.",
     "cannot append": "The endpoint's file cannot be written to.",
-    "owner_ended": "The process that the endpoint lived with has ended.",
-    "command_exit": "The endpoint's command failed; its exit code and what it said follow.",
-    "command_timeout": "The endpoint's command did not end in time.",
+    "owner_ended": "The process that owns the endpoint has exited.",
+    "command_exit": "The endpoint's command failed. The reason includes its exit code and error output.",
+    "command_timeout": "The endpoint's command timed out.",
     "command_not_run": "The endpoint's command could not be started.",
-    "no_first_message": "This Codex runs without its server: it takes wakes once you have sent it something.",
-    "no_port": "This opencode has no server: start it with `opencode --port 0`.",
-    "no_password": "The agent's server wants its password: start the wake service with it, too.",
-    "inbox_refused": "The agent's server refused the text; what it said follows.",
-    "inbox_silent": "The agent's server did not answer, and may have the text.",
-    "already_queued": "The agent has it from an earlier attempt.",
-    "draft_before_wake": "Something else stood in the composer beside the wake, so Enter was not pressed.",
-    "composer_not_proven": "The composer did not show the wake after the paste, so Enter was not pressed.",
-    "enter_not_taken": "Enter was pressed, and the wake still stands in the composer.",
-    "write_timeout": "Typing it took too long, so Enter was not pressed.",
-    "lease_lost": "The attempt had run out before its end; another one follows.",
-    "lease_expired": "The attempt did not end in its time, or the service was stopped during it.",
-    ACK_TIMEOUT: "It was written, and no acknowledgement came in time.",
-    states.NOT_READY: "The endpoint could not take it after all; nothing was typed.",
-    states.STAGED: "The text may stand in the composer, without its Enter.",
+    "no_first_message": "Codex is running without its server. Send it a first message to enable wakes.",
+    "no_port": "opencode is running without a server. Start it with `opencode --port 0`.",
+    "no_password": "The agent's server requires a password. Start the wake service with the same password.",
+    "inbox_refused": "The agent's server rejected the wake. The reason includes its response.",
+    "inbox_silent": "The agent's server did not respond. It may have received the wake.",
+    "already_queued": "The agent already received the wake in an earlier attempt.",
+    "draft_before_wake": "The input box contained other text besides the wake, so Enter was not pressed.",
+    "composer_not_proven": "The pasted wake did not appear in the input box, so Enter was not pressed.",
+    "enter_not_taken": "Enter was pressed, but the wake is still in the input box.",
+    "write_timeout": "Typing the wake took too long, so Enter was not pressed.",
+    "lease_lost": "The attempt's lease expired before it finished. Delivery will be retried.",
+    "lease_expired": "The attempt timed out, or the service stopped during it.",
+    ACK_TIMEOUT: "The wake was written but not acknowledged in time.",
+    states.NOT_READY: "The endpoint was not ready. Nothing was typed.",
+    states.STAGED: "The text may be in the input box, but it was not submitted.",
     states.LOST: "The endpoint is gone.",
-    "endpoint_gone": "The endpoint has ended; `tessera wake retry ID` delivers to another one.",
-    "endpoint_detached": "The endpoint was detached; `tessera wake retry ID` delivers to another one.",
-    "endpoint_replaced": "Another endpoint took its name; `tessera wake retry ID` delivers to that one.",
-    "target_unreadable": "The endpoint's registration cannot be read: attach it anew.",
-    "did_not_come_back": "The endpoint was away for too long.",
+    "endpoint_gone": "The endpoint has ended. Run `tessera wake retry ID` to deliver to another one.",
+    "endpoint_detached": "The endpoint was detached. Run `tessera wake retry ID` to deliver to another one.",
+    "endpoint_replaced": "The endpoint was replaced. Run `tessera wake retry ID` to deliver to the new one.",
+    "target_unreadable": "The endpoint's registration cannot be read. Attach it again.",
+    "did_not_come_back": "The endpoint did not reconnect in time.",
 }
 ENDPOINT_ENDED: Final = frozenset(f"endpoint_{state}" for state in states.ENDED)
 _EXIT_CODE: Final = re.compile(r"^(command_exit)_-?[0-9]+$")
 
 
 def word(reason: str) -> str:
-    """A reason's own word, without what the system said of it."""
+    """Return a reason's code, without any details or exit code."""
     return _EXIT_CODE.sub(r"\1", reason.split(": ", 1)[0])
 
 
 def explained(reason: str) -> str:
-    """A reason with its sentence. What is no word of the table, such as tmux's own text, stands as it is."""
+    """Append the explanation to a reason. An unknown reason, such as a tmux error, is returned unchanged."""
     sentence = SENTENCES.get(word(reason))
     return reason if sentence is None else f"{reason.removesuffix(': ')}. {sentence}"
 
 
 def why(message: Mapping[str, Any]) -> str | None:
-    """The reason that a receipt gives for not being delivered; None where there is none. What an earlier
-    attempt failed at says nothing of a wake that was written since.
+    """Return the reason why a wake has not been delivered, or None.
+
+    An earlier attempt's failure is ignored if the wake has been written since.
     """
     reason: str | None = message["deferred_reason"] or message["last_failure_reason"]
-    is_told = message["state"] in (states.PENDING, states.FAILED)
-    return reason if is_told or (message["state"] == states.AWAITING_ACK and reason == ACK_TIMEOUT) else None
+    is_undelivered = message["state"] in (states.PENDING, states.FAILED)
+    return (
+        reason
+        if is_undelivered or (message["state"] == states.AWAITING_ACK and reason == ACK_TIMEOUT)
+        else None
+    )

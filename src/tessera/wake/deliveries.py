@@ -1,7 +1,7 @@
-"""The verbs that move a wake: claim, report, sweep, acknowledge. One transaction each.
+"""Store operations that advance a wake's delivery: claim, report, sweep and acknowledge.
 
-The claim commits before the terminal is touched, the outcome after; a death in between is only ever seen as a
-lease that ran out.
+Each runs in one transaction. The claim commits before anything is written to the endpoint and the outcome
+commits afterwards, so a crash in between appears as an expired lease.
 """
 
 from __future__ import annotations
@@ -13,25 +13,31 @@ import msgspec
 from tessera.core.canonical_json import json_text
 from tessera.wake import states, transitions
 from tessera.wake.errors import InvalidRequest, NotFound
-from tessera.wake.limits import NOTE_BYTES_MAX, REASON_CHARS_MAX, SETTLED_PER_SWEEP_MAX
+from tessera.wake.limits import EXPIRED_PER_SWEEP_MAX, NOTE_BYTES_MAX, REASON_CHARS_MAX
+from tessera.wake.message_text import frame
 from tessera.wake.protocol import Ack, HookActivity
 from tessera.wake.rows import AttemptRow, EndpointRow, MessageRow
 from tessera.wake.store import Transaction
 
 
 class Delivery(msgspec.Struct, frozen=True):
-    """What a writer gets: the wake, its lease, and how often it was tried before."""
+    """A claimed wake, with its lease and the progress of earlier attempts on the same endpoint."""
 
     message: MessageRow
     lease_id: str
-    written_before: bool  # whether an earlier attempt on this endpoint reported the text as written
-    typed_before: bool  # whether an earlier attempt on this endpoint may have typed it
-    entered_before: bool  # whether an earlier attempt on this endpoint may have pressed Enter behind it
-    handed_before: bool  # whether the endpoint's session got it in an attempt since the last retry
+    written_before: bool  # An earlier attempt reported the text as written.
+    typed_before: bool  # An earlier attempt may have typed the text.
+    entered_before: bool  # An earlier attempt may have pressed Enter.
+    handed_before: bool  # The session received the text in an attempt since the last retry.
+
+    def framed(self) -> str:
+        """Return the text to write, labelled as a repeat if an earlier attempt wrote it."""
+        row, repeat = self.message, self.written_before
+        return frame(row.message_id, row.sender_repo, row.body, delivery=row.total_attempts, repeat=repeat)
 
 
 def change(tx: Transaction, before: MessageRow, after: MessageRow, event: str, **data: object) -> MessageRow:
-    """Store a move that the table allows, with its event."""
+    """Store a state transition and its event, asserting that the transition is allowed."""
     assert event in states.DELIVERY[before.state, after.state], (before.state, after.state, event)
     tx.save("save_message", after)
     tx.event(event, after.message_id, after.endpoint_id, json_text({"state": after.state, **data}))
@@ -39,15 +45,15 @@ def change(tx: Transaction, before: MessageRow, after: MessageRow, event: str, *
 
 
 def message(tx: Transaction, message_id: str) -> MessageRow:
-    """The wake, or `not_found`."""
+    """Return a wake, or raise `NotFound`."""
     row: MessageRow | None = tx.one("message", message_id=message_id)
     if row is None:
-        raise NotFound("there is no such message", message_id=message_id)
+        raise NotFound("the message does not exist", message_id=message_id)
     return row
 
 
 def defer(tx: Transaction, message_id: str, reason: str) -> None:
-    """The endpoint is not ready: no attempt is counted, until it has lasted too long."""
+    """Record that the endpoint is not ready. This counts as an attempt only if it lasts too long."""
     row = message(tx, message_id)
     if row.state != states.PENDING or row.lease_id is not None:
         return
@@ -64,13 +70,17 @@ def defer(tx: Transaction, message_id: str, reason: str) -> None:
 
 
 def claim(tx: Transaction, message_id: str) -> Delivery | None:
-    """Take the wake for one attempt; None when it is no longer there to take."""
+    """Lease a wake for one delivery attempt, or return None if it is no longer available."""
     row = message(tx, message_id)
     busy = tx.one("leased_on", endpoint_id=row.endpoint_id)
     due = row.next_attempt_at is not None and row.next_attempt_at <= tx.now
     if row.state != states.PENDING or row.lease_id is not None or busy is not None or not due:
         return None
-    tried = [one for one in tx.all("attempts", message_id=message_id) if one.endpoint_id == row.endpoint_id]
+    tried = [
+        attempt
+        for attempt in tx.all("attempts", message_id=message_id)
+        if attempt.endpoint_id == row.endpoint_id
+    ]
     lease_id = tx.runtime.new_id("l_")
     after = transitions.claimed(row, tx.now, lease_id)
     tx.runtime.reach("wake.claim.read")
@@ -79,20 +89,21 @@ def claim(tx: Transaction, message_id: str) -> Delivery | None:
     return Delivery(
         message=after,
         lease_id=lease_id,
-        written_before=any(one.outcome in ("written", "written_late") for one in tried),
-        typed_before=any(one.phase != "claimed" for one in tried),
-        entered_before=any(one.phase == "typed" for one in tried),
+        written_before=any(attempt.outcome in ("written", "written_late") for attempt in tried),
+        typed_before=any(attempt.phase != "claimed" for attempt in tried),
+        entered_before=any(attempt.phase == "typed" for attempt in tried),
         handed_before=any(
-            one.phase != "claimed" and one.outcome != states.NOT_READY and not _was_cut_off(one)
-            for one in tried
-            if one.n > row.total_attempts - row.attempt_count  # since the last retry
+            attempt.phase != "claimed" and attempt.outcome != states.NOT_READY and not _was_cut_off(attempt)
+            for attempt in tried
+            if attempt.n > row.total_attempts - row.attempt_count  # Only attempts since the last retry.
         ),
     )
 
 
 def _was_cut_off(attempt: AttemptRow) -> bool:
-    """Whether the service ended before it had noted that the text was handed over. The session's own record
-    tells whether it was.
+    """Return True if the service stopped before recording whether the text was handed over.
+
+    In that case, only the session's transcript shows whether the text arrived.
     """
     return attempt.phase == "typing" and attempt.outcome == "lease_expired"
 
@@ -109,8 +120,13 @@ def _begin(tx: Transaction, before: MessageRow, leased: MessageRow) -> None:
     change(tx, before, leased, "claimed", attempt=leased.total_attempts)
 
 
+def _end(tx: Transaction, row: MessageRow, outcome: str, reason: str | None) -> None:
+    ids = {"message_id": row.message_id, "lease_id": row.lease_id}
+    tx.write("end_attempt", **ids, now=tx.now, outcome=outcome, reason=reason)
+
+
 def note_phase(tx: Transaction, message_id: str, lease_id: str, phase: str) -> bool:
-    """Store how far the writer is about to go. False: the lease was lost, so it must not."""
+    """Record the phase that the writer is entering. Return False if the lease was lost and it must stop."""
     row = message(tx, message_id)
     if row.lease_id != lease_id:
         return False
@@ -119,7 +135,10 @@ def note_phase(tx: Transaction, message_id: str, lease_id: str, phase: str) -> b
 
 
 def report(tx: Transaction, message_id: str, lease_id: str, outcome: str, reason: str | None) -> str:
-    """What came of an attempt. A writer whose lease was lost changes nothing but its own line."""
+    """Record an attempt's outcome and return the wake's state.
+
+    A writer that lost its lease can update only its own attempt row.
+    """
     row = message(tx, message_id)
     if row.lease_id != lease_id:
         if outcome == states.WRITTEN:
@@ -129,14 +148,7 @@ def report(tx: Transaction, message_id: str, lease_id: str, outcome: str, reason
     tx.runtime.reach("wake.report.read")
     if outcome == states.WRITTEN:
         after = transitions.written(row, tx.now)
-        tx.write(
-            "end_attempt",
-            message_id=message_id,
-            lease_id=lease_id,
-            now=tx.now,
-            outcome=outcome,
-            reason=reason,
-        )
+        _end(tx, row, outcome, reason)
         change(tx, row, after, after.state)
     else:
         after = _fail(tx, row, outcome, reason or outcome)
@@ -145,7 +157,7 @@ def report(tx: Transaction, message_id: str, lease_id: str, outcome: str, reason
 
 
 def put_back(tx: Transaction, message_id: str, lease_id: str, reason: str) -> None:
-    """The endpoint refused the wake before it got anything of it: that was no attempt."""
+    """Release a wake without counting an attempt, because the endpoint received none of it."""
     row = message(tx, message_id)
     if row.lease_id != lease_id:
         return
@@ -154,47 +166,40 @@ def put_back(tx: Transaction, message_id: str, lease_id: str, reason: str) -> No
 
 
 def _fail(tx: Transaction, row: MessageRow, outcome: str, reason: str) -> MessageRow:
-    """The end of a lease that came to nothing."""
+    """End the current attempt as failed."""
     reason = reason[:REASON_CHARS_MAX]
-    tx.write(
-        "end_attempt",
-        message_id=row.message_id,
-        lease_id=row.lease_id,
-        now=tx.now,
-        outcome=outcome,
-        reason=reason,
-    )
+    _end(tx, row, outcome, reason)
     return change(tx, row, transitions.failed(row, tx.now, reason), "attempt_failed", reason=reason)
 
 
 def sweep(tx: Transaction) -> int:
-    """Settle leases that ran out and acknowledgements that did not come; how many."""
-    lapsed = tx.all("leases_over", now=tx.now, limit=SETTLED_PER_SWEEP_MAX)
-    silent = tx.all("unanswered", now=tx.now, limit=SETTLED_PER_SWEEP_MAX)
-    if lapsed or silent:
+    """Fail the attempts whose lease or acknowledgement deadline has expired, and return their number."""
+    expired = tx.all("leases_over", now=tx.now, limit=EXPIRED_PER_SWEEP_MAX)
+    unacknowledged = tx.all("unanswered", now=tx.now, limit=EXPIRED_PER_SWEEP_MAX)
+    if expired or unacknowledged:
         tx.runtime.reach("wake.sweep.read")
-    for row in lapsed:
+    for row in expired:
         _fail(tx, row, "lease_expired", "lease_expired")
-    for row in silent:
+    for row in unacknowledged:
         after = transitions.unanswered(row, tx.now)
         change(tx, row, after, "attempt_failed", reason="ack_timeout")
-    if lapsed or silent:
+    if expired or unacknowledged:
         tx.runtime.reach("wake.sweep.written")
-    return len(lapsed) + len(silent)
+    return len(expired) + len(unacknowledged)
 
 
 def shift(tx: Transaction, by_ms: int) -> None:
-    """The wall clock was moved, or the machine slept: nothing that is being waited for comes nearer by it."""
+    """Shift all open deadlines after a clock change or system sleep, preserving their remaining time."""
     tx.write("shift_messages", by=by_ms)
     tx.write("shift_endpoints", by=by_ms)
 
 
-def acknowledge(tx: Transaction, ask: Ack) -> dict[str, Any]:
-    """The recipient has it. That wins, also late and also over an attempt under way."""
-    if ask.note is not None and len(ask.note.encode()) > NOTE_BYTES_MAX:
-        raise InvalidRequest(f"a note has at most {NOTE_BYTES_MAX} bytes", field="note")
-    row = message(tx, ask.message_id)
-    return _acknowledge(tx, row, ask.source, ask.by, ask.note)
+def acknowledge(tx: Transaction, request: Ack) -> dict[str, Any]:
+    """Acknowledge a wake, even if it has already failed or an attempt is in progress."""
+    if request.note is not None and len(request.note.encode()) > NOTE_BYTES_MAX:
+        raise InvalidRequest(f"the note is larger than {NOTE_BYTES_MAX} bytes", field="note")
+    row = message(tx, request.message_id)
+    return _acknowledge(tx, row, request.source, request.by, request.note)
 
 
 def _acknowledge(
@@ -210,14 +215,7 @@ def _acknowledge(
         }
     tx.runtime.reach("wake.ack.read")
     if row.lease_id is not None:
-        tx.write(
-            "end_attempt",
-            message_id=row.message_id,
-            lease_id=row.lease_id,
-            now=tx.now,
-            outcome="acknowledged",
-            reason=None,
-        )
+        _end(tx, row, "acknowledged", None)
     after = transitions.acknowledged(row, tx.now, source, by, note)
     late = bool(after.ack_late)
     change(tx, row, after, "acknowledged", source=source, late=late, was=row.state)
@@ -235,16 +233,18 @@ _ACTIVITY_AFTER = {"prompt": "busy", "stop": "idle", "permission": "blocked", "t
                    "session_start": "idle", "session_end": "unknown"}  # fmt: skip
 
 
-def hook_activity(tx: Transaction, ask: HookActivity) -> dict[str, Any]:
-    """What a hook tells: how busy the agent is, and which wakes its prompt held. A hook acknowledges only
-    what is bound to its own endpoint, or to one that this took the place of, whatever a body may quote.
+def hook_activity(tx: Transaction, request: HookActivity) -> dict[str, Any]:
+    """Record an agent's activity as reported by a hook, and acknowledge the wakes in its prompt.
+
+    A hook can acknowledge only wakes assigned to its own endpoint or to one that its endpoint replaced, even
+    if the prompt quotes other ids.
     """
-    endpoint: EndpointRow | None = tx.one("endpoint", endpoint_id=ask.endpoint_id)
+    endpoint: EndpointRow | None = tx.one("endpoint", endpoint_id=request.endpoint_id)
     if endpoint is None:
-        raise NotFound("there is no such endpoint", endpoint_id=ask.endpoint_id)
-    mine = [
+        raise NotFound("the endpoint does not exist", endpoint_id=request.endpoint_id)
+    wakes = [
         row
-        for message_id in ask.message_ids
+        for message_id in request.message_ids
         if (row := tx.one("message", message_id=message_id))
         and _is_for(tx, row, endpoint)
         and row.state != states.ACKNOWLEDGED
@@ -253,12 +253,12 @@ def hook_activity(tx: Transaction, ask: HookActivity) -> dict[str, Any]:
     tx.save(
         "save_endpoint",
         msgspec.structs.replace(
-            endpoint, activity=_ACTIVITY_AFTER[ask.hook_event], last_seen=max(tx.now, endpoint.last_seen)
+            endpoint, activity=_ACTIVITY_AFTER[request.hook_event], last_seen=max(tx.now, endpoint.last_seen)
         ),
     )
-    for row in mine:
+    for row in wakes:
         _acknowledge(tx, row, "hook", endpoint.harness, None)
-    return {"acknowledged": [row.message_id for row in mine]}
+    return {"acknowledged": [row.message_id for row in wakes]}
 
 
 def _is_for(tx: Transaction, row: MessageRow, endpoint: EndpointRow) -> bool:

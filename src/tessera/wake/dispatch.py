@@ -1,7 +1,7 @@
-"""Who writes when: one writer for each endpoint, its wakes in the order of their admission.
+"""The dispatcher, which runs one writer per endpoint and delivers its wakes in the order they were sent.
 
-`step` does everything that is due and starts what takes longer; the daemon calls it when something was
-sent and as time passes, a test calls it on a scripted clock.
+`step` does the work that is due and starts writers in the background. The daemon calls it after each send and
+on a timer, and tests call it with a fake clock.
 
 Why: docs/decisions/wakes.md#deadlines-move-with-the-clock
 """
@@ -19,9 +19,9 @@ from tessera.core.clock_and_chance import Runtime
 from tessera.wake import deliveries, endpoint_registry, states
 from tessera.wake.deliveries import Delivery
 from tessera.wake.endpoints.file import FileEndpoint
-from tessera.wake.endpoints.hook import HookEndpoint, owner_standing
-from tessera.wake.endpoints.protocol import HERE, Endpoint, Result, Standing
-from tessera.wake.endpoints.run_terminal import Line, PtyEndpoint
+from tessera.wake.endpoints.hook import HookEndpoint, owner_liveness
+from tessera.wake.endpoints.protocol import ALIVE, Endpoint, Liveness
+from tessera.wake.endpoints.pty import PtyEndpoint, WrapperConnection
 from tessera.wake.endpoints.session import SessionEndpoint
 from tessera.wake.endpoints.tmux import TmuxEndpoint
 from tessera.wake.errors import Storage
@@ -31,8 +31,8 @@ from tessera.wake.limits import (
     DELIVERIES_MAX,
     FRESH_US,
     JUMP_US,
-    LOOK_AGAIN_US,
     PUT_BACK_US,
+    RECHECK_US,
     SWEEP_US,
     TTL_MS,
     WRITE_US,
@@ -40,6 +40,7 @@ from tessera.wake.limits import (
 from tessera.wake.protocol import Ack
 from tessera.wake.rows import Awaiting, EndpointRow, MessageRow
 from tessera.wake.sessions.live_sessions import LiveSessions
+from tessera.wake.states import Result
 from tessera.wake.store import Transaction
 
 log = logging.getLogger("tessera.wake")
@@ -47,49 +48,49 @@ Run = Callable[..., Awaitable[Any]]
 
 
 class WriterGate:
-    """A writer's leave to go on: its lease still stands, and there is time left."""
+    """The `Gate` that lets a writer continue only while it holds its lease and has time left."""
 
     def __init__(self, run: Run, runtime: Runtime, delivery: Delivery) -> None:
         self._run, self._runtime, self._delivery = run, runtime, delivery
         self._end = runtime.elapsed_us() + WRITE_US
 
     async def typing(self) -> bool:
-        stands = await self._note("typing")
+        has_lease = await self._note("typing")
         self._runtime.reach("wake.typing")
-        return stands
+        return has_lease
 
     async def typed(self) -> bool:
-        stands = await self._note("typed")
+        has_lease = await self._note("typed")
         self._runtime.reach("wake.typed")
-        return stands
+        return has_lease
 
     def late(self) -> bool:
         return self._runtime.elapsed_us() >= self._end
 
     async def _note(self, phase: str) -> bool:
         message_id, lease_id = self._delivery.message.message_id, self._delivery.lease_id
-        stands: bool = await self._run(deliveries.note_phase, message_id, lease_id, phase)
-        return stands
+        has_lease: bool = await self._run(deliveries.note_phase, message_id, lease_id, phase)
+        return has_lease
 
 
 class Dispatcher:
-    """The endpoints' writers. `run` runs a verb of the store."""
+    """The scheduler of the endpoints' writers. `run` executes a store operation."""
 
     def __init__(self, run: Run, runtime: Runtime, sessions: LiveSessions) -> None:
         self._run = run
         self._sessions = sessions
         self._runtime = runtime
-        self.poke: Callable[[], None] = lambda: None  # called when a writer has ended: another may begin
-        self.lines: dict[str, Line] = {}  # the connections of pty endpoints
+        self.on_writer_done: Callable[[], None] = lambda: None  # Called when a writer finishes.
+        self.wrappers: dict[str, WrapperConnection] = {}  # The connections of pty endpoints.
         self._writers: dict[str, asyncio.Task[None]] = {}
-        self._look_again: dict[str, int] = {}  # endpoint -> not before this instant of the monotonic clock
-        self._checked: dict[str, int] = {}  # endpoint -> when it was last looked at
-        self._blocked: dict[str, int] = {}  # endpoint -> when a hook told that it asks its user something
+        self._not_before: dict[str, int] = {}  # Endpoint -> earliest next write, on the monotonic clock.
+        self._checked: dict[str, int] = {}  # Endpoint -> time of its last liveness check.
+        self._blocked: dict[str, int] = {}  # Endpoint -> time a hook reported a permission prompt.
         self._swept_at: int | None = None
-        self._parted: int | None = None  # wall clock less monotonic clock
+        self._clock_offset: int | None = None  # Wall clock minus monotonic clock.
 
     async def step(self) -> None:
-        """Everything that is due now, once."""
+        """Run one round of all work that is due."""
         await self._watch_clock()
         now = self._runtime.elapsed_us()
         if self._swept_at is None or now - self._swept_at >= SWEEP_US:
@@ -100,42 +101,40 @@ class Dispatcher:
         for due in await self._run(_due):
             if due.endpoint_id in self._writers or len(self._writers) >= DELIVERIES_MAX:
                 continue
-            if now >= self._look_again.get(due.endpoint_id, 0):
-                self._look_again.pop(due.endpoint_id, None)
+            if now >= self._not_before.get(due.endpoint_id, 0):
+                self._not_before.pop(due.endpoint_id, None)
                 self._writers[due.endpoint_id] = asyncio.create_task(self._write_all(due.endpoint_id))
 
     async def idle(self) -> None:
-        """Until every writer that was started has ended."""
+        """Wait until all writers have finished."""
         while self._writers:
             await asyncio.gather(*self._writers.values())
 
     async def soon(self) -> float:
-        """Seconds until `step` may have something to do, at most a sweep's pause."""
+        """Return the seconds until `step` may have work, capped at the sweep interval."""
         now = self._runtime.elapsed_us()
-        again = min((at for at in self._look_again.values()), default=now + SWEEP_US)
+        next_at = min((at for at in self._not_before.values()), default=now + SWEEP_US)
         next_due = await self._run(_next_due)
         if next_due is not None:
             ahead = next_due * 1_000 - self._runtime.now_us()
             if ahead > 0:
-                again = min(again, now + ahead)
-        return max(0.001, min(SWEEP_US, again - now) / 1e6)
+                next_at = min(next_at, now + ahead)
+        return max(0.001, min(SWEEP_US, next_at - now) / 1e6)
 
     async def refresh(self, repo: str | None = None, age_us: int = FRESH_US) -> None:
-        """Look at every endpoint (of a repository) that was not looked at just now: a send relies on who is
-        live.
-        """
+        """Recheck the liveness of all endpoints, or those of `repo`, unless checked within `age_us`."""
         await self._check_all(age_us, repo)
 
     def forget(self, endpoint_id: str) -> None:
-        """Something about an endpoint has changed: look at it anew, at once."""
+        """Clear an endpoint's cached check and backoff, so that it is rechecked immediately."""
         self._checked.pop(endpoint_id, None)
-        self._look_again.pop(endpoint_id, None)
+        self._not_before.pop(endpoint_id, None)
 
     async def _acknowledge_taken(self) -> None:
-        """Acknowledge the wakes that a session's own record shows as taken up."""
+        """Acknowledge the wakes that appear in their session's transcript."""
         waiting: dict[str, list[str]] = {}
-        for one in await self._run(_awaiting):
-            waiting.setdefault(one.endpoint_id, []).append(one.message_id)
+        for wake in await self._run(_awaiting):
+            waiting.setdefault(wake.endpoint_id, []).append(wake.message_id)
         for endpoint_id, message_ids in waiting.items():
             session = self._sessions.of_endpoint(endpoint_id)
             if session is None:
@@ -144,23 +143,24 @@ class Dispatcher:
                 ack = Ack(message_id=message_id, source="session", by=session.program)
                 await self._run(deliveries.acknowledge, ack)
 
-    def hear(self, endpoint_id: str, hook_event: str) -> None:
-        """A hook has told something about an endpoint."""
+    def record_hook_event(self, endpoint_id: str, hook_event: str) -> None:
+        """Record a hook event for an endpoint."""
         self._blocked.pop(endpoint_id, None)
         if hook_event == "permission":
             self._blocked[endpoint_id] = self._runtime.elapsed_us()
         self.forget(endpoint_id)
 
     def _was_just_blocked(self, row: EndpointRow) -> bool:
-        """Whether a hook has just told that the program asks its user something. No hook tells that the
-        question was dismissed, so this lapses, and then the screen counts.
+        """Return True if a hook recently reported that the agent is asking its user a question.
+
+        No hook fires when the question is dismissed, so the report expires and the screen check takes over.
         """
         at = self._blocked.get(row.endpoint_id)
         typed_into = row.kind in ("tmux", "pty") and self._sessions.of_endpoint(row.endpoint_id) is None
         return typed_into and at is not None and self._runtime.elapsed_us() - at < BLOCKED_US
 
     async def _check_all(self, age_us: int, repo: str | None = None) -> None:
-        await (self._sessions.look_briefly(age_us) if age_us else self._sessions.look(0))
+        await (self._sessions.scan_briefly(age_us) if age_us else self._sessions.scan(0))
         now = self._runtime.elapsed_us()
         rows = [
             row
@@ -177,26 +177,26 @@ class Dispatcher:
         at = self._checked.get(endpoint_id)
         return at is not None and self._runtime.elapsed_us() - at < FRESH_US
 
-    async def _check(self, row: EndpointRow) -> Standing:
+    async def _check(self, row: EndpointRow) -> Liveness:
         try:
-            standing = await self._endpoint(row).identify()
-            if standing is HERE and row.owner_pid is not None and row.kind != "hook":
-                standing = await owner_standing(row)
+            liveness = await self._endpoint(row).identify()
+            if liveness is ALIVE and row.owner_pid is not None and row.kind != "hook":
+                liveness = await owner_liveness(row)
         except msgspec.ValidationError:
-            standing = Standing(states.GONE, "target_unreadable")
+            liveness = Liveness(states.GONE, "target_unreadable")
         except Storage:
             raise
         except Exception as error:
-            standing = Standing(states.STALE, _unforeseen(error, row))
+            liveness = Liveness(states.STALE, _error_reason(error, row))
         if (
             row.kind in ("pty", states.FOUND_KIND)
-            and standing.state == states.STALE
+            and liveness.state == states.STALE
             and self._away_too_long(row)
         ):
-            standing = Standing(states.GONE, "did_not_come_back")
-        if standing.state != row.state:
-            await self._run(endpoint_registry.stands, row.endpoint_id, standing.state, standing.reason)
-        return standing
+            liveness = Liveness(states.GONE, "did_not_come_back")
+        if liveness.state != row.state:
+            await self._run(endpoint_registry.set_liveness, row.endpoint_id, liveness.state, liveness.reason)
+        return liveness
 
     def _away_too_long(self, row: EndpointRow) -> bool:
         return row.away_since is not None and self._runtime.now_us() // 1_000 - row.away_since > TTL_MS
@@ -208,52 +208,51 @@ class Dispatcher:
         if row.kind == "tmux":
             return TmuxEndpoint(row, self._runtime)
         if row.kind == "pty":
-            return PtyEndpoint(row, self.lines)
+            return PtyEndpoint(row, self.wrappers)
         return HookEndpoint(row) if row.kind == "hook" else FileEndpoint(row)
 
     async def _write_all(self, endpoint_id: str) -> None:
-        """Write the endpoint's wakes one after the other, until one has to wait."""
+        """Write an endpoint's wakes in order until one has to wait."""
         try:
             while await self._write_one(endpoint_id):
                 pass
-        except Storage as refusal:
-            log.warning("a delivery waits for the message store: %s", refusal.detail)
-            self._look_again[endpoint_id] = self._runtime.elapsed_us() + LOOK_AGAIN_US
+        except Storage as error:
+            log.warning("delivery postponed by a message store error: %s", error.detail)
+            self._not_before[endpoint_id] = self._runtime.elapsed_us() + RECHECK_US
         except Exception:
-            log.exception("a delivery failed unforeseen")
-            self._look_again[endpoint_id] = self._runtime.elapsed_us() + PUT_BACK_US
+            log.exception("unexpected error during a delivery")
+            self._not_before[endpoint_id] = self._runtime.elapsed_us() + PUT_BACK_US
         finally:
             del self._writers[endpoint_id]
-            self.poke()
+            self.on_writer_done()
 
     async def _write_one(self, endpoint_id: str) -> bool:
-        """Whether there may be another one to write at once."""
+        """Try to write an endpoint's next wake, and return True if another may follow immediately."""
         row, head = await self._run(_next, endpoint_id)
         if row is None or head is None:
             return False
-        standing = Standing(row.state, row.reason)
+        liveness = Liveness(row.state, row.reason)
         endpoint = self._endpoint(row)
         if row.state not in states.ENDED and not self._just_checked(endpoint_id):
-            standing = await self._check(row)
-        if standing.state == states.LIVE:
+            liveness = await self._check(row)
+        if liveness.state == states.LIVE:
             reason = states.BLOCKED if self._was_just_blocked(row) else await _ready(endpoint, row, head)
             if reason is None and row.kind in ("tmux", "pty") and not isinstance(endpoint, SessionEndpoint):
-                await self._sessions.look(
-                    FRESH_US
-                )  # an agent that takes messages may just have started there
+                # An agent with its own message channel may have just started in this terminal.
+                await self._sessions.scan(FRESH_US)
                 endpoint = self._endpoint(row)
                 reason = await _ready(endpoint, row, head) if isinstance(endpoint, SessionEndpoint) else None
             elif reason == "session_not_found":
-                await self._sessions.look_briefly(FRESH_US)
-            if reason is not None:  # perhaps because it is not there any more
-                standing = await self._check(row)
+                await self._sessions.scan_briefly(FRESH_US)
+            if reason is not None:  # The endpoint may be unready because it is gone.
+                liveness = await self._check(row)
         else:
-            reason = standing.reason or standing.state
-        if standing.state in states.ENDED:
-            return False  # its wakes wait for the endpoint that takes its place, and no attempt is counted
+            reason = liveness.reason or liveness.state
+        if liveness.state in states.ENDED:
+            return False  # Its wakes wait for a replacement without using an attempt.
         if reason is not None:
             await self._run(deliveries.defer, head.message_id, reason)
-            self._look_again[endpoint_id] = self._runtime.elapsed_us() + LOOK_AGAIN_US
+            self._not_before[endpoint_id] = self._runtime.elapsed_us() + RECHECK_US
             return False
         delivery = await self._run(deliveries.claim, head.message_id)
         if delivery is None:
@@ -263,41 +262,42 @@ class Dispatcher:
         except Storage:
             raise
         except Exception as error:
-            result = Result(states.STAGED, _unforeseen(error, row))
+            result = Result(states.STAGED, _error_reason(error, row))
         if result.outcome == states.NOT_READY and result.reason != "too_long_for_one_line":
             reason = result.reason or result.outcome
             await self._run(deliveries.put_back, head.message_id, delivery.lease_id, reason)
-            self._look_again[endpoint_id] = self._runtime.elapsed_us() + PUT_BACK_US
+            self._not_before[endpoint_id] = self._runtime.elapsed_us() + PUT_BACK_US
             return False
         await self._run(deliveries.report, head.message_id, delivery.lease_id, result.outcome, result.reason)
         return True
 
     async def _watch_clock(self) -> None:
-        """The wall clock and the monotonic one part when somebody sets the clock, and when the machine
-        has slept: then every open deadline moves along, so that neither costs a wake an attempt.
+        """Shift open deadlines if the wall clock has jumped relative to the monotonic clock.
+
+        This keeps a clock change or system sleep from costing a wake an attempt.
         """
-        parted = self._runtime.now_us() - self._runtime.elapsed_us()
-        jump = 0 if self._parted is None else parted - self._parted
-        if self._parted is None or abs(jump) > JUMP_US:
-            self._parted = parted
+        offset = self._runtime.now_us() - self._runtime.elapsed_us()
+        jump = 0 if self._clock_offset is None else offset - self._clock_offset
+        if self._clock_offset is None or abs(jump) > JUMP_US:
+            self._clock_offset = offset
         if abs(jump) > JUMP_US:
-            log.warning("the clock has moved by %.1f seconds; open deadlines move along", jump / 1e6)
+            log.warning("the clock jumped by %.1f seconds; shifting open deadlines", jump / 1e6)
             await self._run(deliveries.shift, jump // 1_000)
 
 
 async def _ready(endpoint: Endpoint, row: EndpointRow, message: MessageRow) -> str | None:
-    """Why nothing may be written there now. What goes wrong with the look costs this endpoint alone."""
+    """Return why the endpoint cannot be written to, or None. An exception affects only this endpoint."""
     try:
         return await endpoint.ready(message)
     except Exception as error:
-        return _unforeseen(error, row)
+        return _error_reason(error, row)
 
 
-def _unforeseen(error: Exception, row: EndpointRow) -> str:
-    """The reason to show for an error that an endpoint's own code did not expect."""
+def _error_reason(error: Exception, row: EndpointRow) -> str:
+    """Convert an endpoint's unexpected exception to a reason, logging it unless tmux is missing."""
     if isinstance(error, FileNotFoundError) and error.filename == "tmux":
         return "tmux_missing"
-    log.error("%s went wrong unforeseen; it is tried again", row.name, exc_info=error)
+    log.error("unexpected error on endpoint %s; will retry", row.name, exc_info=error)
     return f"unforeseen: {type(error).__name__}: {error}"
 
 

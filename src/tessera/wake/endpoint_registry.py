@@ -1,4 +1,4 @@
-"""The verbs of endpoints: register, come back, end, and say which there are."""
+"""Store operations that register, resume, detach and list endpoints."""
 
 from __future__ import annotations
 
@@ -18,31 +18,31 @@ from tessera.wake.rows import EndpointRow
 from tessera.wake.store import Transaction
 
 
-def register(tx: Transaction, ask: Register) -> dict[str, Any]:
-    """A new endpoint. Its name may take the place of one that is not live, or of a live one on purpose."""
-    target = json_text(ask.target)
+def register(tx: Transaction, request: Register) -> dict[str, Any]:
+    """Register an endpoint, replacing a stale one with the same name, or a live one if `replace` is set."""
+    target = json_text(request.target)
     if len(target.encode()) > TARGET_BYTES_MAX:
-        raise InvalidRequest(f"a target has at most {TARGET_BYTES_MAX} bytes", field="target")
-    old: EndpointRow | None = tx.one("endpoint_named", name=ask.name)
-    if old is not None and old.state == states.LIVE and not ask.replace:
+        raise InvalidRequest(f"the target is larger than {TARGET_BYTES_MAX} bytes", field="target")
+    old: EndpointRow | None = tx.one("endpoint_named", name=request.name)
+    if old is not None and old.state == states.LIVE and not request.replace:
         raise EndpointLive(endpoint_id=old.endpoint_id)
     endpoint_id, token = tx.runtime.new_id("e_"), tx.runtime.token()
     tx.runtime.reach("wake.register.read")
     if old is not None:
         change(tx, old, states.REPLACED, f"replaced by {endpoint_id}")
-    owner = ask.owner
+    owner = request.owner
     add(
         tx,
         EndpointRow(
             endpoint_id=endpoint_id,
-            name=ask.name,
-            kind=ask.kind,
+            name=request.name,
+            kind=request.kind,
             target=target,
-            harness=ask.harness,
-            repos=json_text(sorted(set(ask.repos))),
-            ack_mode=ask.delivery_ack_mode,
-            max_attempts=ask.delivery_max_attempts,
-            ack_timeout_ms=ask.ack_timeout_s * SECOND_MS,
+            harness=request.harness,
+            repos=json_text(sorted(set(request.repos))),
+            ack_mode=request.delivery_ack_mode,
+            max_attempts=request.delivery_max_attempts,
+            ack_timeout_ms=request.ack_timeout_s * SECOND_MS,
             state=states.LIVE,
             reason=None,
             activity="unknown",
@@ -55,23 +55,23 @@ def register(tx: Transaction, ask: Register) -> dict[str, Any]:
         ),
     )
     tx.runtime.reach("wake.register.written")
-    answer = {
+    response = {
         "endpoint_id": endpoint_id,
         "resume_token": token,
         "heartbeat_s": HEARTBEAT_SECONDS,
         "ttl_s": TTL_MS // SECOND_MS,
     }
-    return answer | ({"replaced": old.endpoint_id} if old is not None else {})
+    return response | ({"replaced": old.endpoint_id} if old is not None else {})
 
 
 def add(tx: Transaction, row: EndpointRow) -> None:
-    """Store a new endpoint."""
+    """Store a new endpoint and its event."""
     tx.save("add_endpoint", row)
     tx.event("endpoint_registered", None, row.endpoint_id)
 
 
 def change(tx: Transaction, before: EndpointRow, state: str, reason: str | None) -> EndpointRow:
-    """Store a move of the table, with its event."""
+    """Store an endpoint's state transition and its event."""
     (event,) = states.ENDPOINT[before.state, state]
     away = None if state == states.LIVE else before.away_since or tx.now
     after = replace(
@@ -82,50 +82,54 @@ def change(tx: Transaction, before: EndpointRow, state: str, reason: str | None)
     return after
 
 
-def stands(tx: Transaction, endpoint_id: str, state: str, reason: str | None) -> None:
-    """Somebody has looked at the endpoint: note it if that is news. What has ended stays ended."""
+def set_liveness(tx: Transaction, endpoint_id: str, state: str, reason: str | None) -> None:
+    """Store the result of a liveness check if the state changed. An ended endpoint stays ended."""
     row: EndpointRow | None = tx.one("endpoint", endpoint_id=endpoint_id)
     if row is not None and row.state not in states.ENDED and row.state != state:
         change(tx, row, state, reason)
 
 
 def resumed(tx: Transaction, endpoint_id: str, token: str) -> EndpointRow:
-    """The holder of the resume token is back: the endpoint is live."""
-    row = _held(tx, endpoint_id, token)
+    """Mark an endpoint as live after its resume token's holder reconnects."""
+    row = _authenticate(tx, endpoint_id, token)
     return row if row.state == states.LIVE else change(tx, row, states.LIVE, None)
 
 
-def heartbeat(tx: Transaction, ask: Heartbeat) -> dict[str, Any]:
-    """Still there. A stale endpoint with a process of its own is looked at by the service instead."""
-    row = _held(tx, ask.endpoint_id, ask.resume_token)
+def heartbeat(tx: Transaction, request: Heartbeat) -> dict[str, Any]:
+    """Update an endpoint's last-seen time and activity.
+
+    A heartbeat does not revive a stale endpoint. The service's own liveness check does that.
+    """
+    row = _authenticate(tx, request.endpoint_id, request.resume_token)
     tx.save(
         "save_endpoint",
-        replace(row, last_seen=max(tx.now, row.last_seen), activity=ask.activity or row.activity),
+        replace(row, last_seen=max(tx.now, row.last_seen), activity=request.activity or row.activity),
     )
     return {"state": row.state}
 
 
-def detach(tx: Transaction, ask: Detach) -> dict[str, Any]:
-    """The endpoint ends; its wakes stay."""
-    row = endpoint(tx, ask.endpoint_id)
-    if ask.resume_token is not None:
-        _check(row, ask.resume_token)
+def detach(tx: Transaction, request: Detach) -> dict[str, Any]:
+    """End an endpoint, keeping its wakes."""
+    row = endpoint(tx, request.endpoint_id)
+    if request.resume_token is not None:
+        _check_token(row, request.resume_token)
     pending = tx.one("pending_on", endpoint_id=row.endpoint_id).value
     if row.state not in states.ENDED:
-        change(tx, row, states.DETACHED, ask.reason or "detached")
+        change(tx, row, states.DETACHED, request.reason or "detached")
         return {"state": states.DETACHED, "pending": pending}
     return {"state": row.state, "pending": pending}
 
 
 def all_stale(tx: Transaction) -> None:
-    """The service has started: endpoints that live by a connection are away until they come back."""
+    """Mark all live pty endpoints as stale at start-up, until their wrappers reconnect."""
     for row in [row for row in tx.all("open_endpoints") if row.kind == "pty" and row.state == states.LIVE]:
         change(tx, row, states.STALE, "service_restarted")
 
 
 def serving(tx: Transaction, repo: str, named: str | None = None) -> list[EndpointRow]:
-    """The live endpoints that a wake for a repository may go to. If somebody has registered one, sessions
-    that were found are left out, unless one of them is named.
+    """Return the live endpoints that can receive a repository's wakes.
+
+    Registered endpoints take precedence over discovered sessions, unless the request names an endpoint.
     """
     live = [
         row
@@ -136,21 +140,25 @@ def serving(tx: Transaction, repo: str, named: str | None = None) -> list[Endpoi
     return live if named is not None else registered or live
 
 
-def listed(tx: Transaction, ask: Endpoints) -> dict[str, Any]:
-    """The endpoints that fit. Who asks for the live ones of a repository gets those that a wake may go to."""
-    if ask.live and ask.repo is not None and ask.endpoint_id is None:
-        return {"endpoints": [_shown(tx, row) for row in serving(tx, ask.repo)]}
+def listed(tx: Transaction, request: Endpoints) -> dict[str, Any]:
+    """List matching endpoints. A query for a repository's live endpoints returns only those a send would
+    use.
+    """
+    if request.live and request.repo is not None and request.endpoint_id is None:
+        return {"endpoints": [_to_json(tx, row) for row in serving(tx, request.repo)]}
     rows = [
         row
-        for row in tx.all("open_endpoints" if ask.live and ask.endpoint_id is None else "all_endpoints")
-        if (ask.endpoint_id in (None, row.endpoint_id))
-        and (ask.live is None or ask.live == (row.state == states.LIVE))
-        and (ask.repo is None or ask.repo in msgspec.json.decode(row.repos))
+        for row in tx.all(
+            "open_endpoints" if request.live and request.endpoint_id is None else "all_endpoints"
+        )
+        if (request.endpoint_id in (None, row.endpoint_id))
+        and (request.live is None or request.live == (row.state == states.LIVE))
+        and (request.repo is None or request.repo in msgspec.json.decode(row.repos))
     ]
-    return {"endpoints": [_shown(tx, row) for row in rows]}
+    return {"endpoints": [_to_json(tx, row) for row in rows]}
 
 
-def _shown(tx: Transaction, row: EndpointRow) -> dict[str, Any]:
+def _to_json(tx: Transaction, row: EndpointRow) -> dict[str, Any]:
     leased = tx.one("leased_on", endpoint_id=row.endpoint_id)
     return {
         "endpoint_id": row.endpoint_id,
@@ -174,26 +182,26 @@ def _shown(tx: Transaction, row: EndpointRow) -> dict[str, Any]:
 
 
 def endpoint(tx: Transaction, endpoint_id: str) -> EndpointRow:
-    """The endpoint, or `not_found`."""
+    """Return an endpoint, or raise `NotFound`."""
     row: EndpointRow | None = tx.one("endpoint", endpoint_id=endpoint_id)
     if row is None:
-        raise NotFound("there is no such endpoint", endpoint_id=endpoint_id)
+        raise NotFound("the endpoint does not exist", endpoint_id=endpoint_id)
     return row
 
 
-def _held(tx: Transaction, endpoint_id: str, token: str) -> EndpointRow:
+def _authenticate(tx: Transaction, endpoint_id: str, token: str) -> EndpointRow:
     row = endpoint(tx, endpoint_id)
-    _check(row, token)
+    _check_token(row, token)
     if row.state in states.ENDED:
         raise EndpointGone(state=row.state)
     return row
 
 
-def _check(row: EndpointRow, token: str) -> None:
+def _check_token(row: EndpointRow, token: str) -> None:
     if not hmac.compare_digest(row.resume_sha256, hash_of(token)):
-        raise Forbidden("the resume token is another endpoint's")
+        raise Forbidden("the resume token does not match this endpoint")
 
 
 def hash_of(token: str) -> str:
-    """What is stored of a resume token."""
+    """Return the hash under which a resume token is stored."""
     return hashlib.sha256(token.encode()).hexdigest()

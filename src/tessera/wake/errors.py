@@ -1,7 +1,7 @@
-"""Every refusal of the wake service, one class per code of the wire. The docstring is the default text.
+"""Errors of the wake service, one class per protocol error code.
 
-`retryable` says whether the same request may succeed later; `definite` (of every refusal of Tessera)
-whether it certainly changed nothing.
+The first line of each docstring is the default message. `retryable` is True if the same request may succeed
+later, and `definite` is True if the request is known to have changed nothing.
 """
 
 from __future__ import annotations
@@ -12,96 +12,106 @@ from tessera.core.errors import TesseraError
 
 
 class WakeError(TesseraError):
-    """Something unforeseen happened in the wake service."""
+    """An unexpected error occurred in the wake service.
+
+    This is the base class of all wake errors.
+
+    Attributes:
+        code: A stable identifier, such as `unavailable`, `unknown_repo` or `no_service`.
+        detail: A human-readable description.
+        retryable: True if the same request may succeed later.
+        definite: True if the request is known to have changed nothing.
+        extra: Additional fields specific to the error.
+    """
 
     retryable: ClassVar[bool] = False
     definite = True
 
     def wire(self) -> dict[str, object]:
-        """The refusal as the protocol shows it."""
+        """Return the error as the protocol's JSON object, with `code`, `message` and `retryable`."""
         return {"code": self.code, "message": self.detail, "retryable": self.retryable, **self.extra}
 
 
 class Internal(WakeError):
-    """Something unforeseen happened in the wake service; its log says what."""
+    """An unexpected error occurred in the wake service. See its log for details."""
 
     code, definite = "internal", False
 
 
 class ProtocolMismatch(WakeError):
-    """The other side speaks another major version of the protocol."""
+    """The client and the service use different major protocol versions."""
 
     code, status = "protocol_mismatch", 400
 
 
 class MissingCapability(WakeError):
-    """The other side lacks a capability that is required."""
+    """The service does not support a required capability."""
 
     code, status = "missing_capability", 400
 
 
 class UnknownOp(WakeError):
-    """There is no such operation."""
+    """The operation does not exist."""
 
     code, status = "unknown_op", 400
 
 
 class InvalidJson(WakeError):
-    """The line is not one JSON object."""
+    """The request is not a JSON object."""
 
     code, status = "invalid_json", 400
 
 
 class InvalidUtf8(WakeError):
-    """The line is not UTF-8 text."""
+    """The request is not valid UTF-8."""
 
     code, status = "invalid_utf8", 400
 
 
 class LineTooLong(WakeError):
-    """The line is longer than the protocol allows."""
+    """The request is larger than the protocol allows."""
 
     code, status = "line_too_long", 413
 
 
 class InvalidRequest(WakeError):
-    """A field is missing or wrong."""
+    """A request field is missing or invalid."""
 
     code, status = "invalid_request", 400
 
 
 class BodyTooLarge(WakeError):
-    """The body is over 8 KiB of UTF-8."""
+    """The body is larger than 8 KiB."""
 
     code, status = "body_too_large", 413
 
 
 class MetadataTooLarge(WakeError):
-    """The metadata is over 4 KiB of JSON."""
+    """The metadata is larger than 4 KiB as JSON."""
 
     code, status = "metadata_too_large", 413
 
 
 class Forbidden(WakeError):
-    """The peer is another user, or holds another resume token."""
+    """The client runs as a different user or sent the wrong resume token."""
 
     code, status = "forbidden", 403
 
 
 class Busy(WakeError):
-    """There are too many connections; try again."""
+    """The service has too many connections. Try again."""
 
     code, status, retryable = "busy", 503, True
 
 
 class TimedOut(WakeError):
-    """No whole line came in time."""
+    """The request was not received in time."""
 
     code, status, retryable = "timeout", 408, True
 
 
 class ShuttingDown(WakeError):
-    """The service is stopping; try again."""
+    """The service is shutting down. Try again."""
 
     code, status, retryable = "shutting_down", 503, True
 
@@ -113,61 +123,67 @@ class UnknownRepo(WakeError):
 
 
 class AmbiguousRepo(WakeError):
-    """Gita's registry has the name more than once."""
+    """The name appears more than once in gita's registry."""
 
     code, status = "ambiguous_repo", 409
 
 
 class Unavailable(WakeError):
-    """No live endpoint takes wakes for this repository; no message was made."""
+    """This repository has no live endpoint; no message was created.
+
+    The code is `unavailable`. Retry once an agent is running in the repository.
+    """
 
     code, status, retryable = "unavailable", 503, True
 
 
 class AmbiguousEndpoint(WakeError):
-    """Several live endpoints take wakes for this repository: name one."""
+    """This repository has several live endpoints. Specify one.
+
+    The code is `ambiguous_endpoint`, and `extra["endpoints"]` lists the candidates' ids.
+    """
 
     code, status = "ambiguous_endpoint", 409
 
 
 class IdempotencyConflict(WakeError):
-    """The idempotency key already belongs to another message."""
+    """The idempotency key was already used for a different message."""
 
     code, status = "idempotency_conflict", 409
 
 
 class NotFound(WakeError):
-    """There is no such message or endpoint."""
+    """The message or endpoint does not exist."""
 
     code, status = "not_found", 404
 
 
 class InvalidState(WakeError):
-    """The message is not in a state that allows this."""
+    """The message's state does not allow this operation."""
 
     code, status = "invalid_state", 409
 
 
 class EndpointLive(WakeError):
-    """The name belongs to a live endpoint: replace it on purpose, or take another name."""
+    """A live endpoint already has this name. Use --replace or choose another name."""
 
     code, status = "endpoint_live", 409
 
 
 class EndpointGone(WakeError):
-    """The endpoint has ended: register again."""
+    """The endpoint has ended. Register it again."""
 
     code, status = "endpoint_gone", 410
 
 
 class Storage(WakeError):
-    """The message store cannot be written now."""
+    """The message store is temporarily not writable."""
 
     code, status, retryable = "storage", 503, True
 
 
 class NoService(WakeError):
-    """No wake service answers: start it with `tessera wake serve`."""
+    """Cannot connect to the wake service. Start it with `tessera wake serve`."""
 
     code, status, retryable = "no_service", 503, True
     definite = False
@@ -178,6 +194,6 @@ REGISTRY: dict[str, type[WakeError]] = {kind.code: kind for kind in _KINDS}
 
 
 def from_wire(error: dict[str, Any]) -> WakeError:
-    """The refusal that an answer of the service tells of."""
+    """Build the exception for the `error` object of a response."""
     rest = {name: value for name, value in error.items() if name not in {"code", "message", "retryable"}}
     return REGISTRY.get(str(error.get("code")), Internal)(str(error.get("message", "")), **rest)

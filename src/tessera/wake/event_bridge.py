@@ -1,8 +1,7 @@
-"""From a store's log to wakes, by rules: each event wakes once for each rule that fits it.
+"""The bridge from a store's event log to wakes. Each event sends one wake per matching rule.
 
-The bridge reads the log through a callable it is handed and knows nothing else of the store. How far it
-has read, and which wakes still wait for an endpoint, is kept in a file; the wakes' idempotency keys make
-a crash between the two harmless.
+The bridge accesses the store only through callbacks. It saves its cursor and any unsent wakes in a file, and
+idempotency keys make a crash between sending and saving harmless.
 """
 
 from __future__ import annotations
@@ -39,12 +38,9 @@ READY_EVENTS: Final = (
 )  # fmt: skip
 PAGE: Final = 500
 WAITING_MAX: Final = 1_000
-WAITED_OUT: Final = (
-    AmbiguousEndpoint,
-    AmbiguousRepo,
-    UnknownRepo,
-)  # refusals that somebody can mend meanwhile
-PLACEHOLDERS: Final = "{event}, {queue}, {task_id} and {seq} are there"
+# Errors that the user can fix while the wake waits.
+FIXABLE_ERRORS: Final = (AmbiguousEndpoint, AmbiguousRepo, UnknownRepo)
+PLACEHOLDERS: Final = "use {event}, {queue}, {task_id} or {seq}"
 _IDENTITY: Final = (
     "seq", "at", "type", "queue", "task_id", "worker", "fencing_token", "key_id", "data"
 )  # fmt: skip
@@ -52,7 +48,7 @@ TEXT: Final = "Task {task_id} on queue {queue}: {event}."
 
 
 class Event(Protocol):
-    """What the bridge reads of a line of the log."""
+    """The fields of a store event that the bridge uses."""
 
     seq: int
     type: str
@@ -61,7 +57,7 @@ class Event(Protocol):
 
 
 class Rule(Struct, frozen=True, forbid_unknown_fields=True):
-    """Which events wake whom, and with which words."""
+    """A rule that selects events and defines the repository to wake and the text to send."""
 
     name: Annotated[str, Meta(pattern=r"^[a-z0-9][a-z0-9_.-]{0,63}$")]
     wake: Annotated[str, Meta(min_length=1, max_length=200)]
@@ -71,19 +67,21 @@ class Rule(Struct, frozen=True, forbid_unknown_fields=True):
     text: Annotated[str, Meta(min_length=1, max_length=4_000)] = TEXT
 
     def types(self) -> frozenset[str]:
-        """The event types; `ready` stands for every way in which a task becomes claimable."""
+        """Return the matching event types, expanding `ready` to all events that make a task claimable."""
         named = [self.on] if isinstance(self.on, str) else self.on
-        return frozenset(one for name in named for one in (READY_EVENTS if name == "ready" else (name,)))
+        return frozenset(
+            event_type for name in named for event_type in (READY_EVENTS if name == "ready" else (name,))
+        )
 
 
 class Rules(Struct, frozen=True, forbid_unknown_fields=True):
-    """The rules file: a list of `[[rule]]`."""
+    """The rules file, a list of `[[rule]]` tables."""
 
     rule: Annotated[list[Rule], Meta(min_length=1, max_length=100)]
 
 
 class Waiting(Struct, frozen=True):
-    """A wake that no endpoint takes yet."""
+    """A wake that the service has not accepted yet."""
 
     key: str
     repo: str
@@ -91,42 +89,43 @@ class Waiting(Struct, frozen=True):
     correlation: str
 
 
-class Place(Struct):
-    """How far the log was read, and what still waits."""
+class BridgeState(Struct):
+    """The bridge's saved state: its event log cursor and its unsent wakes."""
 
     after: int | None = None
     waiting: list[Waiting] = []
 
 
 def load_rules(path: Path) -> list[Rule]:
-    """The rules of a TOML file. Refuses what does not fit, two rules of one name, and unknown
-    placeholders in texts.
+    """Load rules from a TOML file.
+
+    Raises `InvalidRequest` for an invalid rule, a duplicate name or an unknown placeholder.
     """
     try:
         rules = msgspec.convert(parse_toml(decoded(path.read_bytes())), Rules).rule
         for rule in rules:
             if unknown := rule.types() - {*EVENT_TYPES}:
-                raise ValueError(f"on: no event is called {min(unknown)!r}: ready, {', '.join(EVENT_TYPES)}")
-            words(rule, "enqueued", "queue", "task", 1)
+                raise ValueError(f"on: unknown event {min(unknown)!r}: use ready, {', '.join(EVENT_TYPES)}")
+            render(rule, "enqueued", "queue", "task", 1)
     except OSError as error:
         raise InvalidRequest(f"cannot read {path}: {error.strerror}") from error
     except (LookupError, AttributeError, TypeError) as error:
-        raise InvalidRequest(f"{path}: text: no placeholder {error}: {PLACEHOLDERS}") from error
+        raise InvalidRequest(f"{path}: text: unknown placeholder {error}: {PLACEHOLDERS}") from error
     except (msgspec.ValidationError, ValueError) as error:
         raise InvalidRequest(f"{path}: {error}") from error
     if len({rule.name for rule in rules}) != len(rules):
-        raise InvalidRequest(f"{path}: two rules have one name")
+        raise InvalidRequest(f"{path}: rule names must be unique")
     return rules
 
 
-def words(rule: Rule, event: str, queue: str, task_id: str, seq: int) -> str:
-    """The text of a wake."""
+def render(rule: Rule, event: str, queue: str, task_id: str, seq: int) -> str:
+    """Render a rule's text for an event, truncated to the body size limit."""
     text = rule.text.format_map({"event": event, "queue": queue, "task_id": task_id, "seq": seq})
     return text.encode()[:BODY_BYTES_MAX].decode(errors="ignore")
 
 
 class Bridge:
-    """One store, some rules. `read(after, limit)` gives the log's lines, `kind_of(task_id)` a task's kind."""
+    """A bridge for one store. `read(after, limit)` returns events and `kind_of(task_id)` a task's kind."""
 
     def __init__(
         self,
@@ -134,102 +133,109 @@ class Bridge:
         rules: Sequence[Rule],
         read: Callable[[int, int], Sequence[Event]],
         kind_of: Callable[[str], str | None],
-        folder: Path,
+        directory: Path,
     ) -> None:
         self._client, self._rules, self._read, self._kind_of = client, rules, read, kind_of
         self._store = self._identity()
-        self._path = folder / f"bridge-{self._store}.json"
-        self._place = self._kept()
-        self._told: set[str] = set()  # the wakes of which the log says that they wait
+        self._path = directory / f"bridge-{self._store}.json"
+        self._state = self._load()
+        self._logged: set[str] = set()  # Keys of the wakes whose error was already logged.
 
     def begin(self, *, at_start: bool) -> None:
-        """Where to read from when this store was never followed before: from its first line, or from now."""
-        if self._place.after is not None:
+        """Initialize the cursor on the first run: before the first event if `at_start`, else after the
+        last.
+        """
+        if self._state.after is not None:
             return
         after = 0
-        while not at_start and (lines := self._read(after, PAGE)):
-            after = lines[-1].seq
-        self._place.after = after
-        self._keep()
+        while not at_start and (events := self._read(after, PAGE)):
+            after = events[-1].seq
+        self._state.after = after
+        self._save()
 
     def step(self) -> int:
-        """Read what is new and send what fits; how many lines were read. A wake that is refused for now
-        waits.
-        """
-        waiting = [one for one in self._place.waiting if not self._sent(one)]
-        lines = self._read(self._place.after or 0, PAGE)
-        for line in lines:
-            waiting += [one for one in self._wakes(line) if not self._sent(one)]
-        if len(waiting) > WAITING_MAX:
-            log.warning("%d wakes are given up: too many wait", len(waiting) - WAITING_MAX)
-        before = (self._place.after, self._place.waiting)
-        self._place = Place(lines[-1].seq if lines else self._place.after, waiting[-WAITING_MAX:])
-        if (self._place.after, self._place.waiting) != before:
-            self._keep()
-        return len(lines)
+        """Send wakes for the next page of events and return the number of events read.
 
-    def _wakes(self, line: Event) -> list[Waiting]:
-        fitting = [
+        Wakes that fail with a temporary error are retried on the next call.
+        """
+        waiting = [wake for wake in self._state.waiting if not self._try_send(wake)]
+        events = self._read(self._state.after or 0, PAGE)
+        for event in events:
+            waiting += [wake for wake in self._wakes(event) if not self._try_send(wake)]
+        if len(waiting) > WAITING_MAX:
+            log.warning("dropping the %d oldest wakes: too many are waiting", len(waiting) - WAITING_MAX)
+        before = (self._state.after, self._state.waiting)
+        self._state = BridgeState(events[-1].seq if events else self._state.after, waiting[-WAITING_MAX:])
+        if (self._state.after, self._state.waiting) != before:
+            self._save()
+        return len(events)
+
+    def _wakes(self, event: Event) -> list[Waiting]:
+        matching = [
             rule
             for rule in self._rules
-            if line.type in rule.types()
-            and rule.queue in (None, line.queue)
-            and (rule.kind is None or (line.task_id is not None and self._kind_of(line.task_id) == rule.kind))
+            if event.type in rule.types()
+            and rule.queue in (None, event.queue)
+            and (
+                rule.kind is None or (event.task_id is not None and self._kind_of(event.task_id) == rule.kind)
+            )
         ]
         return [
             Waiting(
-                key=f"{self._store}:{line.seq}:{rule.name}",
+                key=f"{self._store}:{event.seq}:{rule.name}",
                 repo=rule.wake,
-                correlation=f"{self._store}:{line.seq}",
-                body=words(rule, line.type, line.queue or "", line.task_id or "", line.seq),
+                correlation=f"{self._store}:{event.seq}",
+                body=render(rule, event.type, event.queue or "", event.task_id or "", event.seq),
             )
-            for rule in fitting
+            for rule in matching
         ]
 
-    def _sent(self, one: Waiting) -> bool:
-        """Whether this wake is done with: admitted, or refused for good."""
+    def _try_send(self, wake: Waiting) -> bool:
+        """Try to send a wake. Return True if it was accepted or permanently rejected."""
         try:
             self._client.call(
                 "send",
                 client_id=CLIENT_ID,
-                idempotency_key=one.key,
-                correlation_id=one.correlation,
+                idempotency_key=wake.key,
+                correlation_id=wake.correlation,
                 sender_repo="operator",
-                target_repo=one.repo,
-                body=one.body,
+                target_repo=wake.repo,
+                body=wake.body,
                 provenance="bridge",
             )
-        except WakeError as refusal:
-            waits = refusal.retryable or isinstance(refusal, WAITED_OUT)
-            if not waits or (one.key not in self._told and not isinstance(refusal, Unavailable)):
-                self._told.add(one.key)
-                what = "waits" if waits else "is refused"
-                log.warning("the wake %s %s: %s: %s", one.key, what, refusal.code, refusal.detail)
+        except WakeError as error:
+            waits = error.retryable or isinstance(error, FIXABLE_ERRORS)
+            if not waits or (wake.key not in self._logged and not isinstance(error, Unavailable)):
+                self._logged.add(wake.key)
+                outcome = "is waiting" if waits else "was rejected"
+                log.warning("the wake %s %s: %s: %s", wake.key, outcome, error.code, error.detail)
             return not waits
         return True
 
     def _identity(self) -> str:
-        """Names the store by its first line, which never changes. Nor may the text that is hashed: the
-        place and the keys of wakes that were sent are found by it.
-        """
-        lines = self._read(0, 1)
-        if not lines:
-            raise InvalidRequest("the store has no log yet: define a queue first")
-        said = ", ".join(f"{name}={getattr(lines[0], name)!r}" for name in _IDENTITY)
-        return hashlib.sha256(f"Event({said})".encode()).hexdigest()[:16]
+        """Identify the store by a hash of its first event.
 
-    def _kept(self) -> Place:
+        The hashed text must never change, because the state file's name and the idempotency keys depend on
+        it.
+        """
+        events = self._read(0, 1)
+        if not events:
+            raise InvalidRequest("the store has no events yet: define a queue first")
+        fields = ", ".join(f"{name}={getattr(events[0], name)!r}" for name in _IDENTITY)
+        return hashlib.sha256(f"Event({fields})".encode()).hexdigest()[:16]
+
+    def _load(self) -> BridgeState:
         try:
-            return msgspec.json.decode(self._path.read_bytes(), type=Place)
+            return msgspec.json.decode(self._path.read_bytes(), type=BridgeState)
         except FileNotFoundError:
-            return Place()
+            return BridgeState()
         except msgspec.MsgspecError as error:
             raise InvalidRequest(
-                f"{self._path}, which says how far the log was read, is damaged: remove it and start with "
-                "--from-start; no wake is sent twice"
+                f"the bridge's state file {self._path} is damaged: remove it and start with "
+                "--from-start; no wake will be sent twice"
             ) from error
 
-    def _keep(self) -> None:
-        """Durably, in one go."""
+    def _save(self) -> None:
+        """Save the state atomically and durably."""
         with atomic_write(self._path) as file:
-            file.write(msgspec.json.encode(self._place))
+            file.write(msgspec.json.encode(self._state))

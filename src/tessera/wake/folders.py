@@ -1,4 +1,4 @@
-"""Where the service and its clients meet, and where its messages are kept."""
+"""Locations of the wake service's socket and message store."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ SOCKET = "wake.sock"
 LOCK = "wake.lock"
 
 
-def run_folder(environ: Mapping[str, str] = os.environ) -> Path:
-    """TESSERA_WAKE_HOME, else the user's runtime directory, else one below the state home."""
+def run_directory(environ: Mapping[str, str] = os.environ) -> Path:
+    """Return the socket's directory: TESSERA_WAKE_HOME, or one under XDG_RUNTIME_DIR or the state home."""
     if home := environ.get("TESSERA_WAKE_HOME"):
         return Path(home)
     if runtime := environ.get("XDG_RUNTIME_DIR"):
@@ -24,42 +24,43 @@ def run_folder(environ: Mapping[str, str] = os.environ) -> Path:
 
 
 def socket_path(environ: Mapping[str, str] = os.environ) -> Path:
-    """The socket that clients connect to."""
-    return run_folder(environ) / SOCKET
+    """Return the path of the socket that clients connect to."""
+    return run_directory(environ) / SOCKET
 
 
-def state_folder(environ: Mapping[str, str] = os.environ) -> Path:
-    """Where messages are kept: it outlives a restart of the machine."""
-    if own := environ.get("TESSERA_WAKE_STATE"):
-        return Path(own)
+def state_directory(environ: Mapping[str, str] = os.environ) -> Path:
+    """Return the directory of the message store, which persists across reboots."""
+    if override := environ.get("TESSERA_WAKE_STATE"):
+        return Path(override)
     return state_home(environ) / "tessera" / "wake"
 
 
 def state_home(environ: Mapping[str, str] = os.environ) -> Path:
-    """XDG_STATE_HOME, else ~/.local/state."""
+    """Return XDG_STATE_HOME, which defaults to `~/.local/state`."""
     home = environ.get("XDG_STATE_HOME")
     return Path(home) if home else Path(environ.get("HOME", "~")).expanduser() / ".local" / "state"
 
 
-def make_private(folder: Path) -> None:
-    """The folder, for this user alone, made if it is not there. Refuses one that is a link, another
-    user's, or open to others.
+def make_private(directory: Path) -> None:
+    """Create a directory with mode 0700 if it is missing.
+
+    Raises `Forbidden` if it is a symlink, belongs to another user or is accessible to others.
     """
-    folder.parent.mkdir(parents=True, exist_ok=True)
+    directory.parent.mkdir(parents=True, exist_ok=True)
     try:
-        os.mkdir(folder, 0o700)
-        os.chmod(folder, 0o700)
+        os.mkdir(directory, 0o700)
+        os.chmod(directory, 0o700)
     except FileExistsError:
         pass
-    found = folder.lstat()
-    if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.geteuid() or found.st_mode & 0o077:
-        raise Forbidden(f"{folder} must be a directory of this user with mode 0700, and no link")
+    status = directory.lstat()
+    if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.geteuid() or status.st_mode & 0o077:
+        raise Forbidden(f"{directory} must be a directory (not a symlink) that you own, with mode 0700")
 
 
 def check_length(path: Path) -> None:
-    """Refuses a socket's path that the system has no room for."""
+    """Raise `InvalidRequest` if a path is too long for a Unix socket."""
     if len(os.fsencode(path)) > SOCKET_PATH_BYTES_MAX:
         raise InvalidRequest(
-            f"{path} is longer than the {SOCKET_PATH_BYTES_MAX} bytes a socket's path may have: "
-            "set TESSERA_WAKE_HOME to a shorter folder"
+            f"{path} is longer than the {SOCKET_PATH_BYTES_MAX}-byte limit for a socket path: "
+            "set TESSERA_WAKE_HOME to a shorter path"
         )

@@ -1,8 +1,8 @@
-"""Which program reads the keys of a terminal, and whether a wake may be typed for it at all.
+"""Detection of the program that reads a terminal's input, to decide whether typing a wake is safe.
 
-A prompt looks the same whoever shows it: the screen alone cannot tell an agent from a shell behind `ssh`,
-nor from an editor with a quoted line. The processes can. Looked at are those in the foreground of the
-terminal, and those in the foreground of a terminal that one of them has opened, as `script` does.
+The screen alone cannot distinguish an agent's prompt from a shell behind `ssh` or a quoted line in an editor.
+This module inspects the terminal's foreground processes, and those of any nested terminal that they opened,
+as `script` does.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from tessera.wake.process_table import Member, holds_terminal, members, words_of
+from tessera.wake.process_table import Process, all_processes, command_line, holds_terminal
 
 SHELL: Final = "shell_in_front"
 TERMINAL: Final = "terminal_in_front"
 EDITOR: Final = "editor_in_front"
-PASSWORD: Final = "password"  # noqa: S105 - a reason
+PASSWORD: Final = "password"  # noqa: S105 - a reason code
 REASONS: Final = (PASSWORD, EDITOR, TERMINAL, SHELL)
 
 SHELLS: Final = frozenset({
@@ -31,16 +31,16 @@ _INTERPRETERS: Final = frozenset({
     "R", "bun", "deno", "ghci", "iex", "irb", "julia", "lua", "node", "perl", "php", "pypy", "python", "ruby",
     "scala",
 })  # fmt: skip
-_CONSOLES: Final = frozenset({  # they run what is typed, whatever they were started with
+_CONSOLES: Final = frozenset({  # These execute their input regardless of their arguments.
     "bpython", "duckdb", "ftp", "gdb", "ipython", "lldb", "mariadb", "mongosh", "mysql", "psql", "ptpython",
     "redis-cli", "sftp", "sqlite3",
 })  # fmt: skip
-_EDITORS: Final = frozenset({  # and pagers, and choosers
+_EDITORS: Final = frozenset({  # Includes pagers and pickers.
     "dialog", "ed", "emacs", "emacsclient", "ex", "fzf", "gum", "helix", "hx", "joe", "kak", "less", "man",
     "mc", "mcedit", "micro", "more", "most", "nano", "ne", "nvim", "peco", "pico", "ranger", "sk", "tig",
     "vi", "view", "vim", "vimdiff", "whiptail",
 })  # fmt: skip
-_TERMINALS: Final = frozenset({  # what shows a terminal whose programs cannot be seen from here
+_TERMINALS: Final = frozenset({  # These hide the programs that run inside them.
     "abduco", "byobu", "cu", "docker", "dtach", "incus", "kubectl", "lxc", "machinectl", "minicom", "mosh",
     "mosh-client", "nerdctl", "nsenter", "oc", "picocom", "podman", "rlogin", "screen", "ssh", "telnet",
     "tmux", "zellij",
@@ -48,8 +48,8 @@ _TERMINALS: Final = frozenset({  # what shows a terminal whose programs cannot b
 _AGENTS: Final = frozenset({
     "aider", "amp", "claude", "codex", "copilot", "gemini", "goose", "opencode", "qwen",
 })  # fmt: skip
-_VERSION: Final = re.compile(r"[\d.]+$")  # of `python3.13`
-_FOR_SHELLS: Final = re.compile(r"-\w*c|--?[Cc]ommand|-File")  # the option before a program's text
+_VERSION: Final = re.compile(r"[\d.]+$")  # As in `python3.13`.
+_FOR_SHELLS: Final = re.compile(r"-\w*c|--?[Cc]ommand|-File")  # Options that pass a script.
 _FOR_INTERPRETERS: Final = re.compile(r"-\w*[cemp]|--(?:eval|execute|print)")
 _WITH_VALUE: Final = frozenset(
     {"-o", "+o", "-O", "+O", "-W", "-X", "-r", "--rcfile", "--init-file", "--init-command"}
@@ -58,15 +58,15 @@ _WITH_VALUE: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Discipline:
-    """How a terminal treats keys."""
+    """A terminal's line discipline settings and input queue state."""
 
-    cooked: bool = False  # it reads whole lines for its program
+    cooked: bool = False  # Canonical mode: the kernel buffers whole lines.
     echoes: bool = False
-    unread: bool = False  # keys wait that no program has read
+    unread: bool = False  # There is input that no program has read yet.
 
 
 def discipline(terminal: str) -> Discipline:
-    """How a terminal treats keys now; nothing is known of one that cannot be asked."""
+    """Query a terminal's line discipline, returning the defaults if that fails."""
     try:
         opened = os.open(terminal, os.O_RDONLY | os.O_NOCTTY | os.O_NONBLOCK)
     except OSError:
@@ -83,65 +83,72 @@ def discipline(terminal: str) -> Discipline:
 
 
 def why_not(terminal: str, *, allow_shell: bool = False) -> str | None:
-    """None, or why nothing may be typed into a terminal, which is named by its device."""
-    found = set(_reasons(members(), terminal))
+    """Return why it is unsafe to type into a terminal device, or None if it is safe."""
+    found = set(_reasons(all_processes(), terminal))
     if allow_shell:
         found -= {SHELL, TERMINAL}
     return next((reason for reason in REASONS if reason in found), None)
 
 
-def _reasons(table: dict[int, Member], terminal: str) -> Iterator[str]:
-    """What speaks against typing, of each program that reads this terminal or one opened below it."""
-    asked = discipline(terminal)
-    if asked.cooked and not asked.echoes:
+def _reasons(table: dict[int, Process], terminal: str) -> Iterator[str]:
+    """Yield a reason for each program that makes typing unsafe in this terminal or a nested one."""
+    mode = discipline(terminal)
+    if mode.cooked and not mode.echoes:
         yield PASSWORD
-    front = [one for one in table.values() if one.terminal == terminal and one.group == one.front_group]
-    agents = {one.pid for one in front if _is_agent(one)}
-    for one in front:
-        reason = _reason(one)
-        if reason is not None and _reads(table, one, agents, reason):
+    front = [
+        process
+        for process in table.values()
+        if process.terminal == terminal and process.group == process.front_group
+    ]
+    agents = {process.pid for process in front if _is_agent(process)}
+    for process in front:
+        reason = _reason(process)
+        if reason is not None and _reads(table, process, agents, reason):
             yield reason
     if agents:
-        return  # in the terminals below it the agent runs its own commands
-    pids = {one.pid for one in front}
+        return  # Nested terminals only run the agent's own commands.
+    pids = {process.pid for process in front}
     opened = {
-        one.terminal
-        for one in table.values()
-        if one.terminal not in (None, terminal) and pids & {above.pid for above in _above(table, one)}
+        process.terminal
+        for process in table.values()
+        if process.terminal not in (None, terminal)
+        and pids & {ancestor.pid for ancestor in _ancestors(table, process)}
     }
-    for below in opened:
-        if below is not None:
-            yield from _reasons(table, below)
+    for nested in opened:
+        if nested is not None:
+            yield from _reasons(table, nested)
 
 
-def _above(table: dict[int, Member], process: Member) -> Iterator[Member]:
+def _ancestors(table: dict[int, Process], process: Process) -> Iterator[Process]:
     while (parent := table.get(process.parent)) is not None:
         yield parent
         process = parent
 
 
-def _is_agent(process: Member) -> bool:
-    """Whether this is a known agent, or an interpreter that runs one, as `node /usr/bin/codex` does."""
+def _is_agent(process: Process) -> bool:
+    """Return True for a known agent, or an interpreter running one, such as `node /usr/bin/codex`."""
     return process.name in _AGENTS or any(
-        os.path.basename(word) in _AGENTS for word in words_of(process.pid)[1:2]
+        os.path.basename(arg) in _AGENTS for arg in command_line(process.pid)[1:2]
     )
 
 
-def _reads(table: dict[int, Member], process: Member, agents: set[int], reason: str) -> bool:
-    """Whether a process in the foreground reads the keys. An agent's servers and hooks stand there as well,
-    but read from a pipe; a pager reads text from a pipe, and the keys all the same.
+def _reads(table: dict[int, Process], process: Process, agents: set[int], reason: str) -> bool:
+    """Return True if a foreground process reads keyboard input.
+
+    An agent's servers and hooks are also in the foreground but read from a pipe. A pager reads the keyboard
+    even when its stdin is a pipe.
     """
     known = holds_terminal(process.pid, *((0, 1, 2) if reason == EDITOR else (0,)))
     if known is not None:
         return known
-    return reason == EDITOR or not any(above.pid in agents for above in _above(table, process))
+    return reason == EDITOR or not any(ancestor.pid in agents for ancestor in _ancestors(table, process))
 
 
-def _reason(process: Member) -> str | None:
+def _reason(process: Process) -> str | None:
     name = process.name
     if name in SHELLS or _VERSION.sub("", name) in _INTERPRETERS:
         option = _FOR_SHELLS if name in SHELLS else _FOR_INTERPRETERS
-        return SHELL if _runs_what_is_typed(words_of(process.pid), option) else None
+        return SHELL if _is_interactive(command_line(process.pid), option) else None
     if name in _CONSOLES:
         return SHELL
     if name in _EDITORS:
@@ -149,14 +156,14 @@ def _reason(process: Member) -> str | None:
     return TERMINAL if name in _TERMINALS else None
 
 
-def _runs_what_is_typed(words: Sequence[str], program: re.Pattern[str]) -> bool:
-    """Whether a shell or an interpreter was given no program, by its command line."""
-    rest = iter(words[1:])
-    for word in rest:
-        if word in ("-i", "-s", "--interactive"):
+def _is_interactive(argv: Sequence[str], program: re.Pattern[str]) -> bool:
+    """Return True if a shell's or interpreter's arguments make it interactive."""
+    rest = iter(argv[1:])
+    for arg in rest:
+        if arg in ("-i", "-s", "--interactive"):
             return True
-        if program.fullmatch(word) or not word.startswith(("-", "+")):
+        if program.fullmatch(arg) or not arg.startswith(("-", "+")):
             return False
-        if word in _WITH_VALUE:
+        if arg in _WITH_VALUE:
             next(rest, None)
     return True

@@ -1,9 +1,11 @@
-"""The repositories there are: gita's registry, read as gita writes it.
+"""A reader for gita's registry, `repos.csv`, which defines the valid repository names.
 
-A repository's name is column 2 of `repos.csv`, byte for byte: no folding, no trimming, no path. Gita
-rewrites the file in place, so a reader may see half of it: a torn file is read again, and then the last
-good copy counts and is called stale. (gita 0.16: `$GITA_PROJECT_HOME/gita`, else `$XDG_CONFIG_HOME/gita`,
-else `~/.config/gita`.)
+A name is the exact text of the second column, without case folding or trimming. gita rewrites the file in
+place, so a read can be incomplete. Such a read is retried, and if that fails the last good copy is used and
+marked as stale.
+
+As of gita 0.16, the file is in `$GITA_PROJECT_HOME/gita`, `$XDG_CONFIG_HOME/gita` or `~/.config/gita`, in
+that order of precedence.
 """
 
 from __future__ import annotations
@@ -29,15 +31,16 @@ LOCAL_SENDERS = frozenset({"operator", "cli", "coordination-engine"})
 
 
 class _Torn(Exception):
-    """The file is being written."""
+    """The file is incomplete, probably because gita is rewriting it."""
 
 
 def registry_path(environ: Mapping[str, str] = os.environ) -> Path:
-    """Where the registry is. TESSERA_WAKE_GITA_DIR names its directory for a service, whose environment is
-    not that of the user's shell.
+    """Return the path of gita's registry.
+
+    TESSERA_WAKE_GITA_DIR overrides the directory, for a service whose environment differs from the user's.
     """
-    if own := environ.get("TESSERA_WAKE_GITA_DIR"):
-        return Path(own) / "repos.csv"
+    if override := environ.get("TESSERA_WAKE_GITA_DIR"):
+        return Path(override) / "repos.csv"
     home = environ.get("GITA_PROJECT_HOME") or environ.get("XDG_CONFIG_HOME")
     return (
         Path(home) if home else Path(environ.get("HOME", "~")).expanduser() / ".config"
@@ -45,7 +48,7 @@ def registry_path(environ: Mapping[str, str] = os.environ) -> Path:
 
 
 class Registry:
-    """The names, read again whenever the file has changed."""
+    """gita's repository names, reloaded whenever the file changes."""
 
     def __init__(self, path: Path, runtime: Runtime) -> None:
         self.path = path
@@ -55,53 +58,58 @@ class Registry:
         self._paths: dict[str, list[str]] = {}
 
     def count(self) -> int:
-        """How many names there are."""
+        """Return the number of distinct names."""
         self._refresh()
         return len(self._paths)
 
     def require(self, name: str) -> None:
-        """Refuses a name that gita does not know (`unknown_repo`) or knows twice (`ambiguous_repo`)."""
+        """Raise `UnknownRepo` or `AmbiguousRepo` unless the name refers to exactly one git repository."""
         if any(not char.isprintable() for char in name):
-            raise InvalidRequest("a repository's name has no control characters", field="repo")
+            raise InvalidRequest("a repository name cannot contain control characters", field="repo")
         self._refresh()
         paths = self._paths.get(name)
         if paths is None:
             raise UnknownRepo(self.hint(name), repo=name)
         if len(paths) > 1:
-            raise AmbiguousRepo(f"gita's registry has this name {len(paths)} times", repo=name)
+            raise AmbiguousRepo(f"the name appears {len(paths)} times in gita's registry", repo=name)
         if not _is_repository(Path(paths[0])):
             raise UnknownRepo(
-                "the repository's path is missing or no git repository", repo=name, reason="path_missing"
+                "the repository's path is missing or is not a git repository",
+                repo=name,
+                reason="path_missing",
             )
 
     def hint(self, name: str) -> str:
-        """That there is no such name, and how to make one."""
+        """Return the message for an unknown name, including how to register it."""
         return (
             f"gita's registry {self.path} has no repository {name!r}: add it with `gita add PATH`, "
-            "which names it after its folder"
+            "which names it after its directory"
         )
 
     def require_sender(self, name: str) -> None:
-        """The same for a sender, unless it is one of the local names."""
+        """Require a sender to be a known repository or one of `LOCAL_SENDERS`."""
         if name not in LOCAL_SENDERS:
             self.require(name)
 
-    def twice(self) -> list[str]:
-        """The names that belong to several paths."""
+    def duplicates(self) -> list[str]:
+        """Return the names that are registered for more than one path."""
         self._refresh()
         return sorted(name for name, paths in self._paths.items() if len(paths) > 1)
 
     def paths(self, name: str) -> list[Path]:
-        """Where the repositories of a name are."""
+        """Return the paths registered under a name."""
         self._refresh()
         return [Path(path) for path in self._paths.get(name, [])]
 
-    def name_of(self, folder: Path) -> str | None:
-        """The name of the repository that holds a folder."""
+    def name_of(self, directory: Path) -> str | None:
+        """Return the name of the repository that contains a directory, or None."""
         self._refresh()
         by_path = {Path(path).resolve(): name for name, paths in self._paths.items() for path in paths}
-        folder = folder.resolve()
-        return next((by_path[place] for place in (folder, *folder.parents) if place in by_path), None)
+        directory = directory.resolve()
+        return next(
+            (by_path[candidate] for candidate in (directory, *directory.parents) if candidate in by_path),
+            None,
+        )
 
     def _refresh(self) -> None:
         for tries_left in reversed(range(REGISTRY_TRIES_MAX)):
@@ -119,20 +127,22 @@ class Registry:
 
     def _read(self) -> None:
         with self.path.open("rb") as file:
-            found = os.fstat(file.fileno())
-            seen = (found.st_mtime_ns, found.st_size, found.st_ino)
+            status = os.fstat(file.fileno())
+            seen = (status.st_mtime_ns, status.st_size, status.st_ino)
             if seen == self._seen:
                 return
             content = file.read(REGISTRY_BYTES_MAX + 1)
-        age = self._runtime.now_us() / 1e6 - found.st_mtime
+        age = self._runtime.now_us() / 1e6 - status.st_mtime
         self._paths = parse(content, young=abs(age) < REGISTRY_YOUNG_SECONDS)
         self._seen = seen
 
 
 def parse(content: bytes, *, young: bool = False) -> dict[str, list[str]]:
-    """Name -> paths of a `repos.csv`. Raises when the content is torn: no UTF-8, an open quote, or, in a file
-    that was written just now, a last line without an end, or nothing at all. An editor may leave the last
-    line without an end for good; then it must have as many columns as the first.
+    """Parse `repos.csv` into a mapping from name to paths.
+
+    Raises `_Torn` for invalid text or CSV, and for a `young` (just written) file that is empty or lacks a
+    final newline. An older file may lack the newline, as some editors leave it, if its last row has as many
+    columns as the first.
     """
     if len(content) > REGISTRY_BYTES_MAX or (young and not content.endswith(b"\n")):
         raise _Torn
@@ -151,13 +161,13 @@ def parse(content: bytes, *, young: bool = False) -> dict[str, list[str]]:
 
 
 def _is_repository(path: Path) -> bool:
-    """A working tree, a worktree, or a bare repository."""
+    """Return True for a main working tree, linked worktree or bare repository."""
     if (path / ".git").exists():
         return True
     if not (path / "HEAD").is_file():
         return False
     return (
-        subprocess.run(  # noqa: S603 - a fixed command on a path of the user's own registry
+        subprocess.run(  # noqa: S603 - a fixed command on a path from the user's own registry
             ["git", "-C", str(path), "rev-parse", "--git-dir"],  # noqa: S607
             capture_output=True,
             timeout=5,

@@ -1,8 +1,7 @@
-"""What an agent's own hooks tell the service: that a prompt was taken up, that a turn has ended, that
-somebody is being asked. They run outside the agent's sandbox, so they are the way to acknowledge that
-always works.
+"""Forwarding of an agent's hook events to the service: prompt submitted, turn ended, permission requested.
 
-A hook never stands in an agent's way: it is quick, says nothing, and what it cannot tell it lets be.
+Hooks run outside the agent's sandbox, so they can always acknowledge wakes. They must not disrupt the agent,
+so they are fast, print nothing and ignore failures.
 """
 
 from __future__ import annotations
@@ -16,8 +15,8 @@ from tessera.wake.errors import InvalidRequest, NotFound
 from tessera.wake.limits import PAGE_MAX
 from tessera.wake.message_text import mentioned
 from tessera.wake.run_terminal import ENDPOINT_VARIABLE
-from tessera.wake.sessions.config_folders import home_of
-from tessera.wake.sessions.transcripts import given
+from tessera.wake.sessions.config_directories import home_of
+from tessera.wake.sessions.transcripts import delivered_ids
 
 EVENTS: Final = {
     "SessionStart": "session_start", "UserPromptSubmit": "prompt", "PermissionRequest": "permission",
@@ -25,19 +24,21 @@ EVENTS: Final = {
 }  # fmt: skip
 
 
-def tell(harness: str, payload: dict[str, Any], client: Client, environ: Mapping[str, str]) -> list[str]:
-    """Take in one hook's payload; the ids of the wakes that it acknowledged."""
+def report_hook(
+    harness: str, payload: dict[str, Any], client: Client, environ: Mapping[str, str]
+) -> list[str]:
+    """Report a hook's payload to the service and return the ids of the wakes that it acknowledged."""
     event = EVENTS.get(str(payload.get("hook_event_name")))
     if event is None:
         return []
-    said: list[str] = []
+    message_ids: list[str] = []
     if event == "prompt":
-        said = mentioned(str(payload.get("prompt", "")))
+        message_ids = mentioned(str(payload.get("prompt", "")))
     elif event == "stop" and isinstance(path := payload.get("transcript_path"), str):
-        said = given(Path(path))
-    told = {"event": event, "message_ids": said[-PAGE_MAX:]}
-    answer = _of_session(harness, payload, client, environ, told)
-    if answer is None:
+        message_ids = delivered_ids(Path(path))
+    activity = {"event": event, "message_ids": message_ids[-PAGE_MAX:]}
+    response = _report_by_session(harness, payload, client, environ, activity)
+    if response is None:
         if harness == "codex":
             from tessera.wake.sessions import codex_hook
 
@@ -47,40 +48,44 @@ def tell(harness: str, payload: dict[str, Any], client: Client, environ: Mapping
             endpoint_id = codex_hook.register(payload, client, environ)
         if endpoint_id is None:
             return []
-        answer = client.call("activity", endpoint_id=endpoint_id, **told)
-    found: list[str] = answer["acknowledged"]
+        response = client.call("activity", endpoint_id=endpoint_id, **activity)
+    found: list[str] = response["acknowledged"]
     return found
 
 
-def _of_session(
-    harness: str, payload: dict[str, Any], client: Client, environ: Mapping[str, str], told: dict[str, Any]
+def _report_by_session(
+    harness: str,
+    payload: dict[str, Any],
+    client: Client,
+    environ: Mapping[str, str],
+    activity: dict[str, Any],
 ) -> dict[str, Any] | None:
-    """What the service answers to a hook that names its session; None if it has not found that session."""
+    """Report activity by session id. Return the response, or None if the service cannot find the session."""
     session_id = payload.get("session_id")
     if not isinstance(session_id, str):
         return None
     home = str(home_of(harness, environ))
     try:
-        return client.call("activity", program=harness, session_id=session_id, home=home, **told)
-    except (NotFound, InvalidRequest):  # a service of an earlier version wants an endpoint
+        return client.call("activity", program=harness, session_id=session_id, home=home, **activity)
+    except (NotFound, InvalidRequest):  # An older service requires an endpoint id.
         return None
 
 
 def own_endpoint(
     harness: str, payload: dict[str, Any], client: Client, environ: Mapping[str, str]
 ) -> str | None:
-    """The endpoint that this hook's agent lives in: the wrapper's, the one of its pane, or its session's."""
-    if own := environ.get(ENDPOINT_VARIABLE):
-        return own
+    """Return the endpoint of this hook's agent: its `wake run` wrapper, tmux pane or session."""
+    if wrapper_id := environ.get(ENDPOINT_VARIABLE):
+        return wrapper_id
     socket, _, rest = environ.get("TMUX", "").partition(",")
     server, pane = rest.split(",")[0], environ.get("TMUX_PANE")
     session = f"{harness} {payload.get('session_id')}"
-    for one in client.call("endpoints")["endpoints"]:
-        if one["state"] not in ("live", "stale"):
+    for endpoint in client.call("endpoints")["endpoints"]:
+        if endpoint["state"] not in ("live", "stale"):
             continue
-        target = one["target"]
+        target = endpoint["target"]
         here = (target.get("socket"), target.get("server_pid"), target.get("pane")) == (socket, server, pane)
-        if one["name"] == session or (one["kind"] == "tmux" and here):
-            found: str = one["endpoint_id"]
+        if endpoint["name"] == session or (endpoint["kind"] == "tmux" and here):
+            found: str = endpoint["endpoint_id"]
             return found
     return None

@@ -1,5 +1,6 @@
-"""The terminal that `tessera wake run` owns, between its user, its application and wakes: whether a wake may
-go in, and how far it has come. Bytes and instants go in, bytes and words come out.
+"""Arbitration between the user's keystrokes and wakes in a `tessera wake run` terminal.
+
+This module performs no I/O. It takes bytes and timestamps, and returns the bytes to write and the outcomes.
 """
 
 from __future__ import annotations
@@ -10,41 +11,41 @@ from dataclasses import dataclass
 from typing import Final, TypeVar
 
 from tessera.wake import states
-from tessera.wake.endpoints import screen_judge
-from tessera.wake.endpoints.screen_judge import Manner
+from tessera.wake.endpoints import screen_analysis
+from tessera.wake.endpoints.screen_analysis import PromptStyle
 from tessera.wake.foreground import Discipline
-from tessera.wake.limits import HOLD_US, LOOK_US, QUIET_SECONDS, SECOND_MS
+from tessera.wake.limits import HOLD_US, POLL_US, QUIET_SECONDS, SECOND_MS
 from tessera.wake.message_text import one_line
 from tessera.wake.states import Result
-from tessera.wake.submission import Do, Look, Submission
 from tessera.wake.terminal_screen import Display
+from tessera.wake.typing_attempt import Action, Snapshot, TypingAttempt
 
-# What a terminal says and nobody types: answers to an application's questions, the focus, the mouse.
+# Input that the terminal generates itself: query responses, focus events and mouse events.
 _UNTYPED: Final = re.compile(
     rb"(?:\x1b\[[?>=][\d;$]*[a-zA-Z]|\x1b\[\d+;\d+R|\x1b\[[\d;]+t|\x1b\[0n|\x1b\[[IO]|\x1b\[<[\d;]+[mM]"
     rb"|\x1b[P\]_^][^\x07\x1b]*(?:\x07|\x1b\\))+"
 )
 Value = TypeVar("Value")
-REMEMBERED_MAX: Final = 64  # wakes; far more than one terminal is asked for while an attempt runs out
+REMEMBERED_MAX: Final = 64  # Far more wakes than a terminal can receive during one lease.
 QUIET_US: Final = QUIET_SECONDS * 1_000_000
 
 
 @dataclass
 class Injection:
-    """One wake on its way into the terminal."""
+    """A wake that is being typed into the terminal."""
 
     message_id: str
     lease_id: str
     text: str
-    submission: Submission
-    end_us: int  # no key is pressed later
-    look_us: int  # not before this instant
-    checked: bool = False  # whether the processes were looked at since the last key
+    attempt: TypingAttempt
+    end_us: int  # No key is pressed after this time.
+    poll_us: int  # Time of the next screen check.
+    checked: bool = False  # The foreground processes were checked since the last key.
 
 
 @dataclass(frozen=True, slots=True)
 class Ended:
-    """What came of a wake."""
+    """The outcome of typing a wake."""
 
     lease_id: str
     outcome: str
@@ -52,8 +53,10 @@ class Ended:
 
 
 class Keyboard:
-    """One terminal. `front` says why its processes forbid to type, `discipline` how it treats keys, `behind`
-    whether the application has written more than the display has.
+    """The input side of one terminal.
+
+    `front` returns why the foreground processes make typing unsafe, `discipline` returns the terminal's mode,
+    and `behind` returns True if the application has output that the display has not processed.
     """
 
     def __init__(
@@ -69,15 +72,15 @@ class Keyboard:
         self.injection: Injection | None = None
         self._display, self._front, self._discipline, self._behind = display, front, discipline, behind
         self._plain = plain
-        self._manner = Manner(promptless=plain, lines=plain, shell=allow_shell)
-        self._held = b""  # the user's keys while a wake is typed
+        self._style = PromptStyle(promptless=plain, lines=plain, shell=allow_shell)
+        self._held = b""  # The user's keystrokes, buffered while a wake is typed.
         self._held_us = 0
         self._last_key_us: int | None = None
-        self._typed: dict[str, tuple[str, ...]] = {}  # the last wakes that were typed, each with its texts
-        self._written: dict[str, str] = {}  # those that were seen to be taken, each with its last text
+        self._typed: dict[str, tuple[str, ...]] = {}  # Recently typed wakes -> all their texts.
+        self._written: dict[str, str] = {}  # Recently submitted wakes -> their last text.
 
     def keys(self, data: bytes, now_us: int) -> bytes:
-        """The user's terminal has sent something; what of it to hand to the application now."""
+        """Process the user's input and return the bytes to forward to the application now."""
         if _UNTYPED.fullmatch(data):
             return data
         self._last_key_us = now_us
@@ -88,73 +91,76 @@ class Keyboard:
         return b""
 
     def release(self) -> bytes:
-        """The keys that were held while a wake was typed."""
+        """Return and clear the keystrokes that were buffered while a wake was typed."""
         held, self._held = self._held, b""
         return held
 
     def why_not(self, message_id: str, now_us: int) -> str | None:
-        """None, or why this wake may not be typed now."""
+        """Return why this wake cannot be typed now, or None."""
         if self.injection is not None:
             return "another_wake"
         if self._last_key_us is not None and now_us - self._last_key_us < QUIET_US:
             return states.USER_TYPING
         if (reason := self._front()) is not None:
             return reason
-        line = self._discipline()
-        if not self._plain and (line.cooked or line.echoes):
+        mode = self._discipline()
+        if not self._plain and (mode.cooked or mode.echoes):
             return "line_mode"
         if not self._plain and not self._display.bracketed:
             return "no_bracketed_paste"
         screen = self._display.screen()
         typed = self._typed.get(message_id)
-        if typed and screen_judge.stands(screen, self._manner, message_id, typed) == "alone":
+        if typed and screen_analysis.presence(screen, self._style, message_id, typed) == "alone":
             return None
-        return screen_judge.why_not(screen, self._manner)
+        return screen_analysis.why_not(screen, self._style)
 
     def begin(self, message_id: str, lease_id: str, text: str, within_ms: int, now_us: int) -> Ended | None:
-        """Start to type a wake, or why not. One that was taken is not typed again: the service asks anew if
-        it did not hear so. A repeat is another text, and is typed.
+        """Start typing a wake, or return the outcome immediately if it should not be typed.
+
+        Text that was already submitted is not typed again, because the service resends it if it missed the
+        result. A redelivery has different text and is typed.
         """
         if self._written.get(message_id) == text:
             return Ended(lease_id, states.WRITTEN)
         if (reason := self.why_not(message_id, now_us)) is not None:
             return Ended(lease_id, states.NOT_READY, reason)
-        submission = Submission(message_id, text, self._manner, earlier=self._typed.get(message_id, ()))
+        attempt = TypingAttempt(message_id, text, self._style, earlier=self._typed.get(message_id, ()))
         end_us = now_us + within_ms * SECOND_MS
-        self.injection = Injection(message_id, lease_id, text, submission, end_us, now_us)
+        self.injection = Injection(message_id, lease_id, text, attempt, end_us, now_us)
         return None
 
     def step(self, now_us: int, *, flushed: bool) -> bytes | Ended | None:
-        """Go on with a wake: bytes to write, its end, or nothing yet. `flushed`: all bytes so far have
-        gone.
+        """Advance the current wake, returning bytes to write, the outcome, or None to wait.
+
+        `flushed` is True if all earlier bytes have been written.
         """
         injection = self.injection
         if injection is None:
             return None
         if now_us >= injection.end_us:
-            return self._end(injection, injection.submission.refused("write_timeout"))
+            return self._end(injection, injection.attempt.refused("write_timeout"))
         if self._held and now_us - self._held_us >= HOLD_US:
-            return self._end(injection, injection.submission.refused(states.USER_TYPING))
-        if not flushed or now_us < injection.look_us:
+            return self._end(injection, injection.attempt.refused(states.USER_TYPING))
+        if not flushed or now_us < injection.poll_us:
             return None
-        line = self._discipline()
-        step = injection.submission.next(Look(self._display.screen(), line.cooked, line.unread), now_us)
-        injection.look_us = now_us + LOOK_US
+        mode = self._discipline()
+        step = injection.attempt.next(Snapshot(self._display.screen(), mode.cooked, mode.unread), now_us)
+        injection.poll_us = now_us + POLL_US
         if isinstance(step, Result):
             return self._end(injection, step)
-        if step is Do.WAIT:
+        if step is Action.WAIT:
             return None
-        if not injection.checked:  # first the processes, for that takes a while; then the screen again
+        if not injection.checked:  # The process check is slow, so run it first and then recheck the screen.
             if (reason := self._front()) is not None:
-                return self._end(injection, injection.submission.refused(reason))
-            injection.checked, injection.look_us = True, now_us
+                return self._end(injection, injection.attempt.refused(reason))
+            injection.checked, injection.poll_us = True, now_us
             return None
         if self._behind():
-            injection.look_us = now_us
+            injection.poll_us = now_us
             return None
         injection.checked = False
-        injection.submission.done(step, now_us)
-        if step is Do.ENTER:
+        injection.attempt.done(step, now_us)
+        if step is Action.ENTER:
             return b"\r"
         texts = (*self._typed.get(injection.message_id, ()), injection.text)
         _remember(self._typed, injection.message_id, texts)

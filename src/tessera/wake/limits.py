@@ -1,6 +1,4 @@
-"""Every bound of wakes, named with its unit last. (Adapter contract, "Message and delivery
-states".)
-"""
+"""Limits and timeouts of the wake service. Each name includes its unit."""
 
 from typing import Final
 
@@ -8,65 +6,65 @@ SECOND_MS: Final = 1_000
 
 BODY_BYTES_MAX: Final = 8 << 10
 METADATA_BYTES_MAX: Final = 4 << 10
-LINE_BYTES_MAX: Final = 128 << 10  # a legal send can need 73,710 bytes when all of it is escaped
+LINE_BYTES_MAX: Final = 128 << 10  # A valid send can take 73,710 bytes when fully escaped.
 NOTE_BYTES_MAX: Final = 512
 TARGET_BYTES_MAX: Final = 4 << 10
 NAME_CHARS_MAX: Final = 200
 KEY_CHARS_MAX: Final = 255
 REPOS_PER_ENDPOINT_MAX: Final = 100
 REASON_CHARS_MAX: Final = 200
-PLAIN_LINE_BYTES_MAX: Final = 4_000  # a terminal in line mode cuts a line at 4,096
+PLAIN_LINE_BYTES_MAX: Final = 4_000  # A terminal in canonical mode truncates lines at 4,096.
 
 RETRY_MS: Final = (5_000, 15_000, 60_000, 300_000)
 ATTEMPTS_MAX: Final = 9
 ATTEMPTS_DEFAULT: Final = 3
 ACK_SECONDS: Final = 30
-SESSION_ACK_SECONDS: Final = 600  # a turn may take long before the message that waits behind it is taken up
+SESSION_ACK_SECONDS: Final = 600  # A queued message may wait behind a long turn.
 ACK_SECONDS_MAX: Final = 3_600
 LEASE_MS: Final = 20_000
-WRITE_US: Final = 14_000_000  # no key is pressed later than this after a claim: well inside the lease
-LOOK_AGAIN_US: Final = 2_000_000  # after "not ready"
-BLOCKED_US: Final = 10_000_000  # how long a hook's word counts that the program asks its user something
-PUT_BACK_US: Final = 5_000_000  # after a session that refused a wake
-DEFER_MS_MAX: Final = 600_000  # of "not ready" before it counts as a failed attempt
-TTL_MS: Final = 45_000  # how long a stale endpoint may come back before it counts as gone
+WRITE_US: Final = 14_000_000  # Deadline for the last keystroke after a claim, well within the lease.
+RECHECK_US: Final = 2_000_000  # Delay before rechecking an endpoint that was not ready.
+BLOCKED_US: Final = 10_000_000  # How long a hook's report of a permission prompt stays valid.
+PUT_BACK_US: Final = 5_000_000  # Delay after a session rejects a wake.
+DEFER_MS_MAX: Final = 600_000  # Being "not ready" for this long counts as a failed attempt.
+TTL_MS: Final = 45_000  # How long an endpoint may be stale before it counts as gone.
 HEARTBEAT_SECONDS: Final = 15
-CHECK_US: Final = 15_000_000  # between two looks at whether an endpoint is still there
-FRESH_US: Final = 2_000_000  # how old such a look may be when a send relies on it
+CHECK_US: Final = 15_000_000  # Interval between endpoint liveness checks.
+FRESH_US: Final = 2_000_000  # Maximum age of a liveness check that a send relies on.
 SWEEP_US: Final = 1_000_000
-JUMP_US: Final = 2_000_000  # by how much the two clocks must part to be called a jump
-SETTLED_PER_SWEEP_MAX: Final = 500
-DELIVERIES_MAX: Final = 16  # at once, over all endpoints
+JUMP_US: Final = 2_000_000  # Drift between the wall and monotonic clocks that counts as a jump.
+EXPIRED_PER_SWEEP_MAX: Final = 500
+DELIVERIES_MAX: Final = 16  # Concurrent deliveries across all endpoints.
 
 CONNECTIONS_MAX: Final = 64
-READ_SECONDS_MAX: Final = 10.0  # for one whole line
+READ_SECONDS_MAX: Final = 10.0  # For one complete line.
 WRITE_SECONDS_MAX: Final = 10.0
 CLIENT_SECONDS_MAX: Final = 15.0
-SOCKET_PATH_BYTES_MAX: Final = 103  # macOS has room for 104, Linux for 108, each with a NUL
+SOCKET_PATH_BYTES_MAX: Final = 103  # macOS allows 104 and Linux 108, including the NUL.
 
 PAGE_DEFAULT: Final = 50
 PAGE_MAX: Final = 200
-EVENTS_WAITING_MAX: Final = 256  # of one subscriber
+EVENTS_WAITING_MAX: Final = 256  # Per subscriber.
 EVENTS_KEPT_MAX: Final = 200_000
 KEEPALIVE_SECONDS: Final = 15.0
 
-TMUX_SECONDS_MAX: Final = 3.0  # of one call
-QUIET_SECONDS: Final = 4  # since somebody's last key in a pane
+TMUX_SECONDS_MAX: Final = 3.0  # Per tmux command.
+QUIET_SECONDS: Final = 4  # Required idle time since the user's last keystroke.
 PROVE_US: Final = 1_500_000
-ENTER_PAUSES_US: Final = (300_000, 1_200_000, 2_000_000, 4_000_000)  # before each Enter behind a wake
-# Before the first one in a pane of another program than Claude Code and Codex, which are known to need more.
-# With the two looks that follow it, the Enter comes some 150 ms behind the text.
+ENTER_PAUSES_US: Final = (300_000, 1_200_000, 2_000_000, 4_000_000)  # Delay before each Enter press.
+# Delay before the first Enter in a tmux pane, except for Claude Code and Codex, which need longer. With the
+# two screen checks that follow, Enter arrives about 150 ms after the text.
 QUICK_ENTER_US: Final = 130_000
-GONE_US: Final = 150_000  # how long a composer is seen without the wake before that counts
-HOLD_US: Final = 3_000_000  # how long the keys of a user wait for a wake that is being typed
-LOOK_SECONDS: Final = 0.05
-LOOK_US: Final = int(LOOK_SECONDS * 1_000_000)
-HOOK_SECONDS_MAX: Final = 10.0  # of an agent's own command
+GONE_US: Final = 150_000  # How long a wake must be absent from the input box to count as submitted.
+HOLD_US: Final = 3_000_000  # Maximum time to buffer the user's keystrokes while typing a wake.
+POLL_SECONDS: Final = 0.05
+POLL_US: Final = int(POLL_SECONDS * 1_000_000)
+HOOK_SECONDS_MAX: Final = 10.0  # Timeout for an agent's delivery command.
 
-DROPS_MAX: Final = 1_000  # acknowledgement files looked at in one sweep
+ACK_FILES_MAX: Final = 1_000  # Acknowledgement files collected per repository and sweep.
 REGISTRY_BYTES_MAX: Final = 4 << 20
 REGISTRY_TRIES_MAX: Final = 3
-REGISTRY_SECONDS: Final = 0.05  # between two tries
+REGISTRY_SECONDS: Final = 0.05  # Delay between read attempts.
 REGISTRY_YOUNG_SECONDS: Final = 1.0
-TRANSCRIPT_BYTES_MAX: Final = 1 << 20  # of a session's transcript, from its end
-SOCKET_SECONDS_MAX: Final = 3.0  # of one write to a session's own socket
+TRANSCRIPT_BYTES_MAX: Final = 1 << 20  # Read from the end of a session's transcript.
+SOCKET_SECONDS_MAX: Final = 3.0  # Per write to a session's socket.

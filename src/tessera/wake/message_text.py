@@ -1,6 +1,4 @@
-"""What of a wake reaches a terminal: text that no terminal reads as a key, in a frame that no agent reads
-as a command.
-"""
+"""Sanitizing and framing of wake text, so that it cannot act as keystrokes or as an agent command."""
 
 from __future__ import annotations
 
@@ -14,19 +12,21 @@ _HIDDEN: Final = frozenset(
      0xFEFF, 0x00AD, 0x180E, *range(0x2060, 0x2066), *range(0x206A, 0x2070), *range(0xFFF9, 0xFFFC),
      *range(0xD800, 0xE000), *range(0xE0000, 0xE0080)]
 )  # fmt: skip
-END_OF_LINE: Final = "\u23ce"  # stands for a line's end where only one line may be written
+END_OF_LINE: Final = "\u23ce"  # Replaces a newline where only one line can be written.
 
 
 def sanitise(text: str) -> str:
-    """The text with everything visible: line ends are LF, a tab four blanks, control characters pictures, and
-    what steers direction or hides is written as `\\u{…}`. Never yields ESC, CR, NUL, C1 or DEL.
+    """Make every character of a text visible and inert.
+
+    Line endings become LF, tabs become four spaces, control characters become Unicode control pictures, and
+    bidirectional or invisible characters become `\\u{…}`. The result never contains ESC, CR, NUL, C1 or DEL.
     """
     text = _LINES.sub("\n", text).replace("\t", "    ")
-    shown = "".join(char if char == "\n" else _shown(char) for char in text)
-    return "\n".join(line.rstrip() for line in shown.strip("\n").split("\n"))
+    escaped = "".join(char if char == "\n" else _escape(char) for char in text)
+    return "\n".join(line.rstrip() for line in escaped.strip("\n").split("\n"))
 
 
-def _shown(char: str) -> str:
+def _escape(char: str) -> str:
     code = ord(char)
     if code in _PICTURES:
         return _PICTURES[code]
@@ -34,26 +34,28 @@ def _shown(char: str) -> str:
 
 
 def head(message_id: str) -> str:
-    """How every framed wake begins: what a writer looks for on a screen, and a hook in a prompt."""
+    """Return the opening of a framed wake, by which it is recognized on screens and in prompts."""
     return f"[Tessera wake {message_id}"
 
 
 def end(message_id: str) -> str:
-    """How every framed wake ends."""
+    """Return the closing line of a framed wake."""
     return f"[end of {message_id}; acknowledge once: tessera wake ack {message_id}]"
 
 
 def frame(message_id: str, sender: str, body: str, *, delivery: int = 1, repeat: bool = False) -> str:
-    """The text to type. Its first character is `[` and its last `]`, so that no application takes it for a
-    command, a file or a completion. A repeat of what was written before says so and leaves the body out.
+    """Return the text to deliver for a wake.
+
+    It starts with `[` and ends with `]`, so that no application treats it as a command, file or completion. A
+    repeat delivery is labelled as such and omits the body.
     """
-    said = f", delivery {delivery}: a repeat of the same message" if repeat else ""
-    what = f"The text is in the first delivery, and in: tessera wake show {message_id}" if repeat else body
-    return f"{head(message_id)} from {sanitise(sender)[:100]}{said}]\n{sanitise(what)}\n{end(message_id)}"
+    label = f", delivery {delivery}: a repeat of the same message" if repeat else ""
+    content = f"The text is in the first delivery, and in: tessera wake show {message_id}" if repeat else body
+    return f"{head(message_id)} from {sanitise(sender)[:100]}{label}]\n{sanitise(content)}\n{end(message_id)}"
 
 
 def one_line(text: str) -> str:
-    """A framed wake for an application that would submit each line for itself."""
+    """Join a framed wake into one line, for applications that submit on every newline."""
     return text.replace("\n", f" {END_OF_LINE} ")
 
 
@@ -61,5 +63,5 @@ _MENTIONED: Final = re.compile(r"\[Tessera wake (m_[0-9a-f]{16})\b")
 
 
 def mentioned(text: str) -> list[str]:
-    """The ids of the wakes that a text quotes, each once, in order."""
+    """Return the unique ids of the framed wakes in a text, in order."""
     return list(dict.fromkeys(_MENTIONED.findall(text)))

@@ -1,80 +1,70 @@
-"""Every process with its terminal: who stands in the foreground there."""
+"""The system's process table, with each process's terminal and foreground process group."""
 
 from __future__ import annotations
 
 import os
-import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-_PROC = Path("/proc/self/stat")
+from tessera.wake.processes import PROC, ps
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
-    """A process as a terminal knows it."""
+class Process:
+    """A process and its relation to its controlling terminal."""
 
     pid: int
     parent: int
     group: int
-    terminal: str | None  # its device
-    front_group: int  # the process group that reads this terminal's keys
+    terminal: str | None  # Device path.
+    front_group: int  # The terminal's foreground process group.
     name: str
 
 
-def members() -> dict[int, Member]:
-    """All processes of this machine, by their numbers."""
-    if not _PROC.exists():
+def all_processes() -> dict[int, Process]:
+    """Return all processes on this machine, by PID."""
+    if not PROC.exists():
         return _from_ps()
     table = {}
     for pid in (int(name) for name in os.listdir("/proc") if name.isdigit()):
         before, _, after = _read(pid, "stat").decode(errors="replace").rpartition(")")
-        if after:  # else it has ended since
+        if after:  # Empty if the process has exited.
             _, parent, group, _, device, front = after.split()[:6]
             name = before.partition("(")[2].lstrip("-")
-            table[pid] = Member(pid, int(parent), int(group), _device(int(device)), int(front), name)
+            table[pid] = Process(pid, int(parent), int(group), _device(int(device)), int(front), name)
     return table
 
 
-def _from_ps() -> dict[int, Member]:
-    said = subprocess.run(
-        ["ps", "-A", "-o", "pid=,ppid=,pgid=,tpgid=,tty=,comm="],  # noqa: S607
-        capture_output=True,
-        text=True,
-        timeout=3,
-        check=False,
-    ).stdout.splitlines()
+def _from_ps() -> dict[int, Process]:
+    lines = ps("-A", "-o", "pid=,ppid=,pgid=,tpgid=,tty=,comm=").splitlines()
     table = {}
-    for pid, parent, group, front, device, name in (line.split(None, 5) for line in said):
+    for pid, parent, group, front, device, name in (line.split(None, 5) for line in lines):
         terminal = None if "?" in device else f"/dev/{device}"
         program = name.rpartition("/")[2].lstrip("-")
-        table[int(pid)] = Member(int(pid), int(parent), int(group), terminal, int(front), program)
+        table[int(pid)] = Process(int(pid), int(parent), int(group), terminal, int(front), program)
     return table
 
 
 def _device(number: int) -> str | None:
-    """The file of a terminal that /proc gives as a number; see proc(5), `tty_nr`."""
+    """Convert a `tty_nr` from /proc to a device path. See proc(5)."""
     major, minor = number >> 8 & 0xFFF, number & 0xFF | number >> 12 & 0xFFF00
     if 136 <= major <= 143:
         return f"/dev/pts/{(major - 136) * 256 + minor}"
     return f"/dev/tty{minor}" if number else None
 
 
-def words_of(pid: int) -> list[str]:
-    """The words of a process's command line; none if they cannot be read."""
-    if _PROC.exists():
+def command_line(pid: int) -> list[str]:
+    """Return a process's command-line arguments, or an empty list if they cannot be read."""
+    if PROC.exists():
         return [os.fsdecode(word) for word in _read(pid, "cmdline").split(b"\0")[:-1]]
-    asked = ["ps", "-o", "command=", "-p", str(pid)]
-    return subprocess.run(  # noqa: S603 - a fixed command on a number
-        asked, capture_output=True, text=True, timeout=3, check=False
-    ).stdout.split()
+    return ps("-o", "command=", "-p", str(pid)).split()
 
 
-def holds_terminal(pid: int, *numbers: int) -> bool | None:
-    """Whether one of these open files of a process is a terminal; None where the platform does not tell."""
-    if not _PROC.exists():
+def holds_terminal(pid: int, *descriptors: int) -> bool | None:
+    """Return True if any of these file descriptors of a process is a terminal, or None if unknown."""
+    if not PROC.exists():
         return None
-    files = (Path(f"/proc/{pid}/fd/{number}") for number in numbers)
+    files = (Path(f"/proc/{pid}/fd/{descriptor}") for descriptor in descriptors)
     try:
         targets = [str(file.readlink()) for file in files if file.is_symlink()]
     except OSError:

@@ -1,7 +1,7 @@
-"""The wire: LF-ended lines of JSON, what each operation takes, and how refusals look. (Adapter contract.)
+"""The wire protocol: newline-delimited JSON, with a request type for each operation.
 
-Unknown fields of a request are ignored, so that a minor version may add some. Everything else is strict: one
-object, UTF-8, no name twice, no number that would be stored as another, no lone surrogate.
+Unknown request fields are ignored so that minor versions can add fields. Otherwise parsing is strict. A
+request must be one UTF-8 object without duplicate keys, lone surrogates or out-of-range numbers.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ CAPABILITIES: Final = (
     DRY_RUN,
 )  # fmt: skip
 
-Words = Annotated[str, Meta(min_length=1, max_length=limits.NAME_CHARS_MAX)]
+Name = Annotated[str, Meta(min_length=1, max_length=limits.NAME_CHARS_MAX)]
 Key = Annotated[str, Meta(min_length=1, max_length=limits.KEY_CHARS_MAX)]
-Repos = Annotated[list[Words], Meta(min_length=1, max_length=limits.REPOS_PER_ENDPOINT_MAX)]
+Repos = Annotated[list[Name], Meta(min_length=1, max_length=limits.REPOS_PER_ENDPOINT_MAX)]
 Attempts = Annotated[int, Meta(ge=1, le=limits.ATTEMPTS_MAX)]
 AckSeconds = Annotated[int, Meta(ge=1, le=limits.ACK_SECONDS_MAX)]
 Kind = Literal["hook", "pty", "tmux", "file"]
@@ -46,25 +46,25 @@ HookEvent = Literal["prompt", "stop", "permission", "tool", "session_start", "se
 DeliveryState = Literal["pending", "awaiting_ack", "injected", "acknowledged", "failed"]
 
 
-class Ask(Struct, frozen=True):
-    """A request."""
+class Request(Struct, frozen=True):
+    """Base class for requests."""
 
 
-class Ping(Ask, frozen=True):
-    """Who answers, and what it can do."""
+class Ping(Request, frozen=True):
+    """A request for the service's version and capabilities."""
 
 
 class Owner(Struct, frozen=True):
-    """The process an endpoint lives with."""
+    """The process that owns an endpoint. The endpoint ends when the process exits."""
 
     pid: Annotated[int, Meta(ge=1)]
     start: Annotated[str, Meta(max_length=limits.NAME_CHARS_MAX)]
 
 
-class Register(Ask, frozen=True):
-    """A place that wakes can be written to."""
+class Register(Request, frozen=True):
+    """A request to register an endpoint."""
 
-    name: Words
+    name: Name
     repos: Repos
     kind: Kind
     target: dict[str, Any]
@@ -76,73 +76,77 @@ class Register(Ask, frozen=True):
     owner: Owner | None = None
 
 
-class Attach(Ask, frozen=True):
-    """The connection of a pty endpoint: it stays open and carries the wakes."""
+class Attach(Request, frozen=True):
+    """A request to keep this connection open for delivering wakes to a pty endpoint."""
 
     endpoint_id: Key
     resume_token: Key
 
 
-class Heartbeat(Ask, frozen=True):
-    """The endpoint is still there."""
+class Heartbeat(Request, frozen=True):
+    """A report that an endpoint is still alive."""
 
     endpoint_id: Key
     resume_token: Key
     activity: Activity | None = None
 
 
-class HookActivity(Ask, frozen=True, rename={"hook_event": "event"}):
-    """What an agent's hook tells of its session. The session is named by its endpoint, or by its program
-    and its own id, with the configuration folder that it has.
+class HookActivity(Request, frozen=True, rename={"hook_event": "event"}):
+    """A report of an agent's hook event.
+
+    The session is identified by `endpoint_id`, or by `program`, `session_id` and its configuration directory,
+    `home`.
     """
 
     hook_event: HookEvent
     endpoint_id: Key | None = None
-    program: Words | None = None
+    program: Name | None = None
     session_id: Key | None = None
     home: Annotated[str, Meta(max_length=limits.TARGET_BYTES_MAX)] | None = None
     message_ids: Annotated[list[Key], Meta(max_length=limits.PAGE_MAX)] = []
 
 
-class Detach(Ask, frozen=True):
-    """The endpoint ends. Its operator, on the same machine as the same user, needs no token."""
+class Detach(Request, frozen=True):
+    """A request to end an endpoint. The token is optional, because the client is the same local user."""
 
     endpoint_id: Key
     resume_token: Key | None = None
     reason: Annotated[str, Meta(max_length=limits.REASON_CHARS_MAX)] | None = None
 
 
-class Endpoints(Ask, frozen=True):
-    """Which endpoints there are."""
+class Endpoints(Request, frozen=True):
+    """A request to list endpoints."""
 
-    repo: Words | None = None
+    repo: Name | None = None
     live: bool | None = None
     endpoint_id: Key | None = None
 
 
-class Sessions(Ask, frozen=True):
-    """Which agent sessions were found, also those that can take no wakes."""
+class Sessions(Request, frozen=True):
+    """A request to list discovered agent sessions, including those that cannot receive wakes."""
 
 
-class Send(Ask, frozen=True):
-    """One wake. With `dry_run` the answer is what it would be, and nothing is stored: a client that asks
-    for it names the capability in `require`, for a service that lacks it would send.
+class Send(Request, frozen=True):
+    """A request to send a wake.
+
+    With `dry_run`, the service responds as usual but stores nothing. The client must then list the dry-run
+    capability in `require`, because an older service would ignore the field and send the wake.
     """
 
     client_id: Key
     idempotency_key: Key
-    sender_repo: Words
-    target_repo: Words
+    sender_repo: Name
+    target_repo: Name
     body: str
     correlation_id: Key | None = None
     endpoint_id: Key | None = None
-    provenance: Words | None = None
+    provenance: Name | None = None
     metadata: dict[str, Any] = {}
     dry_run: bool = False
 
 
-class GetMessage(Ask, frozen=True):
-    """One wake's receipt, by its id or by its key."""
+class GetMessage(Request, frozen=True):
+    """A request for one wake's receipt, by id or by idempotency key."""
 
     message_id: Key | None = None
     client_id: Key | None = None
@@ -150,14 +154,14 @@ class GetMessage(Ask, frozen=True):
     include_body: bool = True
 
 
-class History(Ask, frozen=True):
-    """A page of receipts."""
+class History(Request, frozen=True):
+    """A request for a page of receipts."""
 
     after: Annotated[int, Meta(ge=0)] | None = None
     before: Annotated[int, Meta(ge=0)] | None = None
     limit: Annotated[int, Meta(ge=1, le=limits.PAGE_MAX)] = limits.PAGE_DEFAULT
     state: list[DeliveryState] = []
-    target_repo: Words | None = None
+    target_repo: Name | None = None
     endpoint_id: Key | None = None
     client_id: Key | None = None
     correlation_id: Key | None = None
@@ -166,17 +170,17 @@ class History(Ask, frozen=True):
     include_body: bool = False
 
 
-class Ack(Ask, frozen=True):
-    """The recipient has it."""
+class Ack(Request, frozen=True):
+    """A request to acknowledge a wake."""
 
     message_id: Key
     source: AckSource = "client"
-    by: Words | None = None
+    by: Name | None = None
     note: str | None = None
 
 
-class Retry(Ask, frozen=True):
-    """A failed wake's attempts anew, or a waiting wake on its way to another endpoint."""
+class Retry(Request, frozen=True):
+    """A request to retry a failed wake or move a pending one to another endpoint."""
 
     message_id: Key
     endpoint_id: Key | None = None
@@ -184,12 +188,12 @@ class Retry(Ask, frozen=True):
     expect_total_attempts: int | None = None
 
 
-class Stats(Ask, frozen=True):
-    """How the service fares."""
+class Stats(Request, frozen=True):
+    """A request for the service's statistics."""
 
 
-class Subscribe(Ask, frozen=True):
-    """The log as it grows."""
+class Subscribe(Request, frozen=True):
+    """A request to stream the event log."""
 
     after: Annotated[int, Meta(ge=0)] | None = None
     types: list[str] = []
@@ -197,7 +201,7 @@ class Subscribe(Ask, frozen=True):
     client_id: Key | None = None
 
 
-OPERATIONS: Final[dict[str, type[Ask]]] = {
+OPERATIONS: Final[dict[str, type[Request]]] = {
     "ping": Ping, "register": Register, "attach": Attach, "heartbeat": Heartbeat, "activity": HookActivity,
     "detach": Detach, "endpoints": Endpoints, "sessions": Sessions, "send": Send, "message": GetMessage,
     "history": History, "ack": Ack, "retry": Retry, "stats": Stats, "subscribe": Subscribe,
@@ -205,7 +209,7 @@ OPERATIONS: Final[dict[str, type[Ask]]] = {
 
 
 def parse(line: bytes) -> dict[str, Any]:
-    """The object of one line. Refuses `line_too_long`, `invalid_utf8` and `invalid_json`."""
+    """Parse a request line. Raises `LineTooLong`, `InvalidUtf8` or `InvalidJson`."""
     if len(line) > limits.LINE_BYTES_MAX:
         raise LineTooLong(limit=limits.LINE_BYTES_MAX)
     try:
@@ -214,86 +218,91 @@ def parse(line: bytes) -> dict[str, Any]:
         raise InvalidUtf8 from error
     try:
         value = json.loads(
-            text, parse_constant=_no_number, parse_float=_double, parse_int=_integer, object_pairs_hook=_once
+            text,
+            parse_constant=_reject_constant,
+            parse_float=_double,
+            parse_int=_integer,
+            object_pairs_hook=_reject_duplicates,
         )
         if not isinstance(value, dict):
             raise ValueError("not an object")
         json.dumps(value, ensure_ascii=False).encode("utf-8")
     except UnicodeEncodeError as error:
-        raise InvalidJson("a lone surrogate is no Unicode text") from error
+        raise InvalidJson("the request contains a lone surrogate") from error
     except (ValueError, RecursionError) as error:
-        raise InvalidJson(f"not one JSON object: {str(error)[:160]}") from error
+        raise InvalidJson(f"not a valid JSON object: {str(error)[:160]}") from error
     return value
 
 
-def _no_number(word: str) -> NoReturn:
-    raise ValueError(f"{word} is no JSON value")
+def _reject_constant(word: str) -> NoReturn:
+    raise ValueError(f"{word} is not valid JSON")
 
 
 def _double(digits: str) -> float:
     number = float(digits)
     if isinf(number):
-        raise ValueError(f"{digits[:40]} is larger than a double can hold")
+        raise ValueError(f"{digits[:40]} is too large for a double")
     return number
 
 
 def _integer(digits: str) -> int:
     number = int(digits)
     if not -(2**63) <= number < 2**64:
-        raise ValueError(f"{digits[:40]} has more than 64 bits: write it as a string")
+        raise ValueError(f"{digits[:40]} does not fit in 64 bits: send it as a string")
     return number
 
 
-def _once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _reject_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     found = dict(pairs)
     if len(found) != len(pairs):
-        raise ValueError("an object has a name twice")
+        raise ValueError("duplicate key")
     return found
 
 
-def ask_of(request: dict[str, Any], kind: type[Ask]) -> Any:
-    """A request's fields, strictly typed; refuses with the field's path."""
+def decode_request(request: dict[str, Any], kind: type[Request]) -> Any:
+    """Convert a parsed request to its struct, or raise `InvalidRequest` with the invalid field's path."""
     try:
         return msgspec.convert(request, kind)
     except msgspec.ValidationError as error:
-        said = str(error)
-        field = said.rsplit("`", 2)[-2].removeprefix("$.") if "`" in said else None
-        raise InvalidRequest(said[:200], field=field) from error
+        detail = str(error)
+        field = detail.rsplit("`", 2)[-2].removeprefix("$.") if "`" in detail else None
+        raise InvalidRequest(detail[:200], field=field) from error
 
 
 def check_version(request: dict[str, Any]) -> None:
-    """Refuses another major version (any operation but `ping` must name one), or a capability that a request
-    requires and this side lacks.
+    """Reject a request with another major protocol version or an unsupported required capability.
+
+    Only `ping` may omit the version.
     """
     protocol = request.get("protocol", PROTOCOL if request.get("op") == "ping" else None)
     if not isinstance(protocol, str) or protocol.split(".")[0] != PROTOCOL.split(".")[0]:
-        raise ProtocolMismatch(f"this service speaks {PROTOCOL}", supported=[PROTOCOL])
+        raise ProtocolMismatch(f"this service supports protocol {PROTOCOL}", supported=[PROTOCOL])
     required = request.get("require", [])
     if not isinstance(required, list):
-        raise InvalidRequest("require is a list of capabilities", field="require")
-    if missing := [one for one in required if one not in CAPABILITIES]:
+        raise InvalidRequest("require must be a list of capabilities", field="require")
+    if missing := [capability for capability in required if capability not in CAPABILITIES]:
         raise MissingCapability(missing=missing)
 
 
-def answer(request: dict[str, Any], fields: dict[str, Any]) -> bytes:
-    """The line that answers a request."""
-    return line_of({"ok": True, **_about(request), **fields})
+def response_line(request: dict[str, Any], fields: dict[str, Any]) -> bytes:
+    """Encode a success response."""
+    return line_of({"ok": True, **_envelope(request), **fields})
 
 
-def refusal(request: dict[str, Any], error: WakeError) -> bytes:
-    """The line that refuses a request."""
-    return line_of({"ok": False, **_about(request), "error": error.wire()})
+def error_line(request: dict[str, Any], error: WakeError) -> bytes:
+    """Encode an error response."""
+    return line_of({"ok": False, **_envelope(request), "error": error.wire()})
 
 
 def line_of(value: dict[str, Any]) -> bytes:
-    """One object as a line."""
+    """Encode an object as a JSON line."""
     return msgspec.json.encode(value) + b"\n"
 
 
-def _about(request: dict[str, Any]) -> dict[str, Any]:
-    about: dict[str, Any] = {"protocol": PROTOCOL}
+def _envelope(request: dict[str, Any]) -> dict[str, Any]:
+    envelope: dict[str, Any] = {"protocol": PROTOCOL}
     if isinstance(op := request.get("op"), str):
-        about["op"] = op[:64]
+        envelope["op"] = op[:64]
     if isinstance(number := request.get("id"), str | int):
-        about["id"] = number
-    return about
+        envelope["id"] = number
+    return envelope

@@ -1,4 +1,4 @@
-"""Reading the message store: one receipt, pages of them, statistics, the log."""
+"""Read-only queries on the message store: receipts, history, statistics and events."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from tessera.wake.rows import EndpointRow, EventRow, MessageRow
 from tessera.wake.store import Transaction
 
 HOUR_MS = 3_600_000
-ROOM_BYTES = LINE_BYTES_MAX - 1_024  # of a page's messages, beside what surrounds them
+ROOM_BYTES = LINE_BYTES_MAX - 1_024  # Space for a page's messages, excluding the envelope.
 _HIDDEN = ("lease_id", "ack_mode", "ack_timeout_ms", "body", "metadata", "ack_late", "deferred_since")
 
 
-def shown(tx: Transaction, row: MessageRow, *, body: bool) -> dict[str, Any]:
-    """A receipt as the wire shows it."""
+def to_receipt(tx: Transaction, row: MessageRow, *, body: bool) -> dict[str, Any]:
+    """Convert a wake to the receipt sent to clients."""
     fields = {name: value for name, value in msgspec.structs.asdict(row).items() if name not in _HIDDEN}
     fields |= {
         "metadata": msgspec.json.decode(row.metadata),
@@ -31,9 +31,7 @@ def shown(tx: Transaction, row: MessageRow, *, body: bool) -> dict[str, Any]:
 
 
 def deferred_reason(tx: Transaction, row: MessageRow) -> str | None:
-    """Why a wake waits. One whose endpoint has ended waits for another endpoint, whatever it waited for
-    before.
-    """
+    """Return why a wake is waiting. An ended endpoint takes precedence over the stored reason."""
     if row.state == states.PENDING:
         endpoint: EndpointRow = tx.one("endpoint", endpoint_id=row.endpoint_id)
         if endpoint.state in states.ENDED:
@@ -41,54 +39,54 @@ def deferred_reason(tx: Transaction, row: MessageRow) -> str | None:
     return row.deferred_reason
 
 
-def message(tx: Transaction, ask: GetMessage) -> dict[str, Any]:
-    """One receipt with its attempts, by its id or by client and key."""
-    if ask.message_id is not None:
-        row = tx.one("message", message_id=ask.message_id)
-    elif ask.client_id is not None and ask.idempotency_key is not None:
-        row = tx.one("message_of_key", client_id=ask.client_id, idempotency_key=ask.idempotency_key)
+def message(tx: Transaction, request: GetMessage) -> dict[str, Any]:
+    """Return a wake's receipt and attempts, by id or by client and idempotency key."""
+    if request.message_id is not None:
+        row = tx.one("message", message_id=request.message_id)
+    elif request.client_id is not None and request.idempotency_key is not None:
+        row = tx.one("message_of_key", client_id=request.client_id, idempotency_key=request.idempotency_key)
     else:
-        raise InvalidRequest("name message_id, or client_id and idempotency_key", field="message_id")
+        raise InvalidRequest("specify message_id, or client_id and idempotency_key", field="message_id")
     if row is None:
-        raise NotFound("there is no such message")
+        raise NotFound("the message does not exist")
     attempts = [
         {
-            "n": one.n,
-            "endpoint_id": one.endpoint_id,
-            "phase": one.phase,
-            "started_at": one.started_at,
-            "ended_at": one.ended_at,
-            "outcome": one.outcome,
-            "reason": one.reason,
+            "n": attempt.n,
+            "endpoint_id": attempt.endpoint_id,
+            "phase": attempt.phase,
+            "started_at": attempt.started_at,
+            "ended_at": attempt.ended_at,
+            "outcome": attempt.outcome,
+            "reason": attempt.reason,
         }
-        for one in tx.all("attempts", message_id=row.message_id)
+        for attempt in tx.all("attempts", message_id=row.message_id)
     ]
-    return {"message": shown(tx, row, body=ask.include_body) | {"attempts": attempts}}
+    return {"message": to_receipt(tx, row, body=request.include_body) | {"attempts": attempts}}
 
 
-def history(tx: Transaction, ask: History) -> dict[str, Any]:
-    """A page of receipts, cut to what fits on a line. `next` goes on where it ends."""
-    up = ask.order == "asc"
+def history(tx: Transaction, request: History) -> dict[str, Any]:
+    """Return a page of receipts, truncated to fit in one response. `next` is the next page's cursor."""
+    ascending = request.order == "asc"
     rows = tx.all(
-        "history_up" if up else "history_down",
-        after=ask.after or 0,
-        before=ask.before or 2**62,
-        limit=ask.limit + 1,
-        target_repo=ask.target_repo,
-        endpoint_id=ask.endpoint_id,
-        client_id=ask.client_id,
-        correlation_id=ask.correlation_id,
-        updated_after=ask.updated_after,
-        states=f",{','.join(ask.state)}," if ask.state else None,
+        "history_up" if ascending else "history_down",
+        after=request.after or 0,
+        before=request.before or 2**62,
+        limit=request.limit + 1,
+        target_repo=request.target_repo,
+        endpoint_id=request.endpoint_id,
+        client_id=request.client_id,
+        correlation_id=request.correlation_id,
+        updated_after=request.updated_after,
+        states=f",{','.join(request.state)}," if request.state else None,
     )
     page: list[dict[str, Any]] = []
     room = ROOM_BYTES
-    for row in rows[: ask.limit]:
-        one = shown(tx, row, body=ask.include_body)
-        room -= len(msgspec.json.encode(one)) + 1
+    for row in rows[: request.limit]:
+        receipt = to_receipt(tx, row, body=request.include_body)
+        room -= len(msgspec.json.encode(receipt)) + 1
         if room < 0 and page:
             break
-        page.append(one)
+        page.append(receipt)
     more = len(page) < len(rows)
     return {
         "messages": page,
@@ -98,7 +96,7 @@ def history(tx: Transaction, ask: History) -> dict[str, Any]:
 
 
 def stats(tx: Transaction) -> dict[str, Any]:
-    """What the store can count."""
+    """Return counts of wakes, attempts and endpoints."""
     since = tx.now - HOUR_MS
     oldest = tx.one("oldest_pending").value
     return {
@@ -112,8 +110,8 @@ def stats(tx: Transaction) -> dict[str, Any]:
 
 
 def _states(tx: Transaction) -> dict[str, int]:
-    open_ones = tx.all("open_endpoints")
-    return {state: sum(row.state == state for row in open_ones) for state in ("live", "stale")}
+    endpoints = tx.all("open_endpoints")
+    return {state: sum(row.state == state for row in endpoints) for state in ("live", "stale")}
 
 
 def _counts(rows: list[Any]) -> dict[str, int]:
@@ -121,12 +119,12 @@ def _counts(rows: list[Any]) -> dict[str, int]:
 
 
 def events(tx: Transaction, after: int, limit: int) -> list[EventRow]:
-    """The log after a number."""
+    """Return the events with a sequence number greater than `after`."""
     return tx.all("events_after", after=after, limit=limit)
 
 
-def event_shown(row: EventRow) -> dict[str, Any]:
-    """One line of the log as a subscriber gets it: ids and states, never a body."""
+def event_to_json(row: EventRow) -> dict[str, Any]:
+    """Convert an event to the form sent to subscribers, which never includes a wake's body."""
     return {
         "event": row.type,
         "seq": row.seq,
@@ -138,19 +136,19 @@ def event_shown(row: EventRow) -> dict[str, Any]:
 
 
 def last_event(tx: Transaction) -> int:
-    """The number of the newest event."""
+    """Return the sequence number of the newest event."""
     number: int = tx.one("last_event").value
     return number
 
 
-def fitting(tx: Transaction, rows: list[EventRow], ask: Subscribe) -> list[EventRow]:
-    """Those of some lines that a subscriber wants."""
+def matching_events(tx: Transaction, rows: list[EventRow], request: Subscribe) -> list[EventRow]:
+    """Return the events that match a subscription's filters."""
     return [
         row
         for row in rows
-        if (not ask.types or row.type in ask.types)
-        and ask.endpoint_id in (None, row.endpoint_id)
-        and (ask.client_id is None or _client_of(tx, row) == ask.client_id)
+        if (not request.types or row.type in request.types)
+        and request.endpoint_id in (None, row.endpoint_id)
+        and (request.client_id is None or _client_of(tx, row) == request.client_id)
     ]
 
 

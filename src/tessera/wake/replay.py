@@ -1,6 +1,4 @@
-"""Sending captured wakes again: each original's own key makes a second replay find the first one's
-messages.
-"""
+"""Replay of captured wakes. Idempotency keys derived from the originals make repeating a replay safe."""
 
 from __future__ import annotations
 
@@ -19,30 +17,32 @@ from tessera.wake.protocol import DRY_RUN, parse
 
 @dataclass(frozen=True, slots=True)
 class Replayed:
-    """What became of one line."""
+    """The result of replaying one line."""
 
     line: int
-    outcome: str  # sent, deduplicated, would_send, refused
-    says: str
+    outcome: str  # sent, deduplicated, would_send or refused
+    detail: str
 
 
 def lines_until_now(file: IO[bytes]) -> Iterator[bytes]:
-    """The lines that a file has at this moment. The service appends what a replay sends to its own capture,
-    and that is not to be replayed in turn.
+    """Yield the lines that a file contains now, ignoring any appended later.
+
+    The service appends replayed wakes to its own capture file, and those must not be replayed in turn.
     """
     status = os.fstat(file.fileno())
-    left = status.st_size if stat.S_ISREG(status.st_mode) else None
+    remaining = status.st_size if stat.S_ISREG(status.st_mode) else None
     for line in file:
         yield line
-        if left is not None:
-            left -= len(line)
-            if left <= 0:
+        if remaining is not None:
+            remaining -= len(line)
+            if remaining <= 0:
                 return
 
 
 def replay(client: Client, lines: Iterable[bytes], *, dry_run: bool = False) -> Iterator[Replayed]:
-    """Send each line, and say of each what came of it, or with `dry_run` what would come of it. A line that
-    is refused keeps no other from being sent; a service that is gone ends it.
+    """Send each captured line and yield its result. With `dry_run`, yield the result without sending.
+
+    A rejected line does not stop the replay, but an unreachable service does.
     """
     originals: dict[str, str] = {}
     would_send: set[str] = set()
@@ -52,28 +52,28 @@ def replay(client: Client, lines: Iterable[bytes], *, dry_run: bool = False) -> 
             continue
         try:
             fields = replay_of(parse(line.rstrip(b"\r\n")), originals)
-            answer = _dry(client, fields) if dry_run else client.call("send", **fields)
+            response = _dry_run(client, fields) if dry_run else client.call("send", **fields)
         except (NoService, MissingCapability):
             raise
         except (KeyError, TypeError) as error:
-            yield Replayed(number, "refused", f"no captured wake: {error}")
-        except WakeError as refusal:
-            yield Replayed(number, "refused", f"{refusal.code}: {refusal.detail}")
+            yield Replayed(number, "refused", f"not a captured wake: {error}")
+        except WakeError as error:
+            yield Replayed(number, "refused", f"{error.code}: {error.detail}")
         else:
             key = fields["idempotency_key"]
-            if answer["deduplicated"] or key in would_send:
-                yield Replayed(number, "deduplicated", str(answer["message_id"] or key))
+            if response["deduplicated"] or key in would_send:
+                yield Replayed(number, "deduplicated", str(response["message_id"] or key))
             elif dry_run:
                 would_send.add(key)
                 yield Replayed(number, "would_send", key)
             else:
-                yield Replayed(number, "sent", str(answer["message_id"]))
+                yield Replayed(number, "sent", str(response["message_id"]))
 
 
-def _dry(client: Client, fields: dict[str, Any]) -> dict[str, Any]:
-    """What the service would answer. One that does not know the question would send, so it is asked first."""
+def _dry_run(client: Client, fields: dict[str, Any]) -> dict[str, Any]:
+    """Run a send as a dry run, requiring the capability so that an older service cannot send it for real."""
     try:
         return client.call("send", **fields, dry_run=True, require=[DRY_RUN])
     except MissingCapability as error:
-        detail = "the running wake service is older than this command and cannot tell: restart it"
+        detail = "the running wake service is too old to support --dry-run: restart it"
         raise MissingCapability(detail, **error.extra) from error

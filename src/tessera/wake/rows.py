@@ -1,6 +1,6 @@
-"""What the statements answer with: one struct per kind of row, fields in the columns' order.
+"""Row types of the message store's statements, with fields in column order.
 
-Times are milliseconds since 1970, as the wire has them. States are words of `states.py`.
+Times are Unix time in milliseconds, as in the protocol. States are defined in `states.py`.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ __all__ = [
 
 
 class EndpointRow(Row, frozen=True):
-    """A place that wakes can be written to; one row for each registration."""
+    """A registered destination for wakes. Each registration creates a new row."""
 
     endpoint_id: str
     name: str
@@ -44,7 +44,7 @@ class EndpointRow(Row, frozen=True):
 
 
 class MessageRow(Row, frozen=True):
-    """One wake and how its delivery stands."""
+    """A wake and its delivery state."""
 
     seq: int
     message_id: str
@@ -81,7 +81,7 @@ class MessageRow(Row, frozen=True):
 
 
 class AttemptRow(Row, frozen=True):
-    """One delivery lease: how far it came and how it ended."""
+    """A delivery attempt, with the phase it reached and its outcome."""
 
     message_id: str
     n: int
@@ -95,7 +95,7 @@ class AttemptRow(Row, frozen=True):
 
 
 class EventRow(Row, frozen=True):
-    """One line of the log."""
+    """An entry in the event log."""
 
     seq: int
     at: int
@@ -106,21 +106,21 @@ class EventRow(Row, frozen=True):
 
 
 class Due(Row, frozen=True):
-    """An endpoint with a wake that is due."""
+    """An endpoint that has a wake due for delivery."""
 
     endpoint_id: str
     state: str
 
 
 class Awaiting(Row, frozen=True):
-    """A wake that waits for its acknowledgement."""
+    """A wake that is awaiting acknowledgement."""
 
     message_id: str
     endpoint_id: str
 
 
 class Count(Row, frozen=True):
-    """How many there are of something."""
+    """A named count from a grouped query."""
 
     name: str
     number: int

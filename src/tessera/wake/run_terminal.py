@@ -1,6 +1,4 @@
-"""`tessera wake run`: a command in a terminal of ours, with the user at its keys and the service on a
-line.
-"""
+"""The `tessera wake run` wrapper, which runs a command in a pseudo-terminal and types wakes into it."""
 
 from __future__ import annotations
 
@@ -28,68 +26,68 @@ from tessera.wake.processes import started
 from tessera.wake.terminal_screen import Display
 
 READ_BYTES: Final = 65_536
-TICK_SECONDS: Final = 0.02  # while a wake is typed
-REST_SECONDS: Final = 1.0
-AGAIN_US: Final = 2_000_000  # between two tries to reach the service
+TICK_SECONDS: Final = 0.02  # Poll interval while a wake is being typed.
+IDLE_SECONDS: Final = 1.0
+RECONNECT_US: Final = 2_000_000  # Delay between connection attempts.
 ENDPOINT_VARIABLE: Final = "TESSERA_WAKE_ENDPOINT"
 
 
-class ServiceLine:
-    """The connection to the service, made anew whenever it is gone."""
+class ServiceConnection:
+    """The wrapper's connection to the service, which reconnects automatically."""
 
     def __init__(self, client: Client, fields: dict[str, Any], runtime: Runtime) -> None:
         self._client, self._fields, self._runtime = client, fields, runtime
         self._registered: dict[str, Any] | None = None
         self._next_us = 0
         self._beat_us = 0
-        self._waiting = b""
+        self._buffer = b""
         self.connection: socket.socket | None = None
 
     @property
     def endpoint_id(self) -> str | None:
-        """The endpoint that the service knows this terminal by."""
+        """The id of this terminal's endpoint, or None if it is not registered."""
         return self._registered["endpoint_id"] if self._registered else None
 
-    def keep(self) -> None:
-        """Connect if there is no connection and it is time to try; else say that we are here."""
+    def maintain(self) -> None:
+        """Reconnect or send a heartbeat, if either is due."""
         now = self._runtime.elapsed_us()
         if self.connection is None and now >= self._next_us:
-            self._next_us = now + AGAIN_US
+            self._next_us = now + RECONNECT_US
             with contextlib.suppress(WakeError, OSError, ValueError):
                 self._connect()
         elif self.connection is not None and now >= self._beat_us:
             self._beat_us = now + HEARTBEAT_SECONDS * 1_000_000
-            self.say({"op": "heartbeat"})
+            self.send({"op": "heartbeat"})
 
     def _connect(self) -> None:
         if self._registered is None:
-            own = {"pid": os.getpid(), "start": started(os.getpid())}
+            owner = {"pid": os.getpid(), "start": started(os.getpid())}
             self._registered = self._client.call(
-                "register", **self._fields, kind="pty", owner=own, target={"pid": os.getpid()}
+                "register", **self._fields, kind="pty", owner=owner, target={"pid": os.getpid()}
             )
         connection = self._client.connect()
         try:
             ids = {name: self._registered[name] for name in ("endpoint_id", "resume_token")}
             connection.sendall(request_line("attach", ids))
-            answer = b""
-            while not answer.endswith(b"\n"):
-                more = connection.recv(1)  # to the line's end and not beyond
+            received = b""
+            while not received.endswith(b"\n"):
+                more = connection.recv(1)  # Avoid reading past the end of the line.
                 if not more:
-                    raise OSError("hung up")
-                answer += more
-            told = json.loads(answer)
-            if not told.get("ok"):
-                if told["error"]["code"] in (EndpointGone.code, NotFound.code, Forbidden.code):
+                    raise OSError("connection closed")
+                received += more
+            response = json.loads(received)
+            if not response.get("ok"):
+                if response["error"]["code"] in (EndpointGone.code, NotFound.code, Forbidden.code):
                     self._registered = None
                 raise OSError("refused")
         except BaseException:
             connection.close()
             raise
         connection.setblocking(False)
-        self.connection, self._waiting = connection, b""
+        self.connection, self._buffer = connection, b""
 
-    def heard(self) -> Iterator[dict[str, Any]]:
-        """What the service has said since."""
+    def receive(self) -> Iterator[dict[str, Any]]:
+        """Yield the messages received from the service since the last call."""
         assert self.connection is not None
         try:
             data = self.connection.recv(READ_BYTES)
@@ -100,13 +98,13 @@ class ServiceLine:
         if not data:
             self.drop()
             return
-        *lines, self._waiting = (self._waiting + data).split(b"\n")
+        *lines, self._buffer = (self._buffer + data).split(b"\n")
         for line in lines:
             with contextlib.suppress(WakeError):
                 yield protocol.parse(line)
 
-    def say(self, line: dict[str, Any]) -> None:
-        """Tell the service; one that does not listen is let go."""
+    def send(self, line: dict[str, Any]) -> None:
+        """Send a message to the service, dropping the connection on failure."""
         if self.connection is None:
             return
         try:
@@ -115,13 +113,13 @@ class ServiceLine:
             self.drop()
 
     def drop(self) -> None:
-        """The connection is gone."""
+        """Close the connection."""
         if self.connection is not None:
             self.connection.close()
             self.connection = None
 
     def end(self) -> None:
-        """The terminal ends: so does its endpoint."""
+        """Close the connection and detach the endpoint."""
         self.drop()
         if self._registered is not None:
             with contextlib.suppress(WakeError):
@@ -142,11 +140,12 @@ def run(
     plain: bool = False,
     allow_shell: bool = False,
 ) -> int:
-    """Run the command until it ends; its exit code, 128 more than the signal's number if one ended it. Works
-    without a service, and takes wakes as soon as there is one.
+    """Run a command and return its exit code, or 128 plus the signal number if it was killed.
+
+    The command runs even if the service is down, and receives wakes once the service is up.
     """
-    line = ServiceLine(client, fields, runtime)
-    line.keep()
+    service = ServiceConnection(client, fields, runtime)
+    service.maintain()
     master, slave = os.openpty()
     terminal = os.ttyname(slave)
     pid = os.fork()
@@ -154,35 +153,35 @@ def run(
         try:
             os.close(master)
             os.login_tty(slave)
-            _ignore_no_signal()
-            if line.endpoint_id is not None:
-                os.environ[ENDPOINT_VARIABLE] = line.endpoint_id
+            _reset_signals()
+            if service.endpoint_id is not None:
+                os.environ[ENDPOINT_VARIABLE] = service.endpoint_id
             os.execvp(command[0], list(command))  # noqa: S606 - the user's own command
         except OSError as error:
             os.write(2, f"tessera: cannot run {command[0]}: {error.strerror}\n".encode())
             os._exit(127)
     os.close(slave)
     with _raw_terminal(), _signals(pid, master):
-        Wrapper(master, terminal, line, runtime, plain=plain, allow_shell=allow_shell).loop()
-    line.end()
+        Wrapper(master, terminal, service, runtime, plain=plain, allow_shell=allow_shell).loop()
+    service.end()
     code = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
     return code if code >= 0 else 128 - code
 
 
 class Wrapper:
-    """The loop between user, application and service."""
+    """The I/O loop that connects the user, the application and the service."""
 
     def __init__(
         self,
         master: int,
         terminal: str,
-        line: ServiceLine,
+        service: ServiceConnection,
         runtime: Runtime,
         *,
         plain: bool,
         allow_shell: bool,
     ) -> None:
-        self._master, self._line, self._runtime = master, line, runtime
+        self._master, self._service, self._runtime = master, service, runtime
         self._display = Display()
         self._keyboard = Keyboard(
             self._display,
@@ -192,37 +191,37 @@ class Wrapper:
             discipline=lambda: foreground.discipline(terminal),
             behind=lambda: bool(select.select([master], [], [], 0)[0]),
         )
-        self._out = b""  # what waits to be written to the application
+        self._out = b""  # Bytes waiting to be written to the application.
         self._stdin_open = True
         os.set_blocking(master, False)
 
     def loop(self) -> None:
-        """Until the application has closed its terminal."""
+        """Relay input, output and wakes until the application closes its terminal."""
         while True:
-            self._line.keep()
-            connection = self._line.connection
+            self._service.maintain()
+            connection = self._service.connection
             reads: list[Any] = [self._master]
             reads += [0] if self._stdin_open else []
             reads += [connection] if connection is not None else []
-            wait = TICK_SECONDS if self._keyboard.injection is not None else REST_SECONDS
+            wait = TICK_SECONDS if self._keyboard.injection is not None else IDLE_SECONDS
             readable, writable, _ = select.select(reads, [self._master] if self._out else [], [], wait)
             if self._master in readable and not self._from_application():
                 return
             if 0 in readable:
                 self._from_user()
             if connection is not None and connection in readable:
-                for said in self._line.heard():
-                    self._from_service(said)
+                for message in self._service.receive():
+                    self._from_service(message)
             if writable:
                 self._write()
-            self._go_on()
+            self._advance()
 
     def _from_application(self) -> bool:
         try:
             data = os.read(self._master, READ_BYTES)
         except BlockingIOError:
             return True
-        except OSError:  # EIO: the last process of the terminal has ended
+        except OSError:  # EIO: the terminal's last process has exited.
             return False
         rows, columns = termios.tcgetwinsize(self._master)
         self._display.resize(columns or 80, rows or 24)
@@ -236,29 +235,34 @@ class Wrapper:
         self._stdin_open = bool(data)
         self._out += self._keyboard.keys(data, self._runtime.elapsed_us()) if data else b""
 
-    def _from_service(self, said: dict[str, Any]) -> None:
-        now, message_id = self._runtime.elapsed_us(), str(said.get("message_id"))
-        if said.get("event") == "look":
+    def _from_service(self, message: dict[str, Any]) -> None:
+        now, message_id = self._runtime.elapsed_us(), str(message.get("message_id"))
+        if message.get("event") == "look":
             reason = "output_waits" if self._out else self._keyboard.why_not(message_id, now)
-            self._line.say({"op": "look_result", "message_id": message_id, "reason": reason})
-        elif said.get("event") == "inject":
-            lease_id, text = str(said["lease_id"]), str(said["text"])
-            ended = self._keyboard.begin(message_id, lease_id, text, int(said["within_ms"]), now)
+            self._service.send({"op": "look_result", "message_id": message_id, "reason": reason})
+        elif message.get("event") == "inject":
+            lease_id, text = str(message["lease_id"]), str(message["text"])
+            ended = self._keyboard.begin(message_id, lease_id, text, int(message["within_ms"]), now)
             if ended is not None:
                 self._act(ended)
 
-    def _go_on(self) -> None:
+    def _advance(self) -> None:
         stepped = self._keyboard.step(self._runtime.elapsed_us(), flushed=not self._out)
         if stepped is not None:
             self._act(stepped)
 
-    def _act(self, what: bytes | Ended) -> None:
-        if isinstance(what, bytes):
-            self._out += what
-            self._write()  # at once: the application may go on to something else
+    def _act(self, action: bytes | Ended) -> None:
+        if isinstance(action, bytes):
+            self._out += action
+            self._write()  # Write immediately, before the application's state changes.
             return
-        self._line.say(
-            {"op": "inject_result", "lease_id": what.lease_id, "outcome": what.outcome, "reason": what.reason}
+        self._service.send(
+            {
+                "op": "inject_result",
+                "lease_id": action.lease_id,
+                "outcome": action.outcome,
+                "reason": action.reason,
+            }
         )
         if self._keyboard.injection is None:
             self._out += self._keyboard.release()
@@ -268,9 +272,11 @@ class Wrapper:
             self._out = self._out[os.write(self._master, self._out[:1_024]) :]
 
 
-def _ignore_no_signal() -> None:
-    """The command starts with the signals of a new terminal: `nohup` or a shell's `&` were said to us, we end
-    it by a hang-up, and its user by Ctrl-C.
+def _reset_signals() -> None:
+    """Restore the default action of ignored signals in the child, as in a new terminal.
+
+    `nohup` or a shell's `&` applies only to the wrapper. The command must still respond to the wrapper's
+    SIGHUP and the user's Ctrl-C.
     """
     for number in signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}:
         if signal.getsignal(number) is signal.SIG_IGN:
@@ -279,7 +285,7 @@ def _ignore_no_signal() -> None:
 
 @contextlib.contextmanager
 def _raw_terminal() -> Iterator[None]:
-    """Our own terminal, if there is one, hands every key through while the command runs."""
+    """Put the wrapper's own terminal, if any, in raw mode so that all keys reach the command."""
     if not os.isatty(0):
         yield
         return
@@ -293,8 +299,9 @@ def _raw_terminal() -> Iterator[None]:
 
 @contextlib.contextmanager
 def _signals(pid: int, master: int) -> Iterator[None]:
-    """The command's window is as large as ours, and what would end us ends it. Under `nohup` a hang-up is
-    nothing to us.
+    """Forward window size changes to the command, and send it SIGHUP on SIGTERM or SIGHUP.
+
+    Under `nohup`, SIGHUP stays ignored.
     """
 
     def resize(*_: object) -> None:

@@ -1,4 +1,4 @@
--- The tables of wakes. Times are milliseconds since 1970.
+-- Schema of the wake message store. Times are Unix time in milliseconds.
 create table meta (name text primary key, value text not null) strict, without rowid;
 
 create table endpoints (

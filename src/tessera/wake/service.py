@@ -1,4 +1,4 @@
-"""The operations of the wake service, each from a request's fields to an answer's."""
+"""The wake service's request handlers."""
 
 from __future__ import annotations
 
@@ -40,35 +40,36 @@ from tessera.wake.protocol import (
     Send,
     Sessions,
     Stats,
-    ask_of,
     check_version,
+    decode_request,
 )
 from tessera.wake.sessions.live_sessions import LiveSessions
 from tessera.wake.socket import peer_check
 from tessera.wake.store import Store, Transaction
 
 log = logging.getLogger("tessera.wake")
-Answer = TypeVar("Answer")
+T = TypeVar("T")
 Fields = dict[str, Any]
 _TARGETS: dict[str, Any] = {"tmux": TmuxTarget, "file": FileTarget, "hook": HookTarget, "pty": dict[str, Any]}
 
 
 class Service:
-    """The store, the registry and the writers behind the operations. It lives on one event loop; the
-    store has a thread of its own.
+    """The request handlers, with the store, registry and dispatcher that they use.
+
+    Handlers run on one event loop, and the store runs on a dedicated thread.
     """
 
-    def __init__(self, folder: Path, registry: Registry, runtime: Runtime) -> None:
+    def __init__(self, directory: Path, registry: Registry, runtime: Runtime) -> None:
         self.runtime = runtime
         self.registry = registry
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="wake-store")
-        self.store = Store(str(folder / "wake.db"), runtime)
-        self.capture = Capture(folder / "capture.jsonl")
-        self._captured: int | None = None  # the newest wake in the capture, once it was looked up
-        self.sessions = LiveSessions(self.run, self.aside, registry, runtime)
+        self.store = Store(str(directory / "wake.db"), runtime)
+        self.capture = Capture(directory / "capture.jsonl")
+        self._captured: int | None = None  # Sequence number of the last captured wake, once known.
+        self.sessions = LiveSessions(self.run, self.run_blocking, registry, runtime)
         self.dispatcher = Dispatcher(self.run, runtime, self.sessions)
-        self.more = asyncio.Event()  # something was sent or has changed: look what is due
-        self.dispatcher.poke = self.more.set
+        self.work_pending = asyncio.Event()  # Set to make the delivery loop check for work.
+        self.dispatcher.on_writer_done = self.work_pending.set
         self._started_us = runtime.elapsed_us()
         self._started_at = runtime.now_us() // 1_000
         self._operations: dict[str, Callable[[Any], Awaitable[Fields]]] = {
@@ -87,57 +88,55 @@ class Service:
             "stats": self._stats,
         }
 
-    async def run(self, verb: Callable[..., Answer], *args: Any) -> Answer:
-        """Run a verb of the store on its thread."""
-        return await self.aside(self.store.run, verb, *args)
+    async def run(self, operation: Callable[..., T], *args: Any) -> T:
+        """Run a store operation in a transaction on the store's thread."""
+        return await self.run_blocking(self.store.run, operation, *args)
 
-    async def aside(self, work: Callable[..., Answer], *args: Any) -> Answer:
-        """Run something that may wait, on the store's thread."""
+    async def run_blocking(self, work: Callable[..., T], *args: Any) -> T:
+        """Run a blocking function on the store's thread."""
         return await asyncio.get_running_loop().run_in_executor(self._thread, work, *args)
 
     async def start(self) -> None:
-        """What comes before the first request: endpoints of connections are away, the capture is
-        completed.
-        """
+        """Prepare for requests: mark pty endpoints as stale, prune events and update the capture file."""
         self._instance = await self.run(_instance)
         await self.run(endpoint_registry.all_stale)
-        await self.aside(self.store.prune)
-        await self.aside(self._catch_up)
+        await self.run_blocking(self.store.prune)
+        await self.run_blocking(self._catch_up)
 
     async def close(self) -> None:
-        """Let the writers that have begun end, then let go of the store."""
+        """Wait for running writers to finish, then close the store."""
         await self.dispatcher.idle()
         await self.sessions.close()
-        await self.aside(self.store.close)
+        await self.run_blocking(self.store.close)
         self._thread.shutdown()
 
-    async def handle(self, request: Fields) -> Fields:
-        """Answer one request, or refuse it with a WakeError."""
-        check_version(request)
-        op = request.get("op")
+    async def handle(self, payload: Fields) -> Fields:
+        """Handle a request and return the response's fields. Raises `WakeError` on failure."""
+        check_version(payload)
+        op = payload.get("op")
         operation = self._operations.get(op) if isinstance(op, str) else None
         if operation is None or not isinstance(op, str):
             raise UnknownOp(ops=sorted(OPERATIONS))
-        return await operation(ask_of(request, OPERATIONS[op]))
+        return await operation(decode_request(payload, OPERATIONS[op]))
 
-    async def collect_drops(self) -> None:
-        """Take in the acknowledgements that lie as files in the repositories of endpoints."""
-        for repo, path in await self.aside(self._repositories, await self.run(_repos)):
-            for message_id in await self.aside(ack_files.found, path):
+    async def collect_ack_files(self) -> None:
+        """Process the acknowledgement files in the endpoints' repositories."""
+        for repo, path in await self.run_blocking(self._repositories, await self.run(_repos)):
+            for message_id in await self.run_blocking(ack_files.found, path):
                 try:
-                    kept = await self.run(queries.message, GetMessage(message_id=message_id))
-                    if kept["message"]["target_repo"] == repo:
+                    stored = await self.run(queries.message, GetMessage(message_id=message_id))
+                    if stored["message"]["target_repo"] == repo:
                         await self.run(
                             deliveries.acknowledge, Ack(message_id=message_id, source="file", by=repo)
                         )
-                        await self.aside(ack_files.clear, path, message_id)
+                        await self.run_blocking(ack_files.clear, path, message_id)
                 except WakeError:
-                    continue  # an id that is not known stays where it lies
+                    continue  # Leave the file of an unknown id in place.
 
     def _repositories(self, names: set[str]) -> list[tuple[str, Path]]:
         return [(name, path) for name in sorted(names) for path in self.registry.paths(name)]
 
-    async def _ping(self, ask: Ping) -> Fields:
+    async def _ping(self, request: Ping) -> Fields:
         return {
             "service": "tessera-wake",
             "version": VERSION,
@@ -149,7 +148,7 @@ class Service:
             "peer_check": peer_check(),
             "gita": {
                 "path": str(self.registry.path),
-                "count": await self.aside(self.registry.count),
+                "count": await self.run_blocking(self.registry.count),
                 "stale": self.registry.stale,
             },
             "limits": {
@@ -164,93 +163,94 @@ class Service:
             },
         }
 
-    async def _register(self, ask: Register) -> Fields:
-        for repo in ask.repos:
-            await self.aside(self.registry.require, repo)
+    async def _register(self, request: Register) -> Fields:
+        for repo in request.repos:
+            await self.run_blocking(self.registry.require, repo)
         try:
-            msgspec.convert(ask.target, _TARGETS[ask.kind])
+            msgspec.convert(request.target, _TARGETS[request.kind])
         except msgspec.ValidationError as error:
             raise InvalidRequest(f"target: {error}"[:200], field="target") from error
         await self.dispatcher.refresh()
-        answer = await self.run(endpoint_registry.register, ask)
-        self.dispatcher.forget(answer["endpoint_id"])
-        self.more.set()
-        return answer
+        response = await self.run(endpoint_registry.register, request)
+        self.dispatcher.forget(response["endpoint_id"])
+        self.work_pending.set()
+        return response
 
-    async def _heartbeat(self, ask: Heartbeat) -> Fields:
-        return await self.run(endpoint_registry.heartbeat, ask)
+    async def _heartbeat(self, request: Heartbeat) -> Fields:
+        return await self.run(endpoint_registry.heartbeat, request)
 
-    async def _activity(self, ask: HookActivity) -> Fields:
-        endpoint_id = ask.endpoint_id or await self._endpoint_of_session(ask)
-        answer = await self.run(deliveries.hook_activity, replace(ask, endpoint_id=endpoint_id))
-        self.dispatcher.hear(endpoint_id, ask.hook_event)
-        self.more.set()
-        return answer
+    async def _activity(self, request: HookActivity) -> Fields:
+        endpoint_id = request.endpoint_id or await self._endpoint_of_session(request)
+        response = await self.run(deliveries.hook_activity, replace(request, endpoint_id=endpoint_id))
+        self.dispatcher.record_hook_event(endpoint_id, request.hook_event)
+        self.work_pending.set()
+        return response
 
-    async def _endpoint_of_session(self, ask: HookActivity) -> str:
-        """The endpoint of the session that a hook speaks for, which may have begun a moment ago."""
-        if ask.program is None or ask.session_id is None:
-            raise InvalidRequest("name endpoint_id, or program and session_id", field="endpoint_id")
-        if ask.home is not None:
-            self.sessions.tell(ask.program, Path(ask.home))
+    async def _endpoint_of_session(self, request: HookActivity) -> str:
+        """Return the endpoint of a hook's session, rescanning in case the session has just started."""
+        if request.program is None or request.session_id is None:
+            raise InvalidRequest("specify endpoint_id, or program and session_id", field="endpoint_id")
+        if request.home is not None:
+            self.sessions.add_home(request.program, Path(request.home))
         for age_us in (limits.CHECK_US, 0):
-            await self.sessions.look(age_us)
-            if endpoint_id := self.sessions.endpoint_of(ask.program, ask.session_id):
+            await self.sessions.scan(age_us)
+            if endpoint_id := self.sessions.endpoint_of(request.program, request.session_id):
                 return endpoint_id
-        raise NotFound("there is no endpoint for this session", session_id=ask.session_id)
+        raise NotFound("there is no endpoint for this session", session_id=request.session_id)
 
-    async def _detach(self, ask: Detach) -> Fields:
-        return await self.run(endpoint_registry.detach, ask)
+    async def _detach(self, request: Detach) -> Fields:
+        return await self.run(endpoint_registry.detach, request)
 
-    async def _endpoints(self, ask: Endpoints) -> Fields:
-        await self.sessions.look(0)
-        await self.dispatcher.refresh(ask.repo)
-        answer = await self.run(endpoint_registry.listed, ask)
-        for one in answer["endpoints"]:
-            session = self.sessions.of_endpoint(one["endpoint_id"])
-            one["session"] = None if session is None else session.name
+    async def _endpoints(self, request: Endpoints) -> Fields:
+        await self.sessions.scan(0)
+        await self.dispatcher.refresh(request.repo)
+        response = await self.run(endpoint_registry.listed, request)
+        for endpoint in response["endpoints"]:
+            session = self.sessions.of_endpoint(endpoint["endpoint_id"])
+            endpoint["session"] = None if session is None else session.name
             if session is not None and session.status != "unknown":
-                one["activity"] = session.status
-        return answer
+                endpoint["activity"] = session.status
+        return response
 
-    async def _sessions(self, ask: Sessions) -> Fields:
-        await self.sessions.look(0)
-        return {"sessions": self.sessions.shown()}
+    async def _sessions(self, request: Sessions) -> Fields:
+        await self.sessions.scan(0)
+        return {"sessions": self.sessions.to_json()}
 
-    async def _send(self, ask: Send) -> Fields:
-        metadata = admission.check_sizes(ask)
-        await self.aside(self._check_repos, ask)
-        await self.dispatcher.refresh(ask.target_repo)
+    async def _send(self, request: Send) -> Fields:
+        metadata = admission.check_sizes(request)
+        await self.run_blocking(self._check_repos, request)
+        await self.dispatcher.refresh(request.target_repo)
         try:
-            answer = await self.aside(self._admit, ask, metadata)
-        except Unavailable:  # perhaps there is somebody since the last look
-            await self.dispatcher.refresh(ask.target_repo, 0)
+            response = await self.run_blocking(self._admit, request, metadata)
+        except Unavailable:  # An agent may have started since the last scan.
+            await self.dispatcher.refresh(request.target_repo, 0)
             try:
-                answer = await self.aside(self._admit, ask, metadata)
-            except Unavailable as refusal:
-                if troubles := self.sessions.troubles(ask.target_repo):
-                    raise Unavailable(f"{refusal.detail} {troubles}", **refusal.extra) from refusal
+                response = await self.run_blocking(self._admit, request, metadata)
+            except Unavailable as error:
+                if troubles := self.sessions.troubles(request.target_repo):
+                    raise Unavailable(f"{error.detail} {troubles}", **error.extra) from error
                 raise
-        if answer["rebound"] or not answer["deduplicated"]:
-            self.more.set()
-        return answer
+        if response["rebound"] or not response["deduplicated"]:
+            self.work_pending.set()
+        return response
 
-    def _check_repos(self, ask: Send) -> None:
-        self.registry.require(ask.target_repo)
-        if ask.provenance != "local":
-            self.registry.require_sender(ask.sender_repo)
+    def _check_repos(self, request: Send) -> None:
+        self.registry.require(request.target_repo)
+        if request.provenance != "local":
+            self.registry.require_sender(request.sender_repo)
 
-    def _admit(self, ask: Send, metadata: str) -> Fields:
-        """Store, then capture."""
-        answer = self.store.run(admission.send, ask, metadata)
-        if not answer["deduplicated"]:
+    def _admit(self, request: Send, metadata: str) -> Fields:
+        """Store a wake and append it to the capture file."""
+        response = self.store.run(admission.send, request, metadata)
+        if not response["deduplicated"]:
             self.runtime.reach("wake.capture")
             self._catch_up()
-        return answer
+        return response
 
     def _catch_up(self) -> None:
-        """Write to the capture what the store has and the capture lacks. A capture that cannot be written
-        keeps no wake from its way; the next one tries again.
+        """Append the wakes that are missing from the capture file.
+
+        A write error does not block delivery. It is logged, and the next send tries again.
         """
         try:
             if self._captured is None:
@@ -262,26 +262,26 @@ class Service:
                 if len(rows) < PAGE:
                     break
         except OSError as error:
-            log.warning("the capture %s cannot be written: %s", self.capture.path, error.strerror)
+            log.warning("cannot write the capture file %s: %s", self.capture.path, error.strerror)
 
-    async def _message(self, ask: GetMessage) -> Fields:
-        return await self.run(queries.message, ask)
+    async def _message(self, request: GetMessage) -> Fields:
+        return await self.run(queries.message, request)
 
-    async def _history(self, ask: History) -> Fields:
-        return await self.run(queries.history, ask)
+    async def _history(self, request: History) -> Fields:
+        return await self.run(queries.history, request)
 
-    async def _ack(self, ask: Ack) -> Fields:
-        return await self.run(deliveries.acknowledge, ask)
+    async def _ack(self, request: Ack) -> Fields:
+        return await self.run(deliveries.acknowledge, request)
 
-    async def _retry(self, ask: Retry) -> Fields:
-        answer = await self.run(admission.retry, ask)
-        self.more.set()
-        return answer
+    async def _retry(self, request: Retry) -> Fields:
+        response = await self.run(admission.retry, request)
+        self.work_pending.set()
+        return response
 
-    async def _stats(self, ask: Stats) -> Fields:
+    async def _stats(self, request: Stats) -> Fields:
         uptime_s = (self.runtime.elapsed_us() - self._started_us) // 1_000_000
         counted = await self.run(queries.stats)
-        return counted | {"db_bytes": await self.aside(self.store.bytes), "uptime_s": uptime_s}
+        return counted | {"db_bytes": await self.run_blocking(self.store.bytes), "uptime_s": uptime_s}
 
 
 def _instance(tx: Transaction) -> str:

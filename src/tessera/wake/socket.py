@@ -1,6 +1,4 @@
-"""The service's socket: one daemon at a time, mode 0600 from the first instant, only this user's
-processes.
-"""
+"""The service's Unix socket. It has mode 0600 from creation and accepts only the same user's processes."""
 
 from __future__ import annotations
 
@@ -19,19 +17,19 @@ from tessera.wake.errors import Busy, Forbidden, InvalidRequest
 from tessera.wake.folders import LOCK, SOCKET, check_length, make_private
 from tessera.wake.limits import CONNECTIONS_MAX
 
-_FIRST_HANDED_OVER = 3  # the first descriptor of socket activation; sd_listen_fds(3)
+_LISTEN_FDS_START = 3  # First descriptor of socket activation. See sd_listen_fds(3).
 
 
 @dataclass(frozen=True, slots=True)
-class Listening:
-    """A listening socket and what its path was when it began."""
+class Listener:
+    """A listening socket, with its path and the inode that it was bound to."""
 
     socket: socket.socket
     path: Path
     inode: int
 
     def replaced(self) -> bool:
-        """Whether the path is gone, or leads to something else."""
+        """Return True if the socket's path was removed or now refers to a different file."""
         try:
             return self.path.lstat().st_ino != self.inode
         except OSError:
@@ -39,65 +37,68 @@ class Listening:
 
 
 @contextmanager
-def listen(folder: Path) -> Iterator[Listening]:
-    """Take the folder's lock and listen on its socket. Refuses when another daemon holds the lock, when the
-    path is something else than a socket, or too long. What is there stays there then.
+def listen(directory: Path) -> Iterator[Listener]:
+    """Lock the directory and listen on its socket.
+
+    Fails without touching the existing path if another service holds the lock, or if the path is too long or
+    is not a socket.
     """
-    check_length(folder / SOCKET)
-    make_private(folder)
-    with locked(folder / LOCK, mode=0o600, busy=Busy(f"another wake service holds {folder / LOCK}")):
-        listening = _handed_over() or _bind(folder)
+    check_length(directory / SOCKET)
+    make_private(directory)
+    with locked(directory / LOCK, mode=0o600, busy=Busy(f"another wake service holds {directory / LOCK}")):
+        listener = _activated_socket() or _bind(directory)
         try:
-            yield listening
+            yield listener
         finally:
-            listening.socket.close()
-            if not listening.replaced():
-                listening.path.unlink(missing_ok=True)
+            listener.socket.close()
+            if not listener.replaced():
+                listener.path.unlink(missing_ok=True)
 
 
-def _handed_over() -> Listening | None:
-    """The socket that a supervisor has opened for this process."""
+def _activated_socket() -> Listener | None:
+    """Return the socket passed in by socket activation, or None."""
     if os.environ.get("LISTEN_PID") != str(os.getpid()) or os.environ.get("LISTEN_FDS", "0") == "0":
         return None
-    handed = socket.socket(fileno=_FIRST_HANDED_OVER)
-    os.set_inheritable(_FIRST_HANDED_OVER, False)
-    if handed.family != socket.AF_UNIX:
-        raise InvalidRequest("the socket that was handed over is no Unix socket")
-    path = Path(handed.getsockname())
-    return Listening(handed, path, path.lstat().st_ino)
+    inherited = socket.socket(fileno=_LISTEN_FDS_START)
+    os.set_inheritable(_LISTEN_FDS_START, False)
+    if inherited.family != socket.AF_UNIX:
+        raise InvalidRequest("the socket passed by socket activation is not a Unix socket")
+    path = Path(inherited.getsockname())
+    return Listener(inherited, path, path.lstat().st_ino)
 
 
-def _bind(folder: Path) -> Listening:
-    """Bind and listen under another name, then take the real one: whoever finds the path can connect."""
-    path = folder / SOCKET
+def _bind(directory: Path) -> Listener:
+    """Listen under a temporary name and rename it, so that the path accepts connections once it exists."""
+    path = directory / SOCKET
     try:
         if not stat.S_ISSOCK(path.lstat().st_mode):
-            raise InvalidRequest(f"{path} is not a socket: remove it yourself if nobody needs it")
+            raise InvalidRequest(f"{path} is not a socket: remove it if it is not needed")
     except FileNotFoundError:
         pass
-    hidden = folder / ".next"
+    hidden = directory / ".next"
     hidden.unlink(missing_ok=True)
-    own = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     before = os.umask(0o177)
     try:
-        own.bind(str(hidden))
+        listener.bind(str(hidden))
     finally:
         os.umask(before)
-    own.listen(2 * CONNECTIONS_MAX)
+    listener.listen(2 * CONNECTIONS_MAX)
     os.rename(hidden, path)
-    return Listening(own, path, path.lstat().st_ino)
+    return Listener(listener, path, path.lstat().st_ino)
 
 
 def peer_check() -> str:
-    """How this platform tells who has connected."""
+    """Return the name of the mechanism that authenticates clients on this platform."""
     if hasattr(socket, "SO_PEERCRED"):
         return "so_peercred"
     return "local_peercred" if sys.platform == "darwin" else "directory"
 
 
 def check_peer(peer: socket.socket) -> None:
-    """Refuses another user's process, where the platform can tell; elsewhere the folder's mode is the
-    check.
+    """Raise `Forbidden` if the peer runs as another user.
+
+    On platforms without peer credentials, the directory's permissions are the only check.
     """
     uid: int | None = None
     if peer_check() == "so_peercred":
@@ -105,4 +106,4 @@ def check_peer(peer: socket.socket) -> None:
     elif peer_check() == "local_peercred":
         uid = struct.unpack_from("=II", peer.getsockopt(0, 1, 76))[1]  # SOL_LOCAL, LOCAL_PEERCRED: xucred
     if uid is not None and uid != os.geteuid():
-        raise Forbidden("this service serves the user who runs it")
+        raise Forbidden("the socket's peer runs as a different user")

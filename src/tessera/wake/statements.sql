@@ -1,59 +1,59 @@
 -- name: attempts
 -- row: AttemptRow
--- Every attempt at a wake, in order.
+-- A wake's delivery attempts, in order.
 select message_id, n, endpoint_id, lease_id, phase, started_at, ended_at, outcome, reason
 from attempts where message_id = :message_id order by n;
 
 -- name: attempts_since
 -- row: Count
--- How many attempts have ended in which way.
+-- Count recent attempts by outcome.
 select outcome as name, count(*) as number from attempts where ended_at > :since group by outcome;
 
 -- name: reasons_since
 -- row: Count
--- How many attempts have failed for which reason.
+-- Count recent failed attempts by reason.
 select reason as name, count(*) as number from attempts
 where ended_at > :since and reason is not null and outcome <> 'written' group by reason;
 
 -- name: add_attempt
--- A lease begins.
+-- Record the start of an attempt.
 insert into attempts (message_id, n, endpoint_id, lease_id, phase, started_at)
 values (:message_id, :n, :endpoint_id, :lease_id, 'claimed', :now);
 
 -- name: note_phase
--- How far a writer has come, stored before it goes further.
+-- Record an attempt's phase before the writer enters it.
 update attempts set phase = :phase where message_id = :message_id and lease_id = :lease_id;
 
 -- name: end_attempt
--- A lease has ended.
+-- Record the end of an attempt.
 update attempts set ended_at = :now, outcome = :outcome, reason = :reason
 where message_id = :message_id and lease_id = :lease_id and ended_at is null;
 
 -- name: end_attempt_late
--- A writer reported after its lease was lost: the attempt says so, nothing else changes.
+-- Mark an attempt whose writer reported success after losing its lease.
 update attempts set outcome = 'written_late' where message_id = :message_id and lease_id = :lease_id;
 
 -- name: drop_attempt
--- The lease came to nothing that counts.
+-- Delete an attempt that does not count.
 delete from attempts where message_id = :message_id and lease_id = :lease_id;
 
 -- name: endpoint
 -- row: EndpointRow
--- One endpoint.
+-- An endpoint by id.
 select endpoint_id, name, kind, target, harness, repos, ack_mode, max_attempts, ack_timeout_ms, state, reason,
   activity, owner_pid, owner_start, resume_sha256, registered_at, last_seen, away_since
 from endpoints where endpoint_id = :endpoint_id;
 
 -- name: endpoint_named
 -- row: EndpointRow
--- The endpoint that holds a name now.
+-- The live or stale endpoint with a name.
 select endpoint_id, name, kind, target, harness, repos, ack_mode, max_attempts, ack_timeout_ms, state, reason,
   activity, owner_pid, owner_start, resume_sha256, registered_at, last_seen, away_since
 from endpoints where name = :name and state in ('live', 'stale');
 
 -- name: endpoint_last_named
 -- row: EndpointRow
--- The newest endpoint that had a name.
+-- The most recently registered endpoint with a name, in any state.
 select endpoint_id, name, kind, target, harness, repos, ack_mode, max_attempts, ack_timeout_ms, state, reason,
   activity, owner_pid, owner_start, resume_sha256, registered_at, last_seen, away_since
 from endpoints where name = :name order by registered_at desc, endpoint_id desc limit 1;
@@ -80,21 +80,21 @@ values (:endpoint_id, :name, :kind, :target, :harness, :repos, :ack_mode, :max_a
   :activity, :owner_pid, :owner_start, :resume_sha256, :registered_at, :last_seen);
 
 -- name: rename_endpoint
--- The endpoint's process has another session open.
+-- Update an endpoint whose process has switched to another session.
 update endpoints set name = :name, target = :target where endpoint_id = :endpoint_id;
 
 -- name: save_endpoint
--- Store how an endpoint stands.
+-- Update an endpoint's state and activity.
 update endpoints set state = :state, reason = :reason, activity = :activity, last_seen = :last_seen,
   away_since = :away_since where endpoint_id = :endpoint_id;
 
 -- name: shift_endpoints
--- Move what is measured against the clock by as much as the clock was moved.
+-- Shift endpoint timestamps after a clock jump.
 update endpoints set away_since = away_since + :by, last_seen = last_seen + :by where state in ('live', 'stale');
 
 -- name: message
 -- row: MessageRow
--- One wake.
+-- A wake by id.
 select seq, message_id, client_id, idempotency_key, correlation_id, sender_repo, target_repo, provenance, metadata,
   body, endpoint_id, ack_mode, max_attempts, ack_timeout_ms, state, attempt_count, total_attempts, retry_count,
   next_attempt_at, ack_deadline_at, lease_id, lease_expires_at, deferred_reason, deferred_since,
@@ -103,7 +103,7 @@ from messages where message_id = :message_id;
 
 -- name: message_of_key
 -- row: MessageRow
--- The wake that a client's idempotency key belongs to.
+-- A wake by client and idempotency key.
 select seq, message_id, client_id, idempotency_key, correlation_id, sender_repo, target_repo, provenance, metadata,
   body, endpoint_id, ack_mode, max_attempts, ack_timeout_ms, state, attempt_count, total_attempts, retry_count,
   next_attempt_at, ack_deadline_at, lease_id, lease_expires_at, deferred_reason, deferred_since,
@@ -112,7 +112,7 @@ from messages where client_id = :client_id and idempotency_key = :idempotency_ke
 
 -- name: head
 -- row: MessageRow
--- The wake of an endpoint that goes next: the first admitted of those that are due.
+-- An endpoint's next wake: the oldest one that is due.
 select seq, message_id, client_id, idempotency_key, correlation_id, sender_repo, target_repo, provenance, metadata,
   body, endpoint_id, ack_mode, max_attempts, ack_timeout_ms, state, attempt_count, total_attempts, retry_count,
   next_attempt_at, ack_deadline_at, lease_id, lease_expires_at, deferred_reason, deferred_since,
@@ -132,7 +132,7 @@ from messages where endpoint_id = :endpoint_id and lease_id is not null;
 
 -- name: unfinished_on
 -- row: MessageRow
--- The wakes of an endpoint that nobody has acknowledged and nobody is writing.
+-- An endpoint's pending or unacknowledged wakes that are not being written.
 select seq, message_id, client_id, idempotency_key, correlation_id, sender_repo, target_repo, provenance, metadata,
   body, endpoint_id, ack_mode, max_attempts, ack_timeout_ms, state, attempt_count, total_attempts, retry_count,
   next_attempt_at, ack_deadline_at, lease_id, lease_expires_at, deferred_reason, deferred_since,
@@ -142,12 +142,12 @@ where endpoint_id = :endpoint_id and state in ('pending', 'awaiting_ack') and le
 
 -- name: awaiting
 -- row: Awaiting
--- Every wake that was written and is not acknowledged, with its endpoint.
+-- All wakes awaiting acknowledgement, with their endpoints.
 select message_id, endpoint_id from messages where state = 'awaiting_ack';
 
 -- name: leases_over
 -- row: MessageRow
--- Wakes whose writer went silent.
+-- Wakes whose delivery lease has expired.
 select seq, message_id, client_id, idempotency_key, correlation_id, sender_repo, target_repo, provenance, metadata,
   body, endpoint_id, ack_mode, max_attempts, ack_timeout_ms, state, attempt_count, total_attempts, retry_count,
   next_attempt_at, ack_deadline_at, lease_id, lease_expires_at, deferred_reason, deferred_since,
@@ -156,7 +156,7 @@ from messages where lease_id is not null and lease_expires_at <= :now order by s
 
 -- name: unanswered
 -- row: MessageRow
--- Wakes whose acknowledgement did not come in time.
+-- Wakes whose acknowledgement deadline has passed.
 select seq, message_id, client_id, idempotency_key, correlation_id, sender_repo, target_repo, provenance, metadata,
   body, endpoint_id, ack_mode, max_attempts, ack_timeout_ms, state, attempt_count, total_attempts, retry_count,
   next_attempt_at, ack_deadline_at, lease_id, lease_expires_at, deferred_reason, deferred_since,
@@ -197,7 +197,7 @@ order by seq desc limit :limit;
 
 -- name: due_endpoints
 -- row: Due
--- The endpoints that have a wake due and none in writing. One that has ended takes no wake any more.
+-- Live or stale endpoints that have a wake due and none being written.
 select endpoint_id, state from endpoints
 where state in ('live', 'stale') and exists (
     select 1 from messages where messages.endpoint_id = endpoints.endpoint_id and messages.state = 'pending'
@@ -208,7 +208,7 @@ order by endpoint_id;
 
 -- name: next_due
 -- row: Scalar
--- When the next thing happens by itself.
+-- The earliest upcoming attempt, acknowledgement deadline or lease expiry.
 select min(at) as value from (
   select min(next_attempt_at) as at from messages join endpoints using (endpoint_id)
   where messages.state = 'pending' and lease_id is null and endpoints.state in ('live', 'stale')
@@ -217,17 +217,17 @@ select min(at) as value from (
 
 -- name: pending_on
 -- row: Scalar
--- How many wakes of an endpoint wait.
+-- Count an endpoint's pending wakes.
 select count(*) as value from messages where endpoint_id = :endpoint_id and state = 'pending';
 
 -- name: by_state
 -- row: Count
--- How many wakes are in each state.
+-- Count wakes by state.
 select state as name, count(*) as number from messages group by state;
 
 -- name: deferred
 -- row: Count
--- How many wakes wait for what; those of an endpoint that has ended wait for another one.
+-- Count deferred wakes by reason. An ended endpoint overrides the stored reason.
 select case when endpoints.state in ('live', 'stale') then deferred_reason else 'endpoint_' || endpoints.state end
   as name, count(*) as number
 from messages join endpoints using (endpoint_id)
@@ -236,16 +236,16 @@ group by 1;
 
 -- name: oldest_pending
 -- row: Scalar
--- When the oldest waiting wake was admitted.
+-- The creation time of the oldest pending wake.
 select min(created_at) as value from messages where state = 'pending';
 
 -- name: last_message
 -- row: Scalar
--- The number of the newest wake.
+-- The sequence number of the newest wake.
 select coalesce(max(seq), 0) as value from messages;
 
 -- name: add_message
--- Admit a wake.
+-- Insert a new wake.
 insert into messages (message_id, client_id, idempotency_key, correlation_id, sender_repo, target_repo,
   provenance, metadata, body, endpoint_id, ack_mode, max_attempts, ack_timeout_ms, state, next_attempt_at,
   created_at, updated_at)
@@ -253,7 +253,7 @@ values (:message_id, :client_id, :idempotency_key, :correlation_id, :sender_repo
   :metadata, :body, :endpoint_id, :ack_mode, :max_attempts, :ack_timeout_ms, 'pending', :now, :now, :now);
 
 -- name: save_message
--- Store what became of a wake.
+-- Update a wake's delivery state.
 update messages set endpoint_id = :endpoint_id, ack_mode = :ack_mode, max_attempts = :max_attempts,
   ack_timeout_ms = :ack_timeout_ms, state = :state, attempt_count = :attempt_count,
   total_attempts = :total_attempts, retry_count = :retry_count, next_attempt_at = :next_attempt_at,
@@ -264,7 +264,7 @@ update messages set endpoint_id = :endpoint_id, ack_mode = :ack_mode, max_attemp
 where seq = :seq;
 
 -- name: shift_messages
--- Move every open deadline by as much as the clock was moved.
+-- Shift all open deadlines after a clock jump.
 update messages set next_attempt_at = next_attempt_at + :by, ack_deadline_at = ack_deadline_at + :by,
   lease_expires_at = lease_expires_at + :by, deferred_since = deferred_since + :by
 where state in ('pending', 'awaiting_ack');
@@ -276,19 +276,19 @@ select value from meta where name = 'instance';
 
 -- name: events_after
 -- row: EventRow
--- What has happened since.
+-- A page of events after a sequence number.
 select seq, at, type, message_id, endpoint_id, data from events where seq > :after order by seq limit :limit;
 
 -- name: last_event
 -- row: Scalar
--- The number of the newest event.
+-- The sequence number of the newest event.
 select coalesce(max(seq), 0) as value from events;
 
 -- name: add_event
--- Note what has happened.
+-- Append an event.
 insert into events (at, type, message_id, endpoint_id, data)
 values (:at, :type, :message_id, :endpoint_id, :data);
 
 -- name: drop_events
--- The log keeps its newest lines.
+-- Delete old events.
 delete from events where seq <= :upto;

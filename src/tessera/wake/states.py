@@ -1,7 +1,6 @@
-"""Every transition of a wake's delivery, and of an endpoint, as tables. A pair that is missing is a bug.
+"""The allowed state transitions of wakes and endpoints. Any other transition is a bug.
 
-`moves.py` makes the rows; `docs/states.md` is drawn from here. (Adapter contract, "Message and delivery
-states".)
+`transitions.py` computes the new rows. docs/states.md is generated from these tables.
 """
 
 from dataclasses import dataclass
@@ -16,7 +15,7 @@ DELIVERY_STATES: Final = (PENDING, AWAITING_ACK, INJECTED, ACKNOWLEDGED, FAILED)
 
 NEW: Final = None
 
-# (from, to) -> the events that may announce it
+# (from, to) -> the events that can record the transition.
 DELIVERY: Final[dict[tuple[str | None, str], frozenset[str]]] = {
     (NEW, PENDING): frozenset({"admitted"}),
     (PENDING, PENDING): frozenset({"deferred", "claimed", "attempt_failed", "rebound"}),
@@ -33,9 +32,9 @@ DELIVERY: Final[dict[tuple[str | None, str], frozenset[str]]] = {
     (FAILED, PENDING): frozenset({"retried"}),
 }
 
-FOUND_KIND: Final = "session"  # the kind of an endpoint that nobody registered: the service has found it
+FOUND_KIND: Final = "session"  # Endpoint kind for a session that the service discovered.
 LIVE: Final = "live"
-STALE: Final = "stale"  # its connection or its agent is away and may come back
+STALE: Final = "stale"  # Its connection or agent is unreachable but may return.
 GONE: Final = "gone"
 DETACHED: Final = "detached"
 REPLACED: Final = "replaced"
@@ -60,24 +59,24 @@ EVENT_TYPES: Final = tuple(
     )
 )
 
-# Why an endpoint may not be written to now.
+# Reasons why an endpoint cannot be written to right now.
 USER_TYPING: Final = "user_typing"
 DRAFT: Final = "draft"
 BUSY: Final = "busy"
 BLOCKED: Final = "blocked"
-# Waiting for a person at the keys, or for a turn to end, never costs a wake an attempt.
+# Waiting for a user or for the end of a turn never counts as an attempt.
 HUMAN: Final = frozenset({USER_TYPING, DRAFT, BUSY, BLOCKED})
 
 WRITTEN: Final = "written"
-NOT_READY: Final = "not_ready"  # nothing was typed after all
-STAGED: Final = "staged"  # the text may be in the composer; Enter was withheld, or was not taken
+NOT_READY: Final = "not_ready"  # Nothing was typed.
+STAGED: Final = "staged"  # The text may be in the input box, but Enter was withheld or ignored.
 LOST: Final = "gone"
 OUTCOMES: Final = (WRITTEN, NOT_READY, STAGED, LOST)
 
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """What came of a write: one of the outcomes, and why it is not `written`."""
+    """The outcome of a write, with the reason if it is not `written`."""
 
     outcome: str
     reason: str | None = None

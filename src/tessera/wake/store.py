@@ -1,7 +1,7 @@
-"""The store of wakes: one SQLite file, one connection, every commit synced before it is answered.
+"""The wake service's message store, a SQLite database that syncs every commit before responding.
 
-A verb gets a transaction: it reads, checks, then writes, as everywhere in Tessera. The daemon runs verbs on
-one thread; the flock on the run directory keeps a second daemon out.
+An operation receives a transaction and must do all its reads before its first write. The daemon runs
+operations on a single thread and connection, and a lock on the run directory keeps out a second daemon.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from tessera.wake.errors import Storage
 from tessera.wake.limits import EVENTS_KEPT_MAX
 
 HERE = Path(__file__).parent
-APPLICATION_ID = 0x5457414B  # "TWAK": what the file's header says it is
+APPLICATION_ID = 0x5457414B  # "TWAK", which identifies the file type in its header.
 SCHEMA_VERSION = 1
-Answer = TypeVar("Answer")
+T = TypeVar("T")
 
 
 class Transaction:
-    """What a verb sees: one instant, named statements, reads before writes."""
+    """A transaction with a fixed `now` that runs named statements. Reads must precede writes."""
 
     __slots__ = ("_prepared", "events", "now", "runtime", "wrote")
 
@@ -38,46 +38,46 @@ class Transaction:
         self.events: list[dict[str, Any]] = []
 
     def one(self, name: str, /, **params: object) -> Any:
-        """The row of a statement, or None."""
+        """Run a query and return its single row, or None."""
         assert not self.wrote, f"read {name} after the first write"
         return self._prepared[name].one(params)
 
     def all(self, name: str, /, **params: object) -> list[Any]:
-        """The rows of a statement."""
+        """Run a query and return all its rows."""
         assert not self.wrote, f"read {name} after the first write"
         return self._prepared[name].all(params)
 
     def write(self, name: str, /, **params: object) -> None:
-        """Run a statement that writes."""
+        """Run a write statement."""
         self.wrote = True
         self._prepared[name].write(params)
 
     def save(self, name: str, row: Any) -> None:
-        """Store a row."""
+        """Run a write statement with a row's fields as parameters."""
         self.wrote = True
         self._prepared[name].save(row)
 
     def event(
         self, type_name: str, message_id: str | None, endpoint_id: str | None, data: str = "{}"
     ) -> None:
-        """Note one line of the log, in this transaction."""
-        line = {"at": self.now, "type": type_name, "message_id": message_id, "endpoint_id": endpoint_id}
-        self.write("add_event", **line, data=data)
-        self.events.append(line)
+        """Append an event to the event log in this transaction."""
+        fields = {"at": self.now, "type": type_name, "message_id": message_id, "endpoint_id": endpoint_id}
+        self.write("add_event", **fields, data=data)
+        self.events.append(fields)
 
 
 class Store:
-    """The file. `after_commit` is called after each transaction that noted events."""
+    """The open database. `after_commit` is called after each transaction that recorded events."""
 
     def __init__(self, path: str, runtime: Runtime) -> None:
         self.runtime = runtime
         self.path = path
-        self.after_commit: Callable[[], None] = _nothing
+        self.after_commit: Callable[[], None] = lambda: None
         try:
             self._connection = connect(path)
             self._connection.execute("pragma synchronous = full")
             self._connection.execute("pragma foreign_keys = on")
-            self._become()
+            self._initialize()
             self.prepared = prepare(
                 self._connection,
                 self._connection.cursor(),
@@ -87,15 +87,16 @@ class Store:
         except apsw.Error as error:
             raise Storage(refusal_of(error).detail) from error
 
-    def run(self, verb: Callable[..., Answer], *args: Any) -> Answer:
-        """Run a verb in a transaction; its answer is durable. What cannot be stored is refused with
-        `storage`, and nothing has changed.
+    def run(self, operation: Callable[..., T], *args: Any) -> T:
+        """Run an operation in a transaction, commit it durably and return its result.
+
+        A database error rolls the transaction back and raises `Storage`.
         """
         try:
             self._connection.execute("begin immediate")
             try:
                 transaction = Transaction(self)
-                answer = verb(transaction, *args)
+                result = operation(transaction, *args)
                 self.runtime.reach("wake.commit.before")
                 self._connection.execute("commit")
             except BaseException:
@@ -107,22 +108,22 @@ class Store:
         self.runtime.reach("wake.commit.synced")
         if transaction.events:
             self.after_commit()
-        return answer
+        return result
 
     def prune(self) -> None:
-        """Drop the oldest lines of the log when there are too many."""
+        """Delete the oldest events beyond the retention limit."""
         self.run(_prune)
 
     def bytes(self) -> int:
-        """How large the file is."""
+        """Return the size of the database file in bytes."""
         return Path(self.path).stat().st_size
 
     def close(self) -> None:
-        """Let go of the file."""
+        """Close the database."""
         self._connection.close()
 
-    def _become(self) -> None:
-        """A new file becomes a message store; another kind of file, or a newer version's, is refused."""
+    def _initialize(self) -> None:
+        """Create the schema in a new file. Raise `Storage` for a foreign database or a newer schema."""
         connection = self._connection
         connection.execute("begin immediate")
         try:
@@ -132,9 +133,9 @@ class Store:
                 connection.execute((HERE / "schema.sql").read_text(encoding="utf-8"))
                 connection.execute("insert into meta values ('instance', ?)", (self.runtime.new_id("w_"),))
             if connection.execute("pragma application_id").get != APPLICATION_ID:
-                raise Storage("this file is a database, but no message store of the wake service")
+                raise Storage("this database is not a wake message store")
             if connection.execute("pragma user_version").get > SCHEMA_VERSION:
-                raise Storage("this message store was written by a newer Tessera: upgrade")
+                raise Storage("this message store was written by a newer version: upgrade Tessera")
         except BaseException:
             connection.execute("rollback")
             raise
@@ -145,7 +146,3 @@ def _prune(tx: Transaction) -> None:
     upto = tx.one("last_event").value - EVENTS_KEPT_MAX
     if upto > 0:
         tx.write("drop_events", upto=upto)
-
-
-def _nothing() -> None:
-    """Nobody listens."""

@@ -1,4 +1,4 @@
-"""The screen of an application in a terminal of ours, kept by the terminal emulator of asciinema."""
+"""Screen tracking for an application in a pseudo-terminal, using asciinema's terminal emulator."""
 
 from __future__ import annotations
 
@@ -8,44 +8,44 @@ from typing import Final
 
 import avt
 
-from tessera.wake.endpoints.screen_judge import Cell, Screen
+from tessera.wake.endpoints.screen_analysis import Cell, Screen
 
 _PASTES: Final = re.compile(r"\x1b\[\?(?:\d+;)*2004(?:;\d+)*([hl])")
-_BEGUN: Final = re.compile(r"\x1b(?:\[[?;\d]*)?$")  # a sequence whose rest is still to come
-_NARROWEST: Final = 2  # the emulator fails on wide characters in a single column
+_PARTIAL_ESCAPE: Final = re.compile(r"\x1b(?:\[[?;\d]*)?$")  # An incomplete escape sequence.
+_NARROWEST: Final = 2  # The emulator fails on wide characters in a single column.
 _EMPTY: Final = Cell(" ")
 
 
 class Display:
-    """What an application has written, as its user sees it."""
+    """An emulated terminal display that shows an application's output as its user sees it."""
 
     def __init__(self, columns: int = 80, rows: int = 24) -> None:
-        self.bracketed = False  # whether the application asks for bracketed pastes
+        self.bracketed = False  # The application has enabled bracketed paste.
         self._size = max(columns, _NARROWEST), max(rows, 1)
         self._terminal = avt.Vt(*self._size, 0)
         self._decoder = codecs.getincrementaldecoder("utf-8")("replace")
-        self._begun = ""
+        self._partial = ""
         self._screen: Screen | None = None
 
     def resize(self, columns: int, rows: int) -> None:
-        """The window has this size from now on."""
+        """Set the window size."""
         size = max(columns, _NARROWEST), max(rows, 1)
         if size != self._size:
             self._size, self._screen = size, None
             self._terminal.resize(*size)
 
     def feed(self, data: bytes) -> None:
-        """The application has written something."""
+        """Process output from the application."""
         text = self._decoder.decode(data)
-        for turned in _PASTES.findall(self._begun + text):
-            self.bracketed = turned == "h"
-        begun = _BEGUN.search(text)
-        self._begun = begun[0] if begun else ""
+        for setting in _PASTES.findall(self._partial + text):
+            self.bracketed = setting == "h"
+        partial = _PARTIAL_ESCAPE.search(text)
+        self._partial = partial[0] if partial else ""
         self._terminal.feed_str(text)
         self._screen = None
 
     def screen(self) -> Screen:
-        """The screen now."""
+        """Return the current screen."""
         if self._screen is None:
             cursor = self._terminal.cursor
             self._screen = Screen(

@@ -1,7 +1,6 @@
-"""What a wake becomes: pure functions of the row as it was read and of `now` in milliseconds.
+"""Pure functions that compute a wake's next row from its current row and `now` in milliseconds.
 
-Each returns the new row; `deliveries.py` looks the transition up in `states.py`, stores the row and notes the
-event. (Adapter contract, "Message and delivery states".)
+`deliveries.py` checks each transition against `states.py`, stores the row and records the event.
 """
 
 from __future__ import annotations
@@ -14,12 +13,12 @@ from tessera.wake.rows import EndpointRow, MessageRow
 
 
 def retry_delay_ms(attempts: int) -> int:
-    """How long after the nth failed attempt the next one waits."""
+    """Return the backoff delay after the given number of failed attempts."""
     return RETRY_MS[min(max(attempts, 1), len(RETRY_MS)) - 1]
 
 
 def deferred(row: MessageRow, now: int, reason: str) -> MessageRow:
-    """Not ready: nothing is counted. Time with a human at the keys does not add up to a failure."""
+    """Mark a wake as deferred without counting an attempt. Waiting for a user or a turn never times out."""
     since = None if reason in states.HUMAN else row.deferred_since or now
     if (row.deferred_reason, row.deferred_since) == (reason, since):
         return row
@@ -27,12 +26,12 @@ def deferred(row: MessageRow, now: int, reason: str) -> MessageRow:
 
 
 def deferred_too_long(row: MessageRow, now: int) -> bool:
-    """Whether "not ready" has lasted so long that it counts as a failed attempt."""
+    """Return True if a wake has been deferred long enough to count as a failed attempt."""
     return row.deferred_since is not None and now - row.deferred_since >= DEFER_MS_MAX
 
 
 def claimed(row: MessageRow, now: int, lease_id: str) -> MessageRow:
-    """A writer takes the wake: one attempt more, a lease, before anything is typed."""
+    """Lease a wake and count an attempt, before anything is written."""
     return replace(
         row,
         attempt_count=row.attempt_count + 1,
@@ -46,28 +45,28 @@ def claimed(row: MessageRow, now: int, lease_id: str) -> MessageRow:
 
 
 def put_back(row: MessageRow, now: int, reason: str) -> MessageRow:
-    """The writer gives the wake back, for nothing of it was written: that is no attempt."""
-    free = replace(
+    """Release a lease and uncount its attempt, because nothing was written."""
+    released = replace(
         row,
         lease_id=None,
         lease_expires_at=None,
         attempt_count=row.attempt_count - 1,
         total_attempts=row.total_attempts - 1,
     )
-    return deferred(free, now, reason)
+    return deferred(released, now, reason)
 
 
 def written(row: MessageRow, now: int) -> MessageRow:
-    """The text stands submitted in the terminal."""
-    free = replace(row, lease_id=None, lease_expires_at=None, next_attempt_at=None, updated_at=now)
+    """Mark a wake as written: `injected` or `awaiting_ack`, depending on its acknowledgement mode."""
+    released = replace(row, lease_id=None, lease_expires_at=None, next_attempt_at=None, updated_at=now)
     if row.ack_mode == "injected":
-        return replace(free, state=states.INJECTED)
-    return replace(free, state=states.AWAITING_ACK, ack_deadline_at=now + row.ack_timeout_ms)
+        return replace(released, state=states.INJECTED)
+    return replace(released, state=states.AWAITING_ACK, ack_deadline_at=now + row.ack_timeout_ms)
 
 
 def failed(row: MessageRow, now: int, reason: str) -> MessageRow:
-    """An attempt came to nothing: again later, or never again by itself."""
-    free = replace(
+    """Schedule a retry after a failed attempt, or mark the wake as failed if no attempts are left."""
+    released = replace(
         row,
         lease_id=None,
         lease_expires_at=None,
@@ -78,18 +77,18 @@ def failed(row: MessageRow, now: int, reason: str) -> MessageRow:
         updated_at=now,
     )
     if row.attempt_count >= row.max_attempts:
-        return replace(free, state=states.FAILED, next_attempt_at=None)
-    return replace(free, state=states.PENDING, next_attempt_at=now + retry_delay_ms(row.attempt_count))
+        return replace(released, state=states.FAILED, next_attempt_at=None)
+    return replace(released, state=states.PENDING, next_attempt_at=now + retry_delay_ms(row.attempt_count))
 
 
 def unanswered(row: MessageRow, now: int) -> MessageRow:
-    """The acknowledgement did not come: the deadline was the wait, so the wake is due again at once."""
+    """Fail an attempt whose acknowledgement timed out. The retry is due immediately, without backoff."""
     after = failed(row, now, "ack_timeout")
     return replace(after, next_attempt_at=now) if after.state == states.PENDING else after
 
 
 def acknowledged(row: MessageRow, now: int, source: str, by: str | None, note: str | None) -> MessageRow:
-    """The recipient says so: that wins over everything, also late."""
+    """Mark a wake as acknowledged, whatever its current state."""
     return replace(
         row,
         state=states.ACKNOWLEDGED,
@@ -109,7 +108,7 @@ def acknowledged(row: MessageRow, now: int, source: str, by: str | None, note: s
 
 
 def retried(row: MessageRow, now: int) -> MessageRow:
-    """An operator starts a failed wake's attempts anew."""
+    """Return a failed wake to `pending` and reset its attempt count."""
     return replace(
         row,
         state=states.PENDING,
@@ -121,9 +120,7 @@ def retried(row: MessageRow, now: int) -> MessageRow:
 
 
 def rebound(row: MessageRow, now: int, endpoint: EndpointRow) -> MessageRow:
-    """The same wake, for the endpoint that took the place of one that is no longer live. Its attempts stay
-    counted, and a failed one stays failed.
-    """
+    """Move a wake to another endpoint, keeping its attempt count. A failed wake stays failed."""
     moved = replace(
         row,
         endpoint_id=endpoint.endpoint_id,
@@ -141,7 +138,7 @@ def rebound(row: MessageRow, now: int, endpoint: EndpointRow) -> MessageRow:
 
 
 def may_rebind_from(endpoint: EndpointRow | None, now: int, ttl_ms: int) -> bool:
-    """Whether a wake may leave this endpoint: it has ended, or was away for longer than it may."""
+    """Return True if wakes may move off an endpoint because it has ended or been stale for too long."""
     if endpoint is None or endpoint.state in states.ENDED:
         return True
     away = endpoint.away_since

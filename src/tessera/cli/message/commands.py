@@ -1,4 +1,4 @@
-"""`tessera message`: the table of its commands."""
+"""The `tessera message` command group."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ from tessera.cli.command_table import Headings, Table
 COMMANDS: Final[Headings] = {
     "Mail": {
         "send": ("message.mail", "Send a message."),
-        "reply": ("message.mail", "Answer a message of the acting agent's inbox or archive."),
-        "ls": ("message.mail", "List an agent's inbox, or its archive, oldest first."),
-        "read": ("message.mail", "Show one message of the inbox, or else of the archive."),
-        "archive": ("message.mail", "Put a message of the inbox away."),
+        "reply": ("message.mail", "Reply to a message in your inbox or archive."),
+        "ls": ("message.mail", "List an agent's inbox or archive, oldest first."),
+        "read": ("message.mail", "Show a message from the inbox or archive."),
+        "archive": ("message.mail", "Move a message from the inbox to the archive."),
         "thread": ("message.mail", "Show the conversation that a message belongs to."),
     },
     "Ledgers": {
-        "sent": ("message.mail", "List what an agent has sent, and say how far that list goes."),
-        "verify": ("message.maintenance", "Verify the sent ledger of one agent, or of every agent."),
-        "abandon": ("message.maintenance", "Give up the message in flight, whose recipient is gone."),
+        "sent": ("message.mail", "List the messages that an agent has sent."),
+        "verify": ("message.maintenance", "Verify the sent ledger of one agent or all agents."),
+        "abandon": ("message.maintenance", "Abandon an interrupted send whose recipient is gone."),
     },
     "Agents": {
-        "agents": ("message.maintenance", "Add, list, show, move and retire the agents of a catalog."),
-        "migrate-ids": ("message.maintenance", "Give every agent that has none its immutable id."),
+        "agents": ("message.maintenance", "Add, list, show, move and retire agents."),
+        "migrate-ids": ("message.maintenance", "Assign a permanent id to each agent that lacks one."),
     },
 }
 
@@ -33,7 +33,8 @@ COMMANDS: Final[Headings] = {
 def message() -> None:
     """Send, read and verify mail between agents.
 
-    Mail is files in a catalog; every sender keeps a ledger that proves what it sent.
+    Messages are stored as files in a directory called the catalog. Each sender keeps a verifiable ledger of
+    the messages it has sent.
 
     \b
     Example:

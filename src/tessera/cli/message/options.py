@@ -1,6 +1,4 @@
-"""What the commands of `tessera message` share: the catalog, who acts, whom they are about, and both ways to
-print an answer.
-"""
+"""Options and output helpers shared by the `tessera message` commands."""
 
 from __future__ import annotations
 
@@ -27,7 +25,7 @@ since = click.option(
     "--since",
     type=Instant(any_integer=True),
     metavar="WHEN",
-    help="Only later ones: 2026-12-24, '2026-12-24 15:30', 2h for two hours ago, or a Unix time in ms.",
+    help="Only messages after this time: 2026-12-24, '2026-12-24 15:30', 2h (ago) or Unix time in ms.",
 )
 
 acting = click.option(
@@ -36,20 +34,20 @@ acting = click.option(
     envvar="TESSERA_AGENT",
     show_envvar=True,
     metavar="ADDRESS",
-    help="The acting agent. Left out: the one whose exact id is in ST_AGENT.",
+    help="Agent to act as. Default: the agent whose id is in ST_AGENT.",
 )
-about = click.option("--id", "id_", metavar="ID", help="The agent, by its exact id instead of an address.")
+about = click.option("--id", "id_", metavar="ID", help="Select the agent by id instead of by address.")
 address = click.argument("address", metavar="[ADDRESS]", required=False)
 names = click.argument("names", metavar="[ADDRESS] FILENAME", nargs=-1, required=True)
-archive = click.option("--archive", is_flag=True, help="Look into the archive, not the inbox.")
-body = click.option("-m", "--message", metavar="TEXT", help="The body. Left out: standard input to its end.")
+archive = click.option("--archive", is_flag=True, help="Use the archive instead of the inbox.")
+body = click.option("-m", "--message", metavar="TEXT", help="Message body. Default: read from stdin.")
 idempotency_key = click.option(
-    "--idempotency-key", metavar="KEY", help="The same key again, to the same agent, sends nothing twice."
+    "--idempotency-key", metavar="KEY", help="Send at most one message with this key to the recipient."
 )
 
 
 def takes_catalog(command: Body) -> Body:
-    """Add `--catalog`; the command gets the open `Mail` as its first argument and need not close it."""
+    """Add `--catalog` and pass an open `Mail` as the command's first argument, closing it afterwards."""
 
     @click.option(
         "--catalog",
@@ -58,7 +56,7 @@ def takes_catalog(command: Body) -> Body:
         metavar="PATH",
         show_envvar=True,
         show_default="$XDG_STATE_HOME/tessera/catalog",
-        help="The folder that holds the agents.",
+        help="Directory that holds the agents and their mail.",
     )
     @functools.wraps(command)
     def wrapped(*args: Any, catalog: str, **options: Any) -> None:
@@ -71,9 +69,9 @@ def takes_catalog(command: Body) -> Body:
 
 
 def prints(command: Body) -> Body:
-    """Add `--json`; the command gets `say(answer, text)`, which prints one of the two."""
+    """Add `--json` and pass the command `say(result, text)`, which prints in the selected format."""
 
-    @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+    @click.option("--json", "as_json", is_flag=True, help="Output JSON.")
     @functools.wraps(command)
     def wrapped(*args: Any, as_json: bool, **options: Any) -> None:
         command(*args, say=_say_json if as_json else _say_text, **options)
@@ -81,13 +79,13 @@ def prints(command: Body) -> Body:
     return wrapped
 
 
-def _say_json(answer: object, _text: str) -> None:
+def _say_json(result: object, _text: str) -> None:
     import msgspec
 
-    click.echo(msgspec.json.encode(answer))
+    click.echo(msgspec.json.encode(result))
 
 
-def _say_text(_answer: object, text: str) -> None:
+def _say_text(_result: object, text: str) -> None:
     click.echo(visible(text))
 
 
@@ -97,28 +95,28 @@ def _default_catalog() -> str:
 
 
 def actor(as_: str | None) -> str:
-    """The acting agent: the address of `--as` or TESSERA_AGENT, else the exact id in ST_AGENT."""
+    """Return the acting agent: the address in `--as` or TESSERA_AGENT, or else the id in ST_AGENT."""
     if as_:
         return as_
     if exact := os.environ.get("ST_AGENT"):
         return agent_id(exact)
     ctx = click.get_current_context()
-    raise click.UsageError("nobody acts: give --as ADDRESS, or set TESSERA_AGENT or ST_AGENT", ctx)
+    raise click.UsageError("no agent specified: pass --as ADDRESS, or set TESSERA_AGENT or ST_AGENT", ctx)
 
 
 def subject(address: str | None, id_: str | None, as_: str | None) -> str:
-    """The agent that a command is about: the positional address, the exact id, or whoever acts."""
+    """Return the agent selected by the positional address or `--id`, or else the acting agent."""
     ctx = click.get_current_context()
-    given = ctx.get_parameter_source("as_") is ParameterSource.COMMANDLINE
-    if id_ is not None and (address is not None or given):
-        raise click.UsageError("--id stands in the place of an address and of --as", ctx)
+    has_as = ctx.get_parameter_source("as_") is ParameterSource.COMMANDLINE
+    if id_ is not None and (address is not None or has_as):
+        raise click.UsageError("--id cannot be combined with an address or --as", ctx)
     if id_ is not None:
         return agent_id(id_)
     return address if address is not None else actor(as_)
 
 
 def subject_and_file(names: tuple[str, ...], id_: str | None, as_: str | None) -> tuple[str, str]:
-    """The agent and the message that `[ADDRESS] FILENAME` names."""
+    """Return the agent and message filename from the `[ADDRESS] FILENAME` arguments."""
     if len(names) > 2:
         raise click.UsageError(f"unexpected argument {names[2]!r}", click.get_current_context())
     *addresses, filename = names
@@ -126,25 +124,27 @@ def subject_and_file(names: tuple[str, ...], id_: str | None, as_: str | None) -
 
 
 def agent_id(text: str) -> AgentId:
-    """A text as an exact id."""
+    """Wrap a string in `AgentId`, importing the package only when needed."""
     from tessera.messages import AgentId
 
     return AgentId(text)
 
 
 def body_text(message: str | None) -> str:
-    """The body given, or standard input to its end. What is no text is wrong usage, and so is nothing at all:
-    the command before the pipe has probably failed.
+    """Return the `--message` text, or else read the body from stdin.
+
+    Binary input is a usage error. So is empty input, which usually means that the previous command in the
+    pipeline failed.
     """
     if message is not None:
         return message
     try:
         with cast(BinaryIO, click.open_file("-", "rb")) as file:
-            text = read(file, 2 * MESSAGE_BODY_BYTES_MAX)  # in UTF-16 it may have twice its length
+            text = read(file, 2 * MESSAGE_BODY_BYTES_MAX)  # UTF-16 input can be twice as large.
     except TooLong as error:
         raise InvalidRequest(f"body: larger than {MESSAGE_BODY_BYTES_MAX:,} bytes") from error
     except NotText as error:
         raise click.UsageError(f"the body on standard input is {error}") from error
     if not text:
-        raise click.UsageError("nothing came on standard input: give -m '' to send an empty message")
+        raise click.UsageError("standard input is empty: pass -m '' to send an empty message")
     return text

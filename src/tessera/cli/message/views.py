@@ -1,4 +1,4 @@
-"""Mail as text: one line a message, the words that the format's other tools print too."""
+"""Text output of the mail commands. The wording matches other tools that use the same file format."""
 
 from __future__ import annotations
 
@@ -6,48 +6,48 @@ from collections.abc import Sequence
 from typing import Any
 
 from tessera.messages import agents, json_rows, threads, verify
-from tessera.messages.abandon import Lost
+from tessera.messages.abandon import AbandonedMessage
 from tessera.messages.errors import IncompleteCoverage
 
 NO_SUBJECT = "(no subject)"
 
 
-def certain_count(answer: json_rows.SentMessages) -> int:
-    """How many there are. Raises `IncompleteCoverage` where the ledger cannot vouch for the number."""
-    if isinstance(answer.coverage, json_rows.Unavailable):
+def certain_count(history: json_rows.SentMessages) -> int:
+    """Return the number of sent messages, or raise `IncompleteCoverage` if the history is incomplete."""
+    if isinstance(history.coverage, json_rows.Unavailable):
         raise IncompleteCoverage("sent-message coverage is unavailable")
-    if isinstance(answer.coverage, json_rows.Partial):
-        raise IncompleteCoverage(f"sent-message coverage is partial ({answer.coverage.pending} pending)")
-    return len(answer.messages)
+    if isinstance(history.coverage, json_rows.Partial):
+        raise IncompleteCoverage(f"sent-message coverage is partial ({history.coverage.pending} pending)")
+    return len(history.messages)
 
 
-def coverage(of: json_rows.Coverage | None) -> str:
-    """How far a ledger goes."""
-    if isinstance(of, json_rows.Since):
-        return f"since {of.since}"
-    if isinstance(of, json_rows.Partial):
-        return f"partial since {of.since}; {of.pending} pending"
+def coverage(value: json_rows.Coverage | None) -> str:
+    """Describe how complete a sent ledger is."""
+    if isinstance(value, json_rows.Since):
+        return f"since {value.since}"
+    if isinstance(value, json_rows.Partial):
+        return f"partial since {value.since}; {value.pending} pending"
     return "unavailable"
 
 
-def sent(agent: str, answer: json_rows.SentMessages) -> str:
-    """What an agent has sent."""
-    head = f"# {len(answer.messages)} sent message(s) for {agent} ({coverage(answer.coverage)})"
+def sent(agent: str, history: json_rows.SentMessages) -> str:
+    """Format an agent's sent messages, one per line."""
+    head = f"# {len(history.messages)} sent message(s) for {agent} ({coverage(history.coverage)})"
     lines = [
-        f"{row.filename}  to {_line(_recipient(row))}  {_subject(row.subject)}" for row in answer.messages
+        f"{row.filename}  to {_line(_recipient(row))}  {_subject(row.subject)}" for row in history.messages
     ]
     return "\n".join([head, *lines])
 
 
 def _recipient(row: json_rows.SentMessageRow) -> str:
-    """The address that the recipient had, where the record has one; else what the ledger knows it by."""
+    """Return the recipient's address at send time if it was recorded, or else the record's `to` field."""
     if isinstance(row.to_kind, str) and isinstance(row.to_address, str):
         return row.to_address
-    return row.to  # of the first version of records, or a mailbox's own name
+    return row.to  # A version 1 record, or the name of an external mailbox.
 
 
 def listing(agent: str, box: str, rows: Sequence[json_rows.MessageRow]) -> str:
-    """What is in a box."""
+    """Format the messages in an inbox or archive, one per line."""
     lines = [
         f"{row.filename}  from {_line(row.from_ or '<unknown>')}  {_subject(row.subject)}" for row in rows
     ]
@@ -55,20 +55,20 @@ def listing(agent: str, box: str, rows: Sequence[json_rows.MessageRow]) -> str:
 
 
 def message(row: json_rows.MessageRow) -> str:
-    """One message, without the newline that ends it."""
-    facts = {
+    """Format a message's headers and body, without the trailing newline."""
+    fields = {
         "from": row.from_,
         "subject": row.subject,
         "in-reply-to": row.in_reply_to,
         "tags": ", ".join(row.tags) or None,
     }
-    head = [f"{name + ':':<13}{_line(fact)}" for name, fact in facts.items() if fact is not None]
+    head = [f"{name + ':':<13}{_line(value)}" for name, value in fields.items() if value is not None]
     body = row.body if isinstance(row.body, str) else ""
     return "\n".join([*head, "", body.removesuffix("\n")])
 
 
 def thread(posts: Sequence[threads.Post], *, indent: bool) -> str:
-    """A conversation."""
+    """Format a conversation, one message per line."""
     return "\n".join(
         f"{'  ' * post.depth if indent else ''}{post.filename}  from {_line(post.from_ or '<unknown>')}  "
         f"{_subject(post.subject)}"
@@ -77,7 +77,7 @@ def thread(posts: Sequence[threads.Post], *, indent: bool) -> str:
 
 
 def thread_rows(posts: Sequence[threads.Post]) -> list[dict[str, Any]]:
-    """The same as JSON."""
+    """Convert a conversation to JSON rows."""
     return [
         {
             "filename": post.filename,
@@ -90,44 +90,48 @@ def thread_rows(posts: Sequence[threads.Post]) -> list[dict[str, Any]]:
     ]
 
 
-def lost(of: Lost) -> str:
-    """What giving up a message means."""
-    copy = {True: "its recipient has it", False: "its recipient does not have it", None: "nobody can say"}
+def lost(abandoned: AbandonedMessage) -> str:
+    """Describe an interrupted message and whether its recipient received it."""
+    delivered = {True: "yes", False: "no", None: "unknown"}
     return (
-        f"message {of.filename} to {of.to}: {_subject(of.subject)}, {len(of.body.encode()):,} bytes; "
-        f"delivered: {copy[of.delivered]}"
+        f"message {abandoned.filename} to {abandoned.to}: {_subject(abandoned.subject)}, "
+        f"{len(abandoned.body.encode()):,} bytes; delivered: {delivered[abandoned.delivered]}"
     )
 
 
 def report(found: verify.Report) -> str:
-    """What verification found: a line for each agent, and the sum."""
+    """Format a verification report as one line per agent, followed by totals."""
     lines = [
-        f"{'ok ' if one.ok else 'BAD'}  {one.address or one.id}  "
-        + (f"{one.messages} message(s), {coverage(one.coverage)}" if one.ok else _line(one.error or ""))
-        for one in found.agents
+        f"{'ok ' if entry.ok else 'BAD'}  {entry.address or entry.id}  "
+        + (
+            f"{entry.messages} message(s), {coverage(entry.coverage)}"
+            if entry.ok
+            else _line(entry.error or "")
+        )
+        for entry in found.agents
     ]
     lines += [f"BAD  {_line(fault)}" for fault in found.faults]
-    bad = len(found.faults) + sum(not one.ok for one in found.agents)
-    return "\n".join([*lines, f"# {len(found.agents)} agent(s), {bad} not whole"])
+    bad = len(found.faults) + sum(not entry.ok for entry in found.agents)
+    return "\n".join([*lines, f"# {len(found.agents)} agent(s), {bad} damaged"])
 
 
 def agent_line(agent: agents.Agent) -> str:
-    """One agent."""
+    """Format an agent's id, address and name on one line."""
     named = f"  {_line(agent.name)}" if agent.name else ""
     return f"{agent.known_id}  {agent.bus_address or '(retired)'}{named}"
 
 
-def agent_facts(one: agents.Subject) -> str:
-    """All that is known of one agent."""
-    agent = one.agent
-    facts = {
+def agent_details(subject: agents.Subject) -> str:
+    """Format an agent's details, one field per line."""
+    agent = subject.agent
+    fields = {
         "id": agent.id or "(none yet: run tessera message migrate-ids)",
         "address": agent.bus_address or "(retired)",
         "name": agent.name,
         "identity": agent.legacy_identity,
-        "folder": one.place,
+        "folder": subject.place,
     }
-    return "\n".join(f"{name + ':':<10}{_line(fact)}" for name, fact in facts.items() if fact)
+    return "\n".join(f"{name + ':':<10}{_line(value)}" for name, value in fields.items() if value)
 
 
 def _subject(subject: str | None) -> str:
@@ -135,5 +139,5 @@ def _subject(subject: str | None) -> str:
 
 
 def _line(text: str) -> str:
-    """Nothing of a foreign text may look like a line of ours."""
+    """Escape newlines so that untrusted text cannot forge a line of output."""
     return text.replace("\n", "\\n")

@@ -1,6 +1,6 @@
-"""`tessera message send --wake`: ring the terminal of whoever has just been written to.
+"""Support for `tessera message send --wake`, which notifies the recipient of new mail.
 
-The message is sent whatever becomes of the wake: mail waits, and an agent reads it when it next looks.
+A failed wake does not affect the message, which stays in the recipient's inbox.
 """
 
 from __future__ import annotations
@@ -12,21 +12,25 @@ import click
 from tessera.core.safe_text import visible
 
 
-def ring(recipient: str, sender: str, filename: str, subject: str | None) -> None:
-    """Wake the live endpoint that has the recipient's name. Says on stderr why it could not, and goes on."""
+def notify(recipient: str, sender: str, filename: str, subject: str | None) -> None:
+    """Wake the live endpoint named after the recipient. On failure, print a warning to stderr and return."""
     from tessera.wake.client import Client
     from tessera.wake.errors import WakeError
 
     try:
         client = Client()
-        client.call("send", **_wake(_endpoint(client, recipient), recipient, sender, filename, subject))
+        client.call(
+            "send", **_wake_request(_endpoint(client, recipient), recipient, sender, filename, subject)
+        )
     except (WakeError, LookupError, OSError) as error:
-        click.echo(visible(f"sent, but nobody was woken: {error}"), err=True)
+        click.echo(visible(f"message sent, but the wake failed: {error}"), err=True)
 
 
 def _endpoint(client: Any, recipient: str) -> dict[str, Any]:
     named: list[dict[str, Any]] = [
-        one for one in client.call("endpoints", live=True)["endpoints"] if one["name"] == recipient
+        endpoint
+        for endpoint in client.call("endpoints", live=True)["endpoints"]
+        if endpoint["name"] == recipient
     ]
     if len(named) != 1:
         number = "no live endpoint is" if not named else f"{len(named)} live endpoints are"
@@ -34,7 +38,7 @@ def _endpoint(client: Any, recipient: str) -> dict[str, Any]:
     return named[0]
 
 
-def _wake(
+def _wake_request(
     endpoint: dict[str, Any], recipient: str, sender: str, filename: str, subject: str | None
 ) -> dict[str, Any]:
     about = f": {subject}" if subject else ""

@@ -1,6 +1,4 @@
-"""`tessera wake`: prompts delivered into live agent terminals. Each command's module is imported when it
-runs.
-"""
+"""The `tessera wake` command group. Each command's module is imported only when the command runs."""
 
 from __future__ import annotations
 
@@ -12,29 +10,32 @@ from tessera.cli.command_table import Headings, Table
 
 COMMANDS: Final[Headings] = {
     "Commands": {
-        "serve": ("wake.serving", "Run the service: take wakes in, write them, follow them up."),
-        "attach": ("wake.endpoints", "Register a tmux pane, a file or a command as an endpoint."),
-        "run": ("wake.endpoints", "Run an agent in a terminal that takes wakes."),
-        "endpoints": ("wake.queries", "List the endpoints."),
-        "detach": ("wake.endpoints", "End an endpoint; its wakes stay."),
-        "send": ("wake.sending", "Send a wake to whoever works on a repository."),
-        "ack": ("wake.sending", "Acknowledge wakes."),
-        "retry": ("wake.sending", "Start the attempts of a failed wake anew."),
-        "history": ("wake.queries", "List wakes and how their delivery stands."),
-        "show": ("wake.queries", "Show one wake with its text and its attempts."),
-        "replay": ("wake.sending", "Send the wakes of a capture file again."),
-        "hook": ("wake.hooks", "Take in what an agent's hook tells, on stdin."),
-        "install-hooks": ("wake.hooks", "Put the hooks into an agent's settings, or take them out."),
-        "mcp": ("wake.hooks", "Serve the acknowledging tool to an agent over stdio."),
-        "bridge": ("wake.bridge", "Wake agents for what happens in a store, by rules."),
-        "doctor": ("wake.serving", "Look for what would keep wakes from arriving."),
+        "serve": ("wake.serving", "Run the service that delivers wakes."),
+        "attach": ("wake.endpoints", "Register a tmux pane, file or command as an endpoint."),
+        "run": ("wake.endpoints", "Run an agent in a terminal that can receive wakes."),
+        "endpoints": ("wake.queries", "List the endpoints that can receive wakes."),
+        "detach": ("wake.endpoints", "Detach an endpoint, keeping its undelivered wakes."),
+        "send": ("wake.sending", "Send a wake to the agent working in a repository."),
+        "ack": ("wake.sending", "Acknowledge receipt of wakes."),
+        "retry": ("wake.sending", "Retry a failed wake."),
+        "history": ("wake.queries", "List wakes and their delivery status."),
+        "show": ("wake.queries", "Show a wake's text and delivery attempts."),
+        "replay": ("wake.sending", "Resend the wakes in a capture file."),
+        "hook": ("wake.hooks", "Forward an agent's hook event from stdin to the service."),
+        "install-hooks": ("wake.hooks", "Install or remove wake hooks in an agent's settings."),
+        "mcp": ("wake.hooks", "Run an MCP server for acknowledging wakes."),
+        "bridge": ("wake.bridge", "Wake agents when a store's events match your rules."),
+        "doctor": ("wake.serving", "Diagnose problems with wake delivery."),
     },
 }
 
 
 @click.group(cls=Table, headings=COMMANDS)
 def wake() -> None:
-    """Wake agents in their terminals, and learn whether they have it.
+    """Send prompts to running agents and track their delivery.
+
+    A wake is a prompt that starts an idle agent's next turn. An endpoint is an agent session, terminal, file
+    or command that receives wakes.
 
     \b
     Example:

@@ -1,4 +1,4 @@
-"""The bridge from a store's log to wakes."""
+"""The `tessera wake bridge` command, which turns a store's events into wakes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
     from tessera.wake.client import Client
 
-LOOK_SECONDS: Final = 1.0
+POLL_SECONDS: Final = 1.0
 
 
 @click.command()
@@ -24,15 +24,17 @@ LOOK_SECONDS: Final = 1.0
     type=click.Path(path_type=Path),
     required=True,
     metavar="FILE",
-    help="The rules, a TOML file.",
+    help="TOML file with the rules.",
 )
-@click.option("--from-start", is_flag=True, help="A store that was never followed: from its first event.")
-@click.option("--once", is_flag=True, help="Send what is new and end.")
+@click.option("--from-start", is_flag=True, help="On the first run, also process the store's past events.")
+@click.option("--once", is_flag=True, help="Process new events, then exit.")
 @common.takes_socket
 @options.takes_store
 def bridge(store: Tessera, client: Client, rules_path: Path, from_start: bool, once: bool) -> None:
-    """Wake agents for what happens in a store, by rules. Each event wakes once for each rule that fits
-    it, however often this is started. The store has to be there already.
+    """Wake agents when a store's events match your rules.
+
+    Each event sends one wake per matching rule, even if the bridge is restarted. The store must already
+    exist.
 
     \b
     Example:
@@ -40,8 +42,8 @@ def bridge(store: Tessera, client: Client, rules_path: Path, from_start: bool, o
     """
     from tessera.cli.common.wait_until import ask_until
     from tessera.core.errors import NotFound
-    from tessera.wake import folders
     from tessera.wake.event_bridge import Bridge, load_rules
+    from tessera.wake.folders import make_private, state_directory
 
     def kind_of(task_id: str) -> str | None:
         try:
@@ -52,15 +54,15 @@ def bridge(store: Tessera, client: Client, rules_path: Path, from_start: bool, o
     def read(after: int, limit: int) -> list[Any]:
         return store.events(after, limit)
 
-    folder = folders.state_folder()
-    folders.make_private(folder)
-    made = Bridge(client, load_rules(rules_path), read, kind_of, folder)
-    made.begin(at_start=from_start)
+    directory = state_directory()
+    make_private(directory)
+    event_bridge = Bridge(client, load_rules(rules_path), read, kind_of, directory)
+    event_bridge.begin(at_start=from_start)
     if once:
-        while made.step():
+        while event_bridge.step():
             pass
         return
     try:
-        ask_until(made.step, lambda read: 0.0 if read else LOOK_SECONDS, within=None)
+        ask_until(event_bridge.step, lambda read: 0.0 if read else POLL_SECONDS, within=None)
     except KeyboardInterrupt:
         return

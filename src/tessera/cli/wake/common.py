@@ -1,4 +1,4 @@
-"""What the wake commands share: the client, and how answers are printed."""
+"""Options and output helpers shared by the wake commands."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ Body = Callable[..., None]
 
 
 def takes_socket(body: Body) -> Body:
-    """Add `--socket`; the command gets a client of the service as its first argument."""
+    """Add `--socket` and pass a wake service `Client` as the command's first argument."""
 
     @click.option(
         "--socket",
@@ -22,7 +22,7 @@ def takes_socket(body: Body) -> Body:
         metavar="PATH",
         envvar="TESSERA_WAKE_SOCKET",
         show_envvar=True,
-        help="The service's socket. Left out: this user's.",
+        help="Path of the wake service's socket. Default: the current user's socket.",
     )
     @functools.wraps(body)
     def command(*args: Any, socket_path: Path | None, **options: Any) -> None:
@@ -34,9 +34,9 @@ def takes_socket(body: Body) -> Body:
 
 
 def prints(body: Body) -> Body:
-    """Add `--json`; the command gets `say`, which prints an answer the way that was asked for."""
+    """Add `--json` and pass the command `say(result, text)`, which prints in the selected format."""
 
-    @click.option("--json", "as_json", is_flag=True, help="Print JSON, as the service answers.")
+    @click.option("--json", "as_json", is_flag=True, help="Output JSON.")
     @functools.wraps(body)
     def command(*args: Any, as_json: bool, **options: Any) -> None:
         body(*args, say=_say_json if as_json else _say, **options)
@@ -44,34 +44,34 @@ def prints(body: Body) -> Body:
     return command
 
 
-def _say_json(answer: Any, text: Callable[[], str] | str) -> None:
+def _say_json(result: Any, text: Callable[[], str] | str) -> None:
     import msgspec
 
-    click.echo(msgspec.json.encode(answer))
+    click.echo(msgspec.json.encode(result))
 
 
-def _say(answer: Any, text: Callable[[], str] | str) -> None:
+def _say(result: Any, text: Callable[[], str] | str) -> None:
     click.echo(text if isinstance(text, str) else text())
 
 
-def table(columns: str, rows: Iterable[Iterable[object]], none: str) -> str:
-    """Columns of text, as wide as they need to be, nothing in them able to drive a terminal."""
+def table(columns: str, rows: Iterable[Iterable[object]], empty: str) -> str:
+    """Format rows as aligned columns with control characters escaped, or return `empty` if there are none."""
     from tessera.core.safe_text import shortened
 
-    heads = columns.split(", ")
+    headers = columns.split(", ")
     cells = [["" if value is None else shortened(str(value), 60) for value in row] for row in rows]
     if not cells:
-        return none
-    widths = [max(map(len, column)) for column in zip(heads, *cells, strict=True)]
+        return empty
+    widths = [max(map(len, column)) for column in zip(headers, *cells, strict=True)]
     lines = (
         "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True))
-        for row in [heads, *cells]
+        for row in [headers, *cells]
     )
     return "\n".join(line.rstrip() for line in lines)
 
 
 def moment(at_ms: int | None) -> str | None:
-    """A time of the service to the second, in UTC."""
+    """Format a Unix time in milliseconds as UTC, to the second."""
     from tessera.core.timestamps import rfc3339
 
     return None if at_ms is None else f"{rfc3339(at_ms * 1_000)[:19]}Z".replace("T", " ")

@@ -1,4 +1,4 @@
-"""Endpoints: a pane, a file, a command, a terminal of our own."""
+"""Commands that manage endpoints: `attach`, `detach` and `run`."""
 
 from __future__ import annotations
 
@@ -18,57 +18,59 @@ if TYPE_CHECKING:
 HARNESSES = ["claude", "codex", "other"]
 
 
-def policy(body: common.Body) -> common.Body:
-    """Add the options that every endpoint has."""
+def _endpoint_options(body: common.Body) -> common.Body:
+    """Add the options that apply to every kind of endpoint."""
     options = [
         click.option(
             "--repo",
             "repos",
             multiple=True,
             metavar="REPO",
-            help="A repository it serves; may be repeated. Left out: the one of this folder.",
+            help="Repository to receive wakes for. Repeatable. Default: the current repository.",
         ),
-        click.option("--name", metavar="NAME", help="What to call it. Left out: made from where it is."),
+        click.option(
+            "--name", metavar="NAME", help="Endpoint name. Default: derived from the pane, file or process."
+        ),
         click.option(
             "--harness",
             type=click.Choice(HARNESSES),
             default="other",
             show_default=True,
-            help="Which agent runs there.",
+            help="Agent program that runs at the endpoint.",
         ),
         click.option(
             "--ack-mode",
             type=click.Choice(["acknowledged", "injected"]),
             default="acknowledged",
             show_default=True,
-            help="When a wake counts as delivered.",
+            help="Count a wake as delivered when it is acknowledged, or when it is written (injected).",
         ),
         click.option(
             "--attempts",
             type=click.IntRange(1, 9),
             default=3,
             show_default=True,
-            help="How often a wake is tried.",
+            help="Maximum number of delivery attempts per wake.",
         ),
         click.option(
             "--ack-seconds",
             type=WholeSeconds(min=1, max=3600),
             default=30,
             show_default=True,
-            help="How long an acknowledgement may take; 600 suits agents with hooks.",
+            help="Time to wait for an acknowledgement. Use 600 for agents with hooks.",
         ),
-        click.option("--replace", is_flag=True, help="Take the name from a live endpoint."),
+        click.option("--replace", is_flag=True, help="Replace a live endpoint that has the same name."),
     ]
     for option in reversed(options):
         body = option(body)
     return body
 
 
-def asked(options: dict[str, Any], name: str) -> dict[str, Any]:
-    """The fields of a registration that the options say."""
+def _registration(options: dict[str, Any], name: str) -> dict[str, Any]:
+    """Build the fields of a `register` request from the command's options."""
     return {
         "name": options["name"] or name,
-        "repos": list(options["repos"]) or [_own_repo()],
+        "repos": list(options["repos"]) or [_current_repo()],
         "harness": options["harness"],
         "delivery_ack_mode": options["ack_mode"],
         "delivery_max_attempts": options["attempts"],
@@ -78,11 +80,14 @@ def asked(options: dict[str, Any], name: str) -> dict[str, Any]:
 
 
 def _warn_of_unknown(repos: list[str]) -> None:
-    """Say which repositories gita does not know: the service refuses them, and the wrapper keeps trying."""
+    """Warn about repositories that gita does not know.
+
+    The service rejects them, and `wake run` keeps retrying the registration.
+    """
     registry = _registry()
     for name in repos:
         if not registry.paths(name):
-            click.echo(f"warning: {registry.hint(name)}; until then no wake arrives here", err=True)
+            click.echo(f"warning: {registry.hint(name)}; no wakes will arrive here until then", err=True)
 
 
 def _registry() -> Registry:
@@ -92,38 +97,43 @@ def _registry() -> Registry:
     return gita_registry.Registry(gita_registry.registry_path(), real_runtime())
 
 
-def _own_repo() -> str:
-    """The repository of the folder we are in, as gita calls it."""
+def _current_repo() -> str:
+    """Return gita's name for the repository that contains the current directory."""
     name = _registry().name_of(Path.cwd())
     if name is None:
-        raise click.UsageError("this folder is in no repository that gita knows: name one with --repo")
+        raise click.UsageError("the current directory is not in a repository known to gita: pass --repo")
     return name
 
 
 @click.command()
-@policy
-@click.option("--pane", metavar="%N", help="A tmux pane. Left out: the one this runs in.")
-@click.option("--tmux-socket", metavar="PATH", help="Its server's socket. Left out: the one of $TMUX.")
+@_endpoint_options
+@click.option("--pane", metavar="%N", help="tmux pane to attach. Default: the current pane.")
+@click.option("--tmux-socket", metavar="PATH", help="Socket of the tmux server. Default: from $TMUX.")
 @click.option(
-    "--bracketed", is_flag=True, help="Its application takes bracketed pastes (claude and codex do)."
+    "--bracketed",
+    is_flag=True,
+    help="The program in the pane supports bracketed paste (claude and codex do).",
 )
-@click.option("--promptless", is_flag=True, help="Its application shows no prompt mark.")
-@click.option("--allow-shell", is_flag=True, help="Write even where a shell would run what is written.")
+@click.option("--promptless", is_flag=True, help="The program in the pane does not show a prompt symbol.")
+@click.option("--allow-shell", is_flag=True, help="Deliver even if a shell would execute the text.")
 @click.option(
-    "--file", "file", type=click.Path(path_type=Path), help="A file to append to, instead of a pane."
+    "--file",
+    "file",
+    type=click.Path(path_type=Path),
+    help="Append wakes to this file instead of using a pane.",
 )
 @click.option(
     "--command",
     "words",
     multiple=True,
     metavar="WORD",
-    help="One word of a command to run instead; {text} and {id} are replaced. Repeat it for each word.",
+    help="Run a command for each wake. Repeat for each argument. {text} and {id} are substituted.",
 )
-@click.option("--owner", type=int, metavar="PID", help="The process that the endpoint lives with.")
+@click.option("--owner", type=int, metavar="PID", help="End the endpoint when this process exits.")
 @common.prints
 @common.takes_socket
 def attach(client: Client, say: Any, **options: Any) -> None:
-    """Register a tmux pane, a file or a command as an endpoint.
+    """Register a tmux pane, file or command as an endpoint.
 
     \b
     Example:
@@ -137,10 +147,10 @@ def attach(client: Client, say: Any, **options: Any) -> None:
     if options["owner"] is not None:
         start = started(options["owner"])
         if start is None:
-            raise click.UsageError(f"there is no process {options['owner']}")
+            raise click.UsageError(f"process {options['owner']} does not exist")
         owner = {"pid": options["owner"], "start": start}
-    answer = client.call("register", **asked(options, name), kind=kind, target=target, owner=owner)
-    say(answer, answer["endpoint_id"])
+    response = client.call("register", **_registration(options, name), kind=kind, target=target, owner=owner)
+    say(response, response["endpoint_id"])
 
 
 def _target(options: dict[str, Any]) -> tuple[str, dict[str, Any], str]:
@@ -162,48 +172,54 @@ def _pane(options: dict[str, Any]) -> tuple[str, dict[str, Any], str]:
     socket = options["tmux_socket"] or os.environ.get("TMUX", "").split(",")[0]
     pane = options["pane"] or os.environ.get("TMUX_PANE")
     if not socket or not pane:
-        raise click.UsageError("this is no tmux pane: name one with --pane and --tmux-socket")
+        raise click.UsageError("not running inside tmux: pass --pane and --tmux-socket")
     flags = {name: options[name] for name in ("bracketed", "promptless", "allow_shell")}
     try:
         target = tmux.target_of(socket, pane, **flags)
     except (tmux.Gone, OSError, subprocess.TimeoutExpired) as error:
-        raise click.ClickException(f"pane {pane} does not answer: {error}") from error
+        raise click.ClickException(f"cannot reach tmux pane {pane}: {error}") from error
     return "tmux", msgspec.structs.asdict(target), f"tmux {target.server_pid} {target.pane}"
 
 
 @click.command()
 @click.argument("endpoint_id", metavar="ENDPOINT")
-@click.option("--reason", metavar="TEXT", help="Why, for the log.")
+@click.option("--reason", metavar="TEXT", help="Reason to record in the log.")
 @common.prints
 @common.takes_socket
 def detach(client: Client, say: Any, endpoint_id: str, reason: str | None) -> None:
-    """End an endpoint; its wakes stay, and go to the endpoint that a repeated send names.
+    """Detach an endpoint, keeping its undelivered wakes.
+
+    To move a wake to another endpoint, send it again with the same key or use `tessera wake retry`.
 
     \b
     Example:
       tessera wake detach e_0123456789abcdef
     """
-    answer = client.call("detach", endpoint_id=endpoint_id, reason=reason)
-    say(answer, f"{answer['state']}, {answer['pending']} waiting")
+    response = client.call("detach", endpoint_id=endpoint_id, reason=reason)
+    say(response, f"{response['state']}, {response['pending']} waiting")
 
 
 @click.command(context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
-@policy
-@click.option("--plain", is_flag=True, help="Type into programs that read plain lines, as one line.")
-@click.option("--allow-shell", is_flag=True, help="Write even where a shell would run what is written.")
+@_endpoint_options
+@click.option(
+    "--plain", is_flag=True, help="Type each wake as a single line, for programs that read plain lines."
+)
+@click.option("--allow-shell", is_flag=True, help="Deliver even if a shell would execute the text.")
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 @common.takes_socket
 def run(client: Client, command: tuple[str, ...], plain: bool, allow_shell: bool, **options: Any) -> None:
-    """Run an agent in a terminal that takes wakes. The exit code is the command's own.
+    """Run an agent in a terminal that can receive wakes.
+
+    Exits with the command's exit code.
 
     \b
     Example:
       tessera wake run --repo api --harness claude -- claude
     """
     from tessera.core.clock_and_chance import real_runtime
-    from tessera.wake.run_terminal import run as run_command
+    from tessera.wake import run_terminal
 
-    fields = asked(options, f"run {os.getpid()}")
+    fields = _registration(options, f"run {os.getpid()}")
     _warn_of_unknown(fields["repos"])
-    code = run_command(command, client, fields, real_runtime(), plain=plain, allow_shell=allow_shell)
+    code = run_terminal.run(command, client, fields, real_runtime(), plain=plain, allow_shell=allow_shell)
     raise click.exceptions.Exit(code)

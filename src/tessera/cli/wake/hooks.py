@@ -1,4 +1,4 @@
-"""What stands between the service and the agents' own ways: hooks, and a tool over MCP."""
+"""Commands that integrate with agent programs: `hook`, `install-hooks` and `mcp`."""
 
 from __future__ import annotations
 
@@ -23,8 +23,9 @@ for_harness = click.argument("harness", type=click.Choice(["claude", "codex"]))
 @for_harness
 @common.takes_socket
 def hook(client: Client, harness: str) -> None:
-    """Take in what an agent's hook tells, on stdin. Never fails and never prints: an agent's turn does
-    not depend on it.
+    """Forward an agent's hook event from stdin to the service.
+
+    Never fails and prints nothing, so it cannot disrupt the agent's turn.
 
     \b
     Example:
@@ -34,32 +35,34 @@ def hook(client: Client, harness: str) -> None:
     import json
 
     from tessera.core.text_decoding import decoded
-    from tessera.wake.client import Client as QuickClient
+    from tessera.wake.client import Client
     from tessera.wake.errors import WakeError
-    from tessera.wake.hooks import tell
+    from tessera.wake.hooks import report_hook
 
     with contextlib.suppress(ValueError, OSError, WakeError, RecursionError):
         payload = json.loads(decoded(sys.stdin.buffer.read(STDIN_BYTES_MAX)))
         if isinstance(payload, dict):
-            quick = QuickClient(client.path, seconds=HOOK_SECONDS)
-            tell(harness, payload, quick, os.environ)
+            quick = Client(client.path, seconds=HOOK_SECONDS)
+            report_hook(harness, payload, quick, os.environ)
 
 
 @click.command(name="install-hooks")
 @for_harness
-@click.option("--remove", is_flag=True, help="Take our hooks out again.")
+@click.option("--remove", is_flag=True, help="Remove the wake hooks.")
 @click.option(
     "--settings",
     "path",
     type=click.Path(path_type=Path),
     metavar="FILE",
-    help="The agent's settings. Left out: the user's own.",
+    help="Settings file to change. Default: the agent's user settings.",
 )
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @common.prints
 @common.takes_socket
 def install_hooks(client: Client, say: Any, harness: str, remove: bool, path: Path | None, yes: bool) -> None:
-    """Put the hooks into an agent's settings, or take them out. Shows what it would change and asks first.
+    """Install or remove wake hooks in an agent's settings.
+
+    Shows the change and asks for confirmation first.
 
     \b
     Example:
@@ -68,24 +71,26 @@ def install_hooks(client: Client, say: Any, harness: str, remove: bool, path: Pa
     """
     from tessera.cli.common.agent_files import change
     from tessera.core import agent_files
-    from tessera.wake import install_hooks as install
+    from tessera.wake.install_hooks import installed, removed, settings_path
 
-    path = path or install.settings_path(harness, os.environ)
+    path = path or settings_path(harness, os.environ)
     before = agent_files.json_object(path)
-    after = install.removed(before) if remove else install.installed(before, harness)
-    trust = "\nCodex asks once whether to trust them." if harness == "codex" and not remove else ""
+    after = removed(before) if remove else installed(before, harness)
+    trust = "\nCodex will ask once whether to trust the hooks." if harness == "codex" and not remove else ""
     change(path, agent_files.with_json(path, after), yes=yes, say=say, note=trust)
 
 
 @click.command()
 @common.takes_socket
 def mcp(client: Client) -> None:
-    """Serve the acknowledging tool to an agent over stdio.
+    """Run an MCP server for acknowledging wakes.
+
+    The server uses stdio. It is meant for agents that cannot run `tessera wake ack` in a shell.
 
     \b
     Example:
       claude mcp add tessera-wake -- tessera wake mcp
     """
-    from tessera.wake.mcp_tool import serve
+    from tessera.wake.mcp_server import serve
 
     serve(client)

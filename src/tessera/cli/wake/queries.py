@@ -1,4 +1,4 @@
-"""Looking: endpoints, wakes, one wake."""
+"""Read-only wake commands: `endpoints`, `history` and `show`."""
 
 from __future__ import annotations
 
@@ -15,48 +15,60 @@ STATES = ["pending", "awaiting_ack", "injected", "acknowledged", "failed"]
 
 
 @click.command()
-@click.option("--repo", metavar="REPO", help="Only those that take wakes for it.")
-@click.option("--all", "everything", is_flag=True, help="Those that have ended, too.")
+@click.option("--repo", metavar="REPO", help="Only endpoints for this repository.")
+@click.option("--all", "everything", is_flag=True, help="Include endpoints that have ended.")
 @common.prints
 @common.takes_socket
 def endpoints(client: Client, say: Any, repo: str | None, everything: bool) -> None:
-    """List the endpoints.
+    """List the endpoints that can receive wakes.
 
     \b
     Example:
       tessera wake endpoints --repo api
     """
-    answer = client.call("endpoints", repo=repo)
+    response = client.call("endpoints", repo=repo)
     if not everything:
-        answer["endpoints"] = [one for one in answer["endpoints"] if one["state"] in ("live", "stale")]
+        response["endpoints"] = [item for item in response["endpoints"] if item["state"] in ("live", "stale")]
     rows = (
         (
-            one["endpoint_id"],
-            one["name"],
-            one["kind"],
-            one["state"],
-            one["live_reason"],
-            one["activity"],
-            ", ".join(one["repos"]),
-            one["pending"],
+            item["endpoint_id"],
+            item["name"],
+            item["kind"],
+            item["state"],
+            item["live_reason"],
+            item["activity"],
+            ", ".join(item["repos"]),
+            item["pending"],
         )
-        for one in answer["endpoints"]
+        for item in response["endpoints"]
     )
     columns = "endpoint, name, kind, state, reason, agent, repositories, waiting"
     say(
-        answer,
-        lambda: common.table(columns, rows, "No endpoints. Make one: tessera wake run --repo REPO -- CMD"),
+        response,
+        lambda: common.table(
+            columns, rows, "No endpoints. Start one with: tessera wake run --repo REPO -- CMD"
+        ),
     )
 
 
 @click.command()
-@click.option("--repo", "target_repo", metavar="REPO", help="Only wakes for it.")
+@click.option("--repo", "target_repo", metavar="REPO", help="Only wakes for this repository.")
 @click.option(
-    "--state", "states", multiple=True, type=click.Choice(STATES), help="Only in this state; may be repeated."
+    "--state",
+    "states",
+    multiple=True,
+    type=click.Choice(STATES),
+    help="Only wakes in this state. Repeatable.",
 )
-@click.option("--after", type=int, metavar="SEQ", help="Only what was admitted after this number.")
-@click.option("--limit", type=click.IntRange(1, 200), default=50, show_default=True, help="Lines of a page.")
-@click.option("--oldest-first", is_flag=True, help="From the beginning on.")
+@click.option("--after", type=int, metavar="SEQ", help="Only wakes after this sequence number.")
+@click.option(
+    "--limit",
+    type=click.IntRange(1, 200),
+    default=50,
+    show_default=True,
+    help="Maximum number of wakes to list.",
+)
+@click.option("--oldest-first", is_flag=True, help="List the oldest wakes first.")
 @common.prints
 @common.takes_socket
 def history(
@@ -68,7 +80,7 @@ def history(
     limit: int,
     oldest_first: bool,
 ) -> None:
-    """List wakes and how their delivery stands.
+    """List wakes and their delivery status.
 
     \b
     Example:
@@ -76,7 +88,7 @@ def history(
     """
     from tessera.wake.delay_reasons import why
 
-    answer = client.call(
+    response = client.call(
         "history",
         target_repo=target_repo,
         state=list(states),
@@ -86,27 +98,27 @@ def history(
     )
     rows = (
         (
-            one["seq"],
-            one["message_id"],
-            one["target_repo"],
-            one["sender_repo"],
-            one["state"],
-            f"{one['attempt_count']}/{one['max_attempts']}",
-            why(one),
-            common.moment(one["created_at"]),
+            item["seq"],
+            item["message_id"],
+            item["target_repo"],
+            item["sender_repo"],
+            item["state"],
+            f"{item['attempt_count']}/{item['max_attempts']}",
+            why(item),
+            common.moment(item["created_at"]),
         )
-        for one in answer["messages"]
+        for item in response["messages"]
     )
-    columns = "seq, wake, for, from, state, attempts, reason, admitted"
-    say(answer, lambda: common.table(columns, rows, "No wakes yet.") + _legend(answer["messages"]))
+    columns = "seq, wake, for, from, state, attempts, reason, created"
+    say(response, lambda: common.table(columns, rows, "No wakes yet.") + _legend(response["messages"]))
 
 
 def _legend(messages: list[dict[str, Any]]) -> str:
-    """What each reason of a list means, once."""
+    """Return a legend that explains each reason code in the list once."""
     from tessera.wake.delay_reasons import SENTENCES, why, word
 
-    words = dict.fromkeys(word(reason) for one in messages if (reason := why(one)) is not None)
-    lines = [f"{name}: {SENTENCES[name]}" for name in words if name in SENTENCES]
+    codes = dict.fromkeys(word(reason) for item in messages if (reason := why(item)) is not None)
+    lines = [f"{name}: {SENTENCES[name]}" for name in codes if name in SENTENCES]
     return "\n\n" + "\n".join(lines) if lines else ""
 
 
@@ -115,23 +127,23 @@ def _legend(messages: list[dict[str, Any]]) -> str:
 @common.prints
 @common.takes_socket
 def show(client: Client, say: Any, message_id: str) -> None:
-    """Show one wake with its text and its attempts.
+    """Show a wake's text and delivery attempts.
 
     \b
     Example:
       tessera wake show m_0123456789abcdef
     """
     message = client.call("message", message_id=message_id)["message"]
-    say(message, lambda: _shown(message))
+    say(message, lambda: _format_wake(message))
 
 
-def _shown(message: dict[str, Any]) -> str:
+def _format_wake(message: dict[str, Any]) -> str:
     from tessera.core.safe_text import visible
     from tessera.wake.delay_reasons import explained
 
-    why = ("deferred_reason", "last_failure_reason")
-    told = message | {name: explained(message[name]) for name in why if message[name]}
-    shown = (
+    reason_fields = ("deferred_reason", "last_failure_reason")
+    values = message | {name: explained(message[name]) for name in reason_fields if message[name]}
+    fields = (
         "state",
         "endpoint_id",
         "sender_repo",
@@ -144,14 +156,14 @@ def _shown(message: dict[str, Any]) -> str:
         "ack_note",
     )
     lines = [message["message_id"]]
-    lines += [f"  {name:20} {visible(str(told[name]))}" for name in shown if told[name] is not None]
-    lines += [f"  attempt {one['n']}: {_attempt(one)}" for one in message["attempts"]]
+    lines += [f"  {name:20} {visible(str(values[name]))}" for name in fields if values[name] is not None]
+    lines += [f"  attempt {item['n']}: {_format_attempt(item)}" for item in message["attempts"]]
     return "\n".join([*lines, "", visible(message["body"])])
 
 
-def _attempt(one: dict[str, Any]) -> str:
+def _format_attempt(item: dict[str, Any]) -> str:
     from tessera.core.safe_text import visible
     from tessera.wake.delay_reasons import explained
 
-    reason = f" ({visible(explained(one['reason']))})" if one["reason"] else ""
-    return f"{one['outcome'] or 'under way'}{reason} at {common.moment(one['started_at'])}"
+    reason = f" ({visible(explained(item['reason']))})" if item["reason"] else ""
+    return f"{item['outcome'] or 'in progress'}{reason} at {common.moment(item['started_at'])}"

@@ -1,4 +1,4 @@
-"""Wakes on their way: send, acknowledge, try again, replay."""
+"""Commands that act on wakes: `send`, `ack`, `retry` and `replay`."""
 
 from __future__ import annotations
 
@@ -17,18 +17,23 @@ REACHED: Final = {
     "written": ("awaiting_ack", "injected", "acknowledged", "failed"),
     "acked": ("acknowledged", "failed"),
 }
-LOOK_SECONDS: Final = 0.2
+POLL_SECONDS: Final = 0.2
 
 
 @click.command()
 @click.argument("repo")
-@click.option("-m", "--message", "text", metavar="TEXT", help="What to say.")
-@click.option("-f", "--file", type=click.File("rb"), help="A file that holds what to say; - is stdin.")
-@click.option("--endpoint", "endpoint_id", metavar="ID", help="Which of several live endpoints.")
-@click.option("--key", metavar="KEY", help="The idempotency key: the same key and text is the same wake.")
-@click.option("--sender", default="cli", metavar="REPO", help="Who says it: a repository, cli or operator.")
+@click.option("-m", "--message", "text", metavar="TEXT", help="Text of the wake.")
+@click.option("-f", "--file", type=click.File("rb"), help="Read the text from a file, or from stdin with -.")
+@click.option("--endpoint", "endpoint_id", metavar="ID", help="Endpoint to use if several are live.")
 @click.option(
-    "--wait", "wanted", type=click.Choice(list(REACHED)), help="Until it is written, or acknowledged."
+    "--key", metavar="KEY", help="Idempotency key. Repeating the same key and text sends only one wake."
+)
+@click.option("--sender", default="cli", metavar="REPO", help="Sender: a repository name, cli or operator.")
+@click.option(
+    "--wait",
+    "wait_for",
+    type=click.Choice(list(REACHED)),
+    help="Wait until the wake is written or acknowledged.",
 )
 @click.option(
     "--within",
@@ -36,7 +41,7 @@ LOOK_SECONDS: Final = 0.2
     default=60.0,
     show_default=True,
     metavar="SECONDS",
-    help="How long --wait waits.",
+    help="Timeout for --wait.",
 )
 @common.prints
 @common.takes_socket
@@ -49,11 +54,12 @@ def send(
     endpoint_id: str | None,
     key: str | None,
     sender: str,
-    wanted: str | None,
+    wait_for: str | None,
     within: float,
 ) -> None:
-    """Send a wake to whoever works on a repository. Exits 1 when the wake has failed or waits for an endpoint
-    that has ended, with --wait also when the time was up, and says why it has not arrived.
+    """Send a wake to the agent working in a repository.
+
+    Prints the reason and exits 1 if the wake has failed, its endpoint has ended, or --wait times out.
 
     \b
     Example:
@@ -65,7 +71,7 @@ def send(
     from tessera.wake.limits import BODY_BYTES_MAX
 
     if (text is None) == (file is None):
-        raise click.UsageError("say what to send: -m TEXT or -f FILE")
+        raise click.UsageError("pass exactly one of -m TEXT and -f FILE")
     try:
         body = read(file, 4 * BODY_BYTES_MAX) if text is None else text
     except TooLong as error:
@@ -73,7 +79,7 @@ def send(
     except NotText as error:
         raise click.UsageError(f"the file is {error}") from error
     try:
-        answer = client.call(
+        response = client.call(
             "send",
             client_id="cli",
             idempotency_key=key or real_runtime().new_id("cli_"),
@@ -83,22 +89,22 @@ def send(
             endpoint_id=endpoint_id,
             provenance="cli",
         )
-    except (NoService, UnknownRepo) as refusal:
-        if refusal.extra.get("repo", repo) == repo and (advice := _advice_for_agent(repo)):
-            raise type(refusal)(advice, **refusal.extra) from refusal
+    except (NoService, UnknownRepo) as error:
+        if error.extra.get("repo", repo) == repo and (advice := _advice_for_agent(repo)):
+            raise type(error)(advice, **error.extra) from error
         raise
-    if wanted is None:
-        say(answer, f"{answer['message_id']} {answer['state']}")
-        _require_a_way(answer["message_id"], answer)
+    if wait_for is None:
+        say(response, f"{response['message_id']} {response['state']}")
+        _require_deliverable(response["message_id"], response)
         return
-    message = _wait(client, answer["message_id"], wanted, within)
+    message = _wait(client, response["message_id"], wait_for, within)
     say(message, lambda: _outcome(client, message))
-    if message["state"] == "failed" or message["state"] not in REACHED[wanted]:
+    if message["state"] == "failed" or message["state"] not in REACHED[wait_for]:
         raise click.exceptions.Exit(1)
 
 
 def _advice_for_agent(name: str) -> str | None:
-    """How to reach the agent of this name, if there is one here and no repository is called so."""
+    """Return a hint on how to reach a swarm agent, if `name` is a local agent and not a repository."""
     from tessera.core.clock_and_chance import real_runtime
     from tessera.swarm.agent_names import how_to_reach
     from tessera.wake.gita_registry import Registry, registry_path
@@ -108,23 +114,26 @@ def _advice_for_agent(name: str) -> str | None:
     return how_to_reach(name, Path.cwd())
 
 
-def _require_a_way(message_id: str, answer: dict[str, Any]) -> None:
-    """Exit 1, with the reason, when the service will not deliver this wake by itself."""
+def _require_deliverable(message_id: str, response: dict[str, Any]) -> None:
+    """Print the reason and exit 1 if the service will not deliver the wake without intervention."""
     from tessera.core.safe_text import visible
     from tessera.wake import delay_reasons
 
-    if answer["state"] == "failed":
-        why = delay_reasons.explained(answer.get("last_failure_reason") or "failed")
-        click.echo(f"{visible(why)} To start it anew: tessera wake retry {message_id}", err=True)
-    elif answer.get("deferred_reason") in delay_reasons.ENDPOINT_ENDED:
-        click.echo(delay_reasons.explained(answer["deferred_reason"]), err=True)
+    if response["state"] == "failed":
+        why = delay_reasons.explained(response.get("last_failure_reason") or "failed")
+        click.echo(f"{visible(why)} To try again: tessera wake retry {message_id}", err=True)
+    elif response.get("deferred_reason") in delay_reasons.ENDPOINT_ENDED:
+        click.echo(delay_reasons.explained(response["deferred_reason"]), err=True)
     else:
         return
     raise click.exceptions.Exit(1)
 
 
 def _outcome(client: Client, message: dict[str, Any]) -> str:
-    """How a wake stands, with the reason if it has not arrived, which may be that of the one before it."""
+    """Describe a wake's state and, if it has not arrived, why.
+
+    For a wake queued behind another, the reason is that of the earlier wake.
+    """
     from tessera.core.safe_text import visible
     from tessera.wake import delay_reasons
 
@@ -133,37 +142,39 @@ def _outcome(client: Client, message: dict[str, Any]) -> str:
         first = client.call("history", endpoint_id=message["endpoint_id"], state=["pending"], limit=1)[
             "messages"
         ]
-        for one in first:
-            if one["message_id"] != message["message_id"]:
-                reason, behind = delay_reasons.why(one), f": behind {one['message_id']}"
+        for earlier in first:
+            if earlier["message_id"] != message["message_id"]:
+                reason, behind = delay_reasons.why(earlier), f": behind {earlier['message_id']}"
     because = behind + (f": {visible(delay_reasons.explained(reason))}" if reason is not None else "")
     return f"{message['message_id']} {message['state']}{because}"
 
 
-def _wait(client: Client, message_id: str, wanted: str, within: float) -> dict[str, Any]:
+def _wait(client: Client, message_id: str, wait_for: str, within: float) -> dict[str, Any]:
     from tessera.cli.common.wait_until import ask_until
     from tessera.wake.delay_reasons import ENDPOINT_ENDED
 
-    def ask() -> dict[str, Any]:
+    def fetch() -> dict[str, Any]:
         found: dict[str, Any] = client.call("message", message_id=message_id, include_body=False)["message"]
         return found
 
-    def next_look(message: dict[str, Any]) -> float | None:
-        is_over = message["state"] in REACHED[wanted] or message["deferred_reason"] in ENDPOINT_ENDED
-        return None if is_over else LOOK_SECONDS
+    def next_delay(message: dict[str, Any]) -> float | None:
+        is_over = message["state"] in REACHED[wait_for] or message["deferred_reason"] in ENDPOINT_ENDED
+        return None if is_over else POLL_SECONDS
 
-    return ask_until(ask, next_look, within)
+    return ask_until(fetch, next_delay, within)
 
 
 @click.command()
 @click.argument("message_ids", metavar="ID...", nargs=-1, required=True)
-@click.option("--note", metavar="TEXT", help="A word for the sender, up to 512 bytes.")
-@click.option("--by", metavar="NAME", help="Who acknowledges.")
+@click.option("--note", metavar="TEXT", help="Note for the sender, up to 512 bytes.")
+@click.option("--by", metavar="NAME", help="Name to record with the acknowledgement.")
 @common.prints
 @common.takes_socket
 def ack(client: Client, say: Any, message_ids: tuple[str, ...], note: str | None, by: str | None) -> None:
-    """Acknowledge wakes. In a sandbox that may open no socket, a file in ./.tessera/acks/ does the same:
-    the service collects it.
+    """Acknowledge receipt of wakes.
+
+    In a sandbox that blocks sockets, this writes a file to ./.tessera/acks/ instead, which the service picks
+    up.
 
     \b
     Example:
@@ -174,44 +185,48 @@ def ack(client: Client, say: Any, message_ids: tuple[str, ...], note: str | None
 
     for message_id in message_ids:
         try:
-            answer = client.call("ack", message_id=message_id, source="agent", by=by, note=note)
-        except NoService as refusal:
-            if refusal.extra.get("errno") not in ack_files.SANDBOXED:
+            response = client.call("ack", message_id=message_id, source="agent", by=by, note=note)
+        except NoService as error:
+            if error.extra.get("errno") not in ack_files.SANDBOXED:
                 raise
             path = ack_files.leave(Path.cwd(), message_id)
-            answer = {"message_id": message_id, "state": "left", "file": str(path)}
-        say(answer, f"{message_id} {answer['state']}")
+            response = {"message_id": message_id, "state": "left", "file": str(path)}
+        say(response, f"{message_id} {response['state']}")
 
 
 @click.command()
 @click.argument("message_id", metavar="ID")
 @click.option(
-    "--endpoint", "endpoint_id", metavar="ID", help="Which of several live endpoints takes it over."
+    "--endpoint", "endpoint_id", metavar="ID", help="Endpoint to move the wake to if several are live."
 )
-@click.option("--reason", metavar="TEXT", help="Why, for the log.")
+@click.option("--reason", metavar="TEXT", help="Reason to record in the log.")
 @common.prints
 @common.takes_socket
 def retry(client: Client, say: Any, message_id: str, endpoint_id: str | None, reason: str | None) -> None:
-    """Start the attempts of a failed wake anew. A wake whose endpoint has ended goes to the live one that
-    takes wakes for its repository.
+    """Retry a failed wake.
+
+    Resets the attempt count. If the wake's endpoint has ended, the wake moves to its repository's live
+    endpoint.
 
     \b
     Example:
       tessera wake retry m_0123456789abcdef
     """
-    answer = client.call("retry", message_id=message_id, endpoint_id=endpoint_id, reason=reason)
-    say(answer, f"{message_id} {answer['state']}")
-    _require_a_way(message_id, answer)
+    response = client.call("retry", message_id=message_id, endpoint_id=endpoint_id, reason=reason)
+    say(response, f"{message_id} {response['state']}")
+    _require_deliverable(message_id, response)
 
 
 @click.command()
 @click.argument("file", type=click.File("rb"))
-@click.option("--dry-run", is_flag=True, help="Say what would be sent, and send nothing.")
+@click.option("--dry-run", is_flag=True, help="Report what would be sent without sending it.")
 @common.prints
 @common.takes_socket
 def replay(client: Client, say: Any, file: Any, dry_run: bool) -> None:
-    """Send the wakes of a capture file again, each at most once however often this runs. Exits 1 when a
-    line could not be sent. The service's own capture may be replayed too.
+    """Resend the wakes in a capture file.
+
+    Each wake is sent at most once, even if you replay the file again. You can also replay the service's own
+    capture file. Exits 1 if a line could not be sent.
 
     \b
     Example:
@@ -219,14 +234,13 @@ def replay(client: Client, say: Any, file: Any, dry_run: bool) -> None:
     """
     from collections import Counter
 
-    from tessera.wake.replay import lines_until_now
-    from tessera.wake.replay import replay as replay_lines
+    from tessera.wake.replay import lines_until_now, replay
 
     totals: Counter[str] = Counter()
-    for result in replay_lines(client, lines_until_now(file), dry_run=dry_run):
+    for result in replay(client, lines_until_now(file), dry_run=dry_run):
         totals[result.outcome] += 1
         if result.outcome == "refused":
-            click.echo(f"line {result.line}: {result.says}", err=True)
+            click.echo(f"line {result.line}: {result.detail}", err=True)
     say(dict(totals), ", ".join(f"{number} {name}" for name, number in sorted(totals.items())) or "no lines")
     if totals["refused"]:
         raise click.exceptions.Exit(1)

@@ -1,4 +1,4 @@
-"""The service itself, and a look at what it needs."""
+"""The `tessera wake serve` and `tessera wake doctor` commands."""
 
 from __future__ import annotations
 
@@ -12,8 +12,9 @@ from tessera.cli.wake import common
 
 @click.command()
 def serve() -> None:
-    """Run the service: take wakes in, write them, follow them up. Ends on SIGTERM; exit code 3 says that
-    its socket was removed or replaced, so that a supervisor starts it again.
+    """Run the service that delivers wakes.
+
+    Stops on SIGTERM. Exits 3 if its socket is removed or replaced, so that a supervisor can restart it.
 
     \b
     Example:
@@ -22,13 +23,13 @@ def serve() -> None:
     import logging
 
     from tessera.core.clock_and_chance import real_runtime
-    from tessera.wake import folders, gita_registry
-    from tessera.wake.daemon import serve as serve_until_stopped
+    from tessera.wake import daemon, gita_registry
+    from tessera.wake.folders import run_directory, state_directory
 
     logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s", stream=sys.stderr)
-    code = serve_until_stopped(
-        folders.run_folder(),
-        folders.state_folder(),
+    code = daemon.serve(
+        run_directory(),
+        state_directory(),
         gita_registry.registry_path(),
         real_runtime(),
         lambda path: click.echo(f"listening on {path}"),
@@ -40,8 +41,9 @@ def serve() -> None:
 @common.prints
 @common.takes_socket
 def doctor(client: Any, say: Any) -> None:
-    """Look for what would keep wakes from arriving: the service, gita's registry, tmux, agents,
-    endpoints. Exits 1 when something needs a hand.
+    """Diagnose problems with wake delivery.
+
+    Checks the service, gita's registry, tmux, agents and endpoints. Exits 1 if something needs attention.
 
     \b
     Example:
@@ -52,8 +54,12 @@ def doctor(client: Any, say: Any) -> None:
 
     findings = examine(client, real_runtime())
     say(
-        {"findings": [{"topic": one.topic, "ok": one.ok, "says": one.says} for one in findings]},
-        lambda: "\n".join(f"{one.mark} {one.topic}: {one.says}" for one in findings),
+        {
+            "findings": [
+                {"topic": finding.topic, "ok": finding.ok, "says": finding.detail} for finding in findings
+            ]
+        },
+        lambda: "\n".join(f"{finding.mark} {finding.topic}: {finding.detail}" for finding in findings),
     )
-    if not all(one.ok for one in findings):
+    if not all(finding.ok for finding in findings):
         raise click.exceptions.Exit(1)

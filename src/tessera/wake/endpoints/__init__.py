@@ -1,1 +1,1 @@
-"""The kinds of place a wake can be written to, behind one protocol: `port.py`."""
+"""The kinds of endpoint that a wake can be written to. `protocol.py` defines their interface."""

@@ -1,4 +1,4 @@
-"""A file that wakes are appended to, for tests and for sandboxes that can read files only."""
+"""File endpoints, for tests and for sandboxes that can only read files."""
 
 from __future__ import annotations
 
@@ -11,51 +11,43 @@ import msgspec
 
 from tessera.wake import states
 from tessera.wake.deliveries import Delivery
-from tessera.wake.endpoints.protocol import HERE, Gate, Result, Standing
-from tessera.wake.message_text import frame
+from tessera.wake.endpoints.protocol import ALIVE, Gate, Liveness
 from tessera.wake.rows import EndpointRow, MessageRow
+from tessera.wake.states import Result
 
 
 class FileTarget(msgspec.Struct, frozen=True):
-    """Where to append."""
+    """The file that wakes are appended to."""
 
     path: str
 
 
 class FileEndpoint:
-    """One file. A wake is one append of its framed text and a line end, synced."""
+    """An endpoint that appends each framed wake to a file and syncs it."""
 
     def __init__(self, row: EndpointRow) -> None:
         self._path = Path(msgspec.convert(msgspec.json.decode(row.target), FileTarget).path)
 
-    async def identify(self) -> Standing:
-        """Live while the file, or the folder it will be made in, is there."""
+    async def identify(self) -> Liveness:
+        """Report the endpoint as live while the file or its parent directory exists."""
         try:
-            found = self._path.lstat()
+            status = self._path.lstat()
         except FileNotFoundError:
-            return HERE if self._path.parent.is_dir() else Standing(states.STALE, "folder_missing")
+            return ALIVE if self._path.parent.is_dir() else Liveness(states.STALE, "folder_missing")
         except OSError as error:
-            return Standing(states.STALE, f"cannot look at it: {error.strerror}")
-        return HERE if stat.S_ISREG(found.st_mode) else Standing(states.GONE, "not_a_file")
+            return Liveness(states.STALE, f"cannot look at it: {error.strerror}")
+        return ALIVE if stat.S_ISREG(status.st_mode) else Liveness(states.GONE, "not_a_file")
 
     async def ready(self, message: MessageRow) -> str | None:
-        """Always."""
+        """Return None, because a file is always ready."""
         return None
 
     async def write(self, delivery: Delivery, gate: Gate) -> Result:
-        """Append the whole text in one go."""
-        message = delivery.message
-        text = frame(
-            message.message_id,
-            message.sender_repo,
-            message.body,
-            delivery=message.total_attempts,
-            repeat=delivery.written_before,
-        )
+        """Append the wake's text to the file."""
         if not await gate.typing() or gate.late():
             return Result(states.NOT_READY, "lease_lost")
         try:
-            await asyncio.to_thread(self._append, text.encode() + b"\n")
+            await asyncio.to_thread(self._append, delivery.framed().encode() + b"\n")
         except OSError as error:
             return Result(states.STAGED, f"cannot append: {error.strerror}")
         return Result(states.WRITTEN) if await gate.typed() else Result(states.STAGED, "lease_lost")

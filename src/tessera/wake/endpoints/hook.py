@@ -1,7 +1,7 @@
-"""The agent's own channel: a command that puts the text into the live session, such as `codex queue`.
+"""Command endpoints, which pass each wake to a command such as `codex queue`.
 
-Nothing is typed, so nothing of a human's can be spoilt. Whether anybody reads the channel is known from the
-process that registered it. What was queued once is never queued twice.
+Nothing is typed, so a user's draft is never disturbed. The endpoint is live while its owner process runs. A
+wake that was queued once is never queued again.
 """
 
 from __future__ import annotations
@@ -16,49 +16,53 @@ from msgspec import Meta
 
 from tessera.wake import states
 from tessera.wake.deliveries import Delivery
-from tessera.wake.endpoints.protocol import HERE, Gate, Result, Standing
+from tessera.wake.endpoints.protocol import ALIVE, Gate, Liveness
 from tessera.wake.limits import HOOK_SECONDS_MAX
 from tessera.wake.message_text import frame
 from tessera.wake.processes import started
 from tessera.wake.rows import EndpointRow, MessageRow
+from tessera.wake.states import Result
 
 
 class HookTarget(msgspec.Struct, frozen=True):
-    """The command's words. `{text}` and `{id}` in a word are replaced; no shell reads them. Without
-    `{text}` the command gets the text on stdin.
+    """The command to run for each wake, without a shell.
+
+    `{text}` and `{id}` in arguments are substituted. Without `{text}`, the text is passed on stdin.
     """
 
     command: Annotated[list[str], Meta(min_length=1, max_length=64)]
     cwd: str | None = None
-    environment: dict[str, str] = {}  # beside the service's own
+    environment: dict[str, str] = {}  # Added to the service's own environment.
 
 
-async def owner_standing(row: EndpointRow) -> Standing:
-    """Live while the process that owns the endpoint runs, or if none does."""
+async def owner_liveness(row: EndpointRow) -> Liveness:
+    """Report an endpoint as live if its owner process is running or it has no owner."""
     if row.owner_pid is None:
-        return HERE
+        return ALIVE
     same = await asyncio.to_thread(started, row.owner_pid) == row.owner_start
-    return HERE if same else Standing(states.GONE, "owner_ended")
+    return ALIVE if same else Liveness(states.GONE, "owner_ended")
 
 
 class HookEndpoint:
-    """One command of one live process."""
+    """An endpoint that runs a command for each wake."""
 
     def __init__(self, row: EndpointRow) -> None:
         self._target = msgspec.convert(msgspec.json.decode(row.target), HookTarget)
         self._row = row
 
-    async def identify(self) -> Standing:
-        """Live while the process that owns it runs."""
-        return await owner_standing(self._row)
+    async def identify(self) -> Liveness:
+        """Report the endpoint as live while its owner process runs."""
+        return await owner_liveness(self._row)
 
     async def ready(self, message: MessageRow) -> str | None:
-        """Always: the channel itself waits until the agent can take the text."""
+        """Return None, because the agent's own queue holds the text until the agent is ready."""
         return None
 
     async def write(self, delivery: Delivery, gate: Gate) -> Result:
-        """Run the command; its exit code 0 is the receipt. A wake that is in the queue already stays the only
-        one there: the attempt waits for its acknowledgement again.
+        """Run the command, treating exit code 0 as written.
+
+        If an earlier attempt already queued the wake, skip the command and wait for the acknowledgement
+        again.
         """
         message = delivery.message
         if delivery.typed_before and delivery.written_before:
@@ -72,11 +76,11 @@ class HookEndpoint:
         return Result(states.WRITTEN) if await gate.typed() else Result(states.STAGED, "lease_lost")
 
     def _run(self, message_id: str, text: str) -> str | None:
-        words = [word.replace("{text}", text).replace("{id}", message_id) for word in self._target.command]
-        stdin = None if any("{text}" in word for word in self._target.command) else text.encode()
+        argv = [arg.replace("{text}", text).replace("{id}", message_id) for arg in self._target.command]
+        stdin = None if any("{text}" in arg for arg in self._target.command) else text.encode()
         try:
-            ran = subprocess.run(  # noqa: S603 - the command that the user registered
-                words,
+            completed = subprocess.run(  # noqa: S603 - the command that the user registered
+                argv,
                 input=stdin,
                 stdin=subprocess.DEVNULL if stdin is None else None,
                 stdout=subprocess.DEVNULL,
@@ -90,6 +94,8 @@ class HookEndpoint:
             return "command_timeout"
         except OSError as error:
             return f"command_not_run: {error.strerror}"
-        if ran.returncode == 0:
+        if completed.returncode == 0:
             return None
-        return f"command_exit_{ran.returncode}: {ran.stderr.decode(errors='replace').strip()[:100]}"
+        return (
+            f"command_exit_{completed.returncode}: {completed.stderr.decode(errors='replace').strip()[:100]}"
+        )

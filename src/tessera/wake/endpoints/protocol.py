@@ -1,4 +1,4 @@
-"""What every kind of endpoint does: say who it is, say whether it may be written to, write."""
+"""The interface that every kind of endpoint implements."""
 
 from __future__ import annotations
 
@@ -8,47 +8,51 @@ from typing import Protocol
 from tessera.wake import states
 from tessera.wake.deliveries import Delivery
 from tessera.wake.rows import MessageRow
-from tessera.wake.states import Result as Result
+from tessera.wake.states import Result
 
 
 @dataclass(frozen=True, slots=True)
-class Standing:
-    """Whether the endpoint is there: a state of `states.py`, and why it is not `live`."""
+class Liveness:
+    """The result of a liveness check: an endpoint state, with the reason if it is not `live`."""
 
     state: str
     reason: str | None = None
 
 
-HERE = Standing(states.LIVE)
+ALIVE = Liveness(states.LIVE)
 
 
 class Gate(Protocol):
-    """A writer's leave to go on; it asks before each step that the terminal sees."""
+    """The lease check that a writer makes before each step that affects the endpoint."""
 
     async def typing(self) -> bool:
-        """Store that text is about to be typed. False: the lease was lost, so it must not be."""
+        """Record that typing is about to start. Return False if the lease was lost and the writer must
+        stop.
+        """
         ...
 
     async def typed(self) -> bool:
-        """Store that the text stands there, and ask leave for the Enter."""
+        """Record that the text was typed. Return False if the lease was lost and Enter must not be
+        pressed.
+        """
         ...
 
     def late(self) -> bool:
-        """Whether the lease may be over before another step has ended."""
+        """Return True if the lease may expire before another step completes."""
         ...
 
 
 class Endpoint(Protocol):
-    """One place."""
+    """A destination that wakes can be written to."""
 
-    async def identify(self) -> Standing:
-        """Whether the thing that was registered is still the one that answers."""
+    async def identify(self) -> Liveness:
+        """Check that the registered target still exists and has not been replaced."""
         ...
 
     async def ready(self, message: MessageRow) -> str | None:
-        """None, or why nothing may be typed now. Costs no attempt."""
+        """Return why the wake cannot be written now, or None. This does not count as an attempt."""
         ...
 
     async def write(self, delivery: Delivery, gate: Gate) -> Result:
-        """Type the wake and submit it, once."""
+        """Write the wake and submit it once."""
         ...

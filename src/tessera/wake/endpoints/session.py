@@ -1,7 +1,8 @@
-"""The channel of an agent program's own: a wake goes into the live session, and nothing is typed.
+"""Session endpoints, which deliver through an agent program's own message channel instead of typing.
 
-A wake is handed over while the session is idle, so it begins a turn of its own and waits in the message
-store, not in a program that may end. What the session may have is never handed to it again.
+A wake is handed over only while the session is idle. It therefore starts its own turn, and waits in the
+durable store instead of in a program that may exit. A wake that the session may already have is never sent
+again.
 
 Why: docs/decisions/wakes.md#an-agents-own-channel-first
 """
@@ -10,30 +11,31 @@ from __future__ import annotations
 
 from tessera.wake import states
 from tessera.wake.deliveries import Delivery
-from tessera.wake.endpoints.hook import owner_standing
-from tessera.wake.endpoints.protocol import HERE, Gate, Result, Standing
+from tessera.wake.endpoints.hook import owner_liveness
+from tessera.wake.endpoints.protocol import ALIVE, Gate, Liveness
 from tessera.wake.message_text import frame
 from tessera.wake.rows import EndpointRow, MessageRow
 from tessera.wake.sessions.live_sessions import LiveSessions
 from tessera.wake.sessions.session import Session
+from tessera.wake.states import Result
 
 
 class SessionEndpoint:
-    """One live session: of an endpoint that was found, or inside a terminal that was attached."""
+    """An endpoint for a live session, either discovered or running inside an attached terminal."""
 
     def __init__(self, row: EndpointRow, session: Session | None, sessions: LiveSessions) -> None:
         self._row, self._session, self._sessions = row, session, sessions
 
-    async def identify(self) -> Standing:
-        """Live while the session is found. One that is not found may come back while its process runs."""
+    async def identify(self) -> Liveness:
+        """Report the endpoint as live while its session is found, or stale while only its process remains."""
         if self._session is not None:
-            return HERE
-        standing = await owner_standing(self._row)
-        return standing if standing.state in states.ENDED else Standing(states.STALE, "session_not_found")
+            return ALIVE
+        liveness = await owner_liveness(self._row)
+        return liveness if liveness.state in states.ENDED else Liveness(states.STALE, "session_not_found")
 
     async def ready(self, message: MessageRow) -> str | None:
-        """Idle, or a program that does not tell and keeps messages until it is."""
-        session = await self._now()
+        """Return why the session cannot receive a wake, or None if it is idle or its status is unknown."""
+        session = await self._current()
         if session is None:
             return "session_not_found"
         if session.trouble:
@@ -41,9 +43,9 @@ class SessionEndpoint:
         return {"busy": states.BUSY, "blocked": states.BLOCKED}.get(session.status)
 
     async def write(self, delivery: Delivery, gate: Gate) -> Result:
-        """Hand the whole text over, once."""
+        """Hand the wake to the session, unless the session may already have it."""
         message = delivery.message
-        session = await self._now()
+        session = await self._current()
         if session is None:
             return Result(states.NOT_READY, "session_not_found")
         program = self._sessions.programs[session.program]
@@ -59,5 +61,5 @@ class SessionEndpoint:
             await gate.typed()
         return result
 
-    async def _now(self) -> Session | None:
-        return None if self._session is None else await self._sessions.as_it_is(self._session)
+    async def _current(self) -> Session | None:
+        return None if self._session is None else await self._sessions.refreshed(self._session)

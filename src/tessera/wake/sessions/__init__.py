@@ -1,1 +1,1 @@
-"""Live agent sessions that take text through a channel of their own, one module for each agent program."""
+"""Discovery of and delivery to live agent sessions, with one module per agent program."""

@@ -1,4 +1,4 @@
-"""Which endpoint takes the wakes of a live session: the verb of the store that decides it."""
+"""The store operation that assigns each live session to an endpoint."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tessera.wake.store import Transaction
 
 
 class SessionTarget(msgspec.Struct, frozen=True):
-    """What names a session that was found."""
+    """The stored identity of a discovered session."""
 
     program: str
     session_id: str
@@ -28,46 +28,46 @@ class SessionTarget(msgspec.Struct, frozen=True):
 
 
 class _Step(NamedTuple):
-    """What to write for one session, after everything was read."""
+    """The writes planned for one session, applied after all reads."""
 
     endpoint: EndpointRow
-    before: EndpointRow | None  # the endpoint's row as it is stored; None: it is new
+    before: EndpointRow | None  # The stored row, or None for a new endpoint.
     ending: list[EndpointRow]
     moving: list[MessageRow]
 
 
 def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
-    """The endpoint of each session, by the session's name. A session inside a terminal that was attached
-    belongs to that terminal's endpoint. Every other one gets an endpoint of its own, if it can take
-    messages, works in a repository, and was not detached by hand.
+    """Assign sessions to endpoints and return the endpoint ids by session name.
+
+    A session inside an attached terminal uses that terminal's endpoint. Any other session gets its own
+    endpoint if it accepts messages, runs in a known repository and was not detached by the user.
     """
-    found = sorted(
-        found, key=lambda one: len(one.line)
-    )  # of several in one terminal, the outermost comes first
-    names = {one.session.name for one in found}
+    # Of several sessions in one terminal, the outermost comes first.
+    found = sorted(found, key=lambda entry: len(entry.ancestry))
+    names = {entry.session.name for entry in found}
     rows: list[EndpointRow] = tx.all("open_endpoints")
     attached = [row for row in rows if row.kind != states.FOUND_KIND]
-    own = [row for row in rows if row.kind == states.FOUND_KIND]
+    discovered = [row for row in rows if row.kind == states.FOUND_KIND]
     bound: dict[str, str] = {}
     steps: list[_Step] = []
-    for one in found:
-        session = one.session
+    for entry in found:
+        session = entry.session
         earlier = [
             row
-            for row in own
+            for row in discovered
             if row.name == session.name or (row.name not in names and _is_process(row, session))
         ]
-        terminal = _terminal(one, attached)
+        terminal = _terminal(entry, attached)
         if terminal is not None:
             takes_messages = not session.trouble and _may_take_messages(terminal, session)
             if takes_messages and terminal.endpoint_id not in bound.values():
                 bound[session.name] = terminal.endpoint_id
             step = _step(tx, session, terminal, terminal, earlier)
-        elif session.trouble or one.repo is None:
+        elif session.trouble or entry.repo is None:
             continue
         else:
             same = next((row for row in earlier if _is_process(row, session)), None)
-            if same is not None and msgspec.json.decode(same.repos) != [one.repo]:
+            if same is not None and msgspec.json.decode(same.repos) != [entry.repo]:
                 same = None
             if same is None:
                 last: EndpointRow | None = tx.one("endpoint_last_named", name=session.name)
@@ -75,10 +75,10 @@ def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
                     continue
                 if last is not None and last.state == states.GONE:
                     earlier.append(last)
-            endpoint = _endpoint(tx, session, one.repo, same)
+            endpoint = _endpoint(tx, session, entry.repo, same)
             bound[session.name] = endpoint.endpoint_id
             step = _step(tx, session, endpoint, same, earlier)
-        own = [row for row in own if row not in earlier]
+        discovered = [row for row in discovered if row not in earlier]
         steps.append(step)
     for step in steps:
         _write(tx, step)
@@ -86,9 +86,9 @@ def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
 
 
 def _terminal(found: Found, attached: list[EndpointRow]) -> EndpointRow | None:
-    """The endpoint that was registered for a process which the session runs in, the nearest one."""
+    """Return the registered endpoint of the session's nearest ancestor process, or one with its name."""
     by_process = {_process_of(row): row for row in attached}
-    nearest = next((by_process[pid] for pid in found.line if pid in by_process), None)
+    nearest = next((by_process[pid] for pid in found.ancestry if pid in by_process), None)
     return nearest or next((row for row in attached if row.name == found.session.name), None)
 
 
@@ -100,8 +100,10 @@ def _process_of(row: EndpointRow) -> int | None:
 
 
 def _may_take_messages(terminal: EndpointRow, session: Session) -> bool:
-    """Whether the session's own channel is used in place of the endpoint's. A command or a file that somebody
-    chose stays in use. Earlier versions registered Codex sessions as a command, under the session's name.
+    """Return True if the session's own channel should be used instead of the registered endpoint's.
+
+    A command or file that the user chose is kept. The name check covers older versions, which registered
+    Codex sessions as commands under the session's name.
     """
     return terminal.kind in ("tmux", "pty") or terminal.name == session.name
 
@@ -111,7 +113,7 @@ def _is_process(row: EndpointRow, session: Session) -> bool:
 
 
 def _endpoint(tx: Transaction, session: Session, repo: str, same: EndpointRow | None) -> EndpointRow:
-    """The session's own endpoint as it should be stored."""
+    """Build the row for a session's own endpoint."""
     target = SessionTarget(
         program=session.program,
         session_id=session.session_id,
@@ -163,7 +165,10 @@ def _step(
 
 
 def _write(tx: Transaction, step: _Step) -> None:
-    """The wakes of an endpoint that ends go along, unless the same process may have them already."""
+    """Apply a step: end the replaced endpoints, store the current one and move wakes to it.
+
+    `_step` leaves out wakes that the same process may already have received.
+    """
     endpoint_id = step.endpoint.endpoint_id
     for row in step.ending:
         if row.state not in states.ENDED:

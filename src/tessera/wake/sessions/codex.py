@@ -1,8 +1,8 @@
-"""Codex. It keeps a queue of messages for each conversation, and `codex queue` adds one to it.
+"""Codex sessions, which receive messages through `codex queue`.
 
-A server in the background runs the turns of most terminals and tells which conversations are open. A terminal
-runs its turns itself if it was started with `--no-daemon`, `-c` or `--dangerously-bypass-hook-trust`. Its
-conversation takes messages only after the person has sent a first one.
+A background server runs the turns of most terminals and lists the open conversations. A terminal started with
+`--no-daemon`, `-c` or `--dangerously-bypass-hook-trust` runs its own turns, and accepts queued messages only
+after the user has sent a first message.
 """
 
 from __future__ import annotations
@@ -19,30 +19,30 @@ from typing import Any, Final
 import psutil
 
 from tessera.wake import states
-from tessera.wake.endpoints.protocol import Result
 from tessera.wake.limits import HOOK_SECONDS_MAX
 from tessera.wake.message_text import mentioned
 from tessera.wake.processes import started
-from tessera.wake.sessions import codex_server, running_programs
-from tessera.wake.sessions.codex_server import NoServer, Thread, Unanswered, connected
-from tessera.wake.sessions.config_folders import home_of as home_of_program
+from tessera.wake.sessions import codex_server, config_directories, running_programs
+from tessera.wake.sessions.codex_server import NoServer, ServerError, Thread, connected
 from tessera.wake.sessions.session import Session
-from tessera.wake.sessions.transcripts import given
+from tessera.wake.sessions.transcripts import delivered_ids
+from tessera.wake.states import Result
 
 PROGRAM: Final = "codex"
-HELD_SECONDS: Final = 1.0  # after which a message that still waits in an idle conversation is held back
-_LOCKS: Final = "thread-writer-locks"  # a file ID.lock for each open conversation, held by who runs its turns
+HELD_SECONDS: Final = 1.0  # A message queued this long in an idle conversation is considered held.
+_LOCKS: Final = "thread-writer-locks"  # One ID.lock per open conversation, held by its runner.
 _NO_TERMINAL: Final = frozenset({"exec", "e", "app-server", "exec-server", "mcp-server"})
 
 
 def home_of(environ: Mapping[str, str]) -> Path:
-    """`CODEX_HOME`, or `.codex` in the user's home."""
-    return home_of_program(PROGRAM, environ)
+    """Return `CODEX_HOME`, which defaults to `~/.codex`."""
+    return config_directories.home_of(PROGRAM, environ)
 
 
 def find(homes: Iterable[Path]) -> list[Session]:
-    """The conversation that each open terminal shows. Runs of `codex exec` are left out, for Codex loses what
-    is queued for them.
+    """Return the conversation shown in each open terminal.
+
+    `codex exec` runs are excluded, because Codex drops messages queued for them.
     """
     terminals = [
         process
@@ -55,22 +55,23 @@ def find(homes: Iterable[Path]) -> list[Session]:
 
 
 def _of_home(home: Path, terminals: list[psutil.Process]) -> Iterable[Session]:
-    """One session for each terminal: the conversation that was opened last. After `/new` the one before stays
-    open for a minute.
+    """Return each terminal's most recently opened conversation.
+
+    After `/new`, the previous conversation stays open for a minute.
     """
     served = list(_served(home, terminals))
     pids = {session.pid for session in served}
-    alone = _alone(home, [terminal for terminal in terminals if terminal.pid not in pids])
-    opened = sorted([*served, *alone], key=lambda session: _opened(home, session.session_id))
+    standalone = _standalone(home, [terminal for terminal in terminals if terminal.pid not in pids])
+    opened = sorted([*served, *standalone], key=lambda session: _opened(home, session.session_id))
     return {session.pid: session for session in opened}.values()
 
 
 def _served(home: Path, terminals: list[psutil.Process]) -> Iterator[Session]:
-    """The conversations whose turns the server runs."""
-    with suppress(Unanswered), connected(home) as server:
+    """Yield the conversations whose turns the server runs."""
+    with suppress(ServerError), connected(home) as server:
         for thread in server.threads():
             terminal = None
-            if thread.is_a_persons:
+            if thread.is_interactive:
                 terminal = _terminal(server.terminal_port(thread.id), thread, terminals)
             if terminal is not None:
                 yield from _session(
@@ -78,39 +79,40 @@ def _served(home: Path, terminals: list[psutil.Process]) -> Iterator[Session]:
                     terminal,
                     thread.id,
                     folder=thread.cwd,
-                    status=thread.doing,
+                    status=thread.session_status,
                     version=thread.cli_version,
                     address=str(codex_server.socket_path(home)),
                 )
 
 
-def _alone(home: Path, terminals: list[psutil.Process]) -> Iterator[Session]:
-    """The conversations whose turns a terminal runs itself: it holds a file for each."""
+def _standalone(home: Path, terminals: list[psutil.Process]) -> Iterator[Session]:
+    """Yield the conversations that terminals run themselves, found through their lock files."""
     for name, terminal in running_programs.holders(os.path.realpath(home / _LOCKS), terminals).items():
         thread_id = name.removesuffix(".lock")
-        about = _first_line(home, thread_id)
-        if isinstance(about.get("source", ""), str):  # of an agent that a session started it is an object
+        metadata = _first_line(home, thread_id)
+        if isinstance(metadata.get("source", ""), str):  # For a subagent, `source` is an object.
             yield from _session(
                 home,
                 terminal,
                 thread_id,
-                folder=about.get("cwd") or running_programs.folder(terminal),
-                version=str(about.get("cli_version", "")),
+                folder=metadata.get("cwd") or running_programs.folder(terminal),
+                version=str(metadata.get("cli_version", "")),
             )
 
 
 def _terminal(port: int | None, thread: Thread, terminals: Iterable[psutil.Process]) -> psutil.Process | None:
-    """The terminal that shows a conversation, by the port on which it offers its tools. Where Codex tells no
-    port, any terminal that works in the same folder is taken for it.
+    """Find a conversation's terminal by the port of its tool server.
+
+    If Codex reports no port, fall back to any terminal in the same directory.
     """
     if port is not None:
         return running_programs.listener(port, terminals)
-    return next((one for one in terminals if running_programs.folder(one) == thread.cwd), None)
+    return next((process for process in terminals if running_programs.folder(process) == thread.cwd), None)
 
 
-def _session(home: Path, terminal: psutil.Process, thread_id: str, **about: Any) -> Iterator[Session]:
+def _session(home: Path, terminal: psutil.Process, thread_id: str, **metadata: Any) -> Iterator[Session]:
     since = started(terminal.pid)
-    if since is not None:  # it may have ended just now
+    if since is not None:  # The process may have just exited.
         yield Session(
             program=PROGRAM,
             session_id=thread_id,
@@ -118,7 +120,7 @@ def _session(home: Path, terminal: psutil.Process, thread_id: str, **about: Any)
             started=since,
             home=str(home),
             executable=running_programs.executable(terminal),
-            **about,
+            **metadata,
         )
 
 
@@ -130,23 +132,23 @@ def _opened(home: Path, thread_id: str) -> float:
 
 
 def transcript(home: Path, thread_id: str) -> Path | None:
-    """The conversation's transcript. There is one as soon as somebody has sent something."""
+    """Return the path of a conversation's transcript, or None before the first message."""
     return next((home / "sessions").glob(f"*/*/*/rollout-*-{thread_id}.jsonl"), None)
 
 
 def _first_line(home: Path, thread_id: str) -> dict[str, Any]:
-    """What a transcript says of its conversation."""
+    """Return the conversation metadata in a transcript's first line."""
     path = transcript(home, thread_id)
     with suppress(OSError, ValueError, LookupError, TypeError, AttributeError):
         if path is not None:
             with path.open("rb") as file:
-                about: dict[str, Any] = json.loads(file.readline())["payload"]
-                return dict(about)
+                metadata: dict[str, Any] = json.loads(file.readline())["payload"]
+                return dict(metadata)
     return {}
 
 
 async def deliver(session: Session, message_id: str, text: str) -> Result:
-    """Add the text to the conversation's queue. Codex begins a turn with it as soon as none is under way."""
+    """Add the text to the conversation's queue. Codex starts a turn with it once it is idle."""
     return await asyncio.to_thread(_queue, session, text)
 
 
@@ -157,7 +159,7 @@ def _queue(session: Session, text: str) -> Result:
         return Result(states.NOT_READY, "no_first_message")
     command = [session.executable, "queue", f"--thread={session.session_id}", f"--message={text}"]
     try:
-        ran = subprocess.run(  # noqa: S603 - the program that the session runs
+        completed = subprocess.run(  # noqa: S603 - the session's own executable
             command,
             env={**os.environ, "CODEX_HOME": session.home},
             cwd=session.home,
@@ -171,31 +173,31 @@ def _queue(session: Session, text: str) -> Result:
         return Result(states.STAGED, "command_timeout")
     except OSError as error:
         return Result(states.NOT_READY, f"command_not_run: {error.strerror}")
-    if ran.returncode != 0:
-        said = ran.stderr.decode(errors="replace").strip().partition("\n")[0]
-        return Result(states.NOT_READY, f"command_exit_{ran.returncode}: {said[:150]}")
+    if completed.returncode != 0:
+        stderr = completed.stderr.decode(errors="replace").strip().partition("\n")[0]
+        return Result(states.NOT_READY, f"command_exit_{completed.returncode}: {stderr[:150]}")
     return Result(states.WRITTEN)
 
 
 async def taken(session: Session, message_ids: Iterable[str]) -> set[str]:
-    """Those that the conversation's transcript shows as given to the model. A wake that Codex holds back in
-    its queue is let go by this.
-    """
-    asked = set(message_ids)
-    found = await asyncio.to_thread(_given, session, asked)
-    if session.address and asked - found:
-        await _let_go(session, asked - found)
+    """Return the given wake ids that appear in the transcript, and release any wake held in the queue."""
+    wanted = set(message_ids)
+    found = await asyncio.to_thread(_delivered, session, wanted)
+    if session.address and wanted - found:
+        await _release_held(session, wanted - found)
     return found
 
 
-def _given(session: Session, message_ids: set[str]) -> set[str]:
+def _delivered(session: Session, message_ids: set[str]) -> set[str]:
     path = transcript(Path(session.home), session.session_id)
-    return set() if path is None else message_ids.intersection(given(path))
+    return set() if path is None else message_ids.intersection(delivered_ids(path))
 
 
-async def _let_go(session: Session, message_ids: set[str]) -> None:
-    """After somebody has interrupted a turn, Codex holds the queue back until that person sends something. A
-    turn is begun with a wake that waits there, unless the person's own messages wait too.
+async def _release_held(session: Session, message_ids: set[str]) -> None:
+    """Start a turn with a wake that Codex is holding in its queue.
+
+    After an interrupted turn, Codex pauses the queue until the user sends a message. The queue is left alone
+    if it also contains the user's own messages.
     """
     held = await asyncio.to_thread(_held, session, message_ids)
     if held is not None:
@@ -205,33 +207,34 @@ async def _let_go(session: Session, message_ids: set[str]) -> None:
 
 
 def _held(session: Session, message_ids: set[str]) -> str | None:
-    """The first message in an idle conversation's queue, if it is one of these and only wakes wait there."""
-    with suppress(Unanswered), connected(Path(session.home)) as server:
-        if server.thread(session.session_id).doing == "idle":
+    """Return an idle conversation's first queued item if it is one of these wakes and all are wakes."""
+    with suppress(ServerError), connected(Path(session.home)) as server:
+        if server.thread(session.session_id).session_status == "idle":
             waiting = server.queue(session.session_id)
-            ids = [mentioned(one.text) for one in waiting]
+            ids = [mentioned(item.text) for item in waiting]
             if all(ids) and ids and message_ids.intersection(ids[0]):
                 return waiting[0].id
     return None
 
 
 def _start(session: Session, queued_id: str) -> None:
-    with suppress(Unanswered), connected(Path(session.home)) as server:
+    with suppress(ServerError), connected(Path(session.home)) as server:
         server.start_queued(session.session_id, queued_id)
 
 
-def complaint(home: Path) -> str | None:
-    """What keeps the sessions of a configuration folder from being found, for people. None if nothing does,
-    or Codex does not run.
+def diagnose(home: Path) -> str | None:
+    """Describe why sessions in a configuration directory cannot be discovered.
+
+    Returns None if there is no problem or Codex is not running.
     """
     try:
         with connected(home) as server:
             for thread in server.threads():
                 server.terminal_port(thread.id)
-                if thread.is_a_persons:
+                if thread.is_interactive:
                     server.queue(thread.id)
     except NoServer:
         return None
-    except Unanswered as error:
-        return f"Codex's server of {home} answers otherwise than the releases that Tessera knows: {error}"
+    except ServerError as error:
+        return f"unexpected response from the Codex server for {home} (unsupported version?): {error}"
     return None

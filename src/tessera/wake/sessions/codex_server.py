@@ -1,6 +1,7 @@
-"""The server that Codex keeps in the background, one for each configuration folder. Codex's terminals are its
-clients, and it runs their turns. It speaks JSON-RPC in WebSocket messages over a Unix socket.
-`codex app-server generate-json-schema` writes the protocol down.
+"""A client for the Codex background server, which runs the turns of Codex terminals.
+
+There is one server per configuration directory. It uses JSON-RPC over WebSocket on a Unix socket. `codex
+app-server generate-json-schema` generates the protocol's schema.
 """
 
 from __future__ import annotations
@@ -21,24 +22,24 @@ from tessera.wake.limits import SOCKET_SECONDS_MAX
 from tessera.wake.sessions.session import Status
 from tessera.wake.socket import check_peer
 
-if TYPE_CHECKING:  # the package loads once there is a server: it would take a fifth of the service's start
+if TYPE_CHECKING:  # Imported lazily, because it would account for a fifth of the service's start-up time.
     from websockets.sync.client import ClientConnection
 
-TERMINAL_TOOLS: Final = "codex_tui"  # the tool server that each terminal offers to its conversation
-_ANSWER_BYTES_MAX: Final = 16 << 20
+TERMINAL_TOOLS: Final = "codex_tui"  # The tool server that each terminal provides to its conversation.
+_RESPONSE_BYTES_MAX: Final = 16 << 20
 _T = TypeVar("_T")
 
 
-class Unanswered(Exception):
-    """The server did not answer, refused, or answered in other words than this module knows."""
+class ServerError(Exception):
+    """The server did not respond, returned an error, or sent an unexpected response."""
 
 
-class NoServer(Unanswered):
-    """Nobody listens on the server's socket."""
+class NoServer(ServerError):
+    """No server is listening on the socket."""
 
 
-class Refused(Unanswered):
-    """The server answered that it does not do what was asked."""
+class RpcError(ServerError):
+    """The server returned an error response."""
 
 
 class _State(msgspec.Struct, frozen=True, rename="camel"):
@@ -57,13 +58,13 @@ class Thread(msgspec.Struct, frozen=True, rename="camel"):
     parent_thread_id: str | None = None
 
     @property
-    def is_a_persons(self) -> bool:
-        """Whether a person talks there, and not another agent or Codex itself."""
+    def is_interactive(self) -> bool:
+        """True for a user's conversation, as opposed to a subagent's or an internal one."""
         return not self.ephemeral and self.parent_thread_id is None
 
     @property
-    def doing(self) -> Status:
-        """What the conversation is doing, in the words of a session."""
+    def session_status(self) -> Status:
+        """The conversation's state as a session `Status`."""
         if self.status.type == "active":
             return "blocked" if self.status.active_flags else "busy"
         return "idle"
@@ -75,15 +76,15 @@ class _Input(msgspec.Struct, frozen=True):
 
 
 class Queued(msgspec.Struct, frozen=True):
-    """A message that waits in a conversation's queue."""
+    """A message in a conversation's queue."""
 
     id: str
     input: list[_Input]
 
     @property
     def text(self) -> str:
-        """What it says."""
-        return "\n".join(one.text for one in self.input)
+        """The message's text."""
+        return "\n".join(item.text for item in self.input)
 
 
 class _Tools(msgspec.Struct, frozen=True, rename="camel"):
@@ -100,76 +101,76 @@ class _Read(msgspec.Struct, frozen=True):
 
 
 def socket_path(home: Path) -> Path:
-    """Where the server of a configuration folder listens."""
+    """Return the server's socket path for a configuration directory."""
     return home / "app-server-control" / "app-server-control.sock"
 
 
 class Server:
-    """An open connection to the server. Every method raises `Unanswered`."""
+    """An open connection to the server. Any method may raise `ServerError`."""
 
     def __init__(self, connection: ClientConnection) -> None:
         self._connection = connection
         self._ids = count(1)
 
     def threads(self) -> Iterator[Thread]:
-        """The loaded conversations. The server keeps one for a minute after its terminal has ended."""
-        for thread_id in self._ask("thread/loaded/list", list[str]):
+        """Yield the loaded conversations. Each stays loaded for a minute after its terminal exits."""
+        for thread_id in self._list("thread/loaded/list", list[str]):
             try:
                 yield self.thread(thread_id)
-            except Unanswered:  # it was unloaded in between
+            except ServerError:  # Unloaded since it was listed.
                 continue
 
     def thread(self, thread_id: str) -> Thread:
-        """One conversation."""
-        return _as(self._call("thread/read", threadId=thread_id, includeTurns=False), _Read).thread
+        """Return a conversation by id."""
+        return _convert(self._call("thread/read", threadId=thread_id, includeTurns=False), _Read).thread
 
     def terminal_port(self, thread_id: str) -> int | None:
-        """The port of the terminal that a conversation belongs to; None if the server does not tell it."""
+        """Return the tool server port of a conversation's terminal, or None if it is not reported."""
         try:
-            told = self._ask(
+            value = self._list(
                 "mcpServerStatus/list",
                 list[_Tools],
                 threadId=thread_id,
                 serverName=TERMINAL_TOOLS,
                 detail="toolsAndAuthOnly",
             )
-        except Refused:
+        except RpcError:
             return None
         return next(
-            (urlsplit(one.http_origin or "").port for one in told if one.name == TERMINAL_TOOLS), None
+            (urlsplit(item.http_origin or "").port for item in value if item.name == TERMINAL_TOOLS), None
         )
 
     def queue(self, thread_id: str) -> list[Queued]:
-        """What waits in a conversation's queue, the next one first."""
-        return self._ask("thread/queue/list", list[Queued], threadId=thread_id)
+        """Return a conversation's queued messages, in order."""
+        return self._list("thread/queue/list", list[Queued], threadId=thread_id)
 
     def start_queued(self, thread_id: str, queued_id: str) -> None:
-        """Begin a turn with a message of the queue."""
+        """Start a turn with a queued message."""
         self._call("thread/queue/start", threadId=thread_id, queuedSubmissionId=queued_id)
 
-    def greet(self) -> None:
-        """What the protocol wants first."""
+    def initialize(self) -> None:
+        """Perform the protocol's initialization handshake."""
         client = {"name": "tessera", "title": "Tessera", "version": VERSION}
         self._call("initialize", clientInfo=client, capabilities={"experimentalApi": True})
         self._send({"method": "initialized"})
 
-    def _ask(self, method: str, kind: type[_T], **params: Any) -> _T:
-        return _as(_as(self._call(method, **params), _Page).data, kind)
+    def _list(self, method: str, kind: type[_T], **params: Any) -> _T:
+        return _convert(_convert(self._call(method, **params), _Page).data, kind)
 
     def _call(self, method: str, **params: Any) -> Any:
         from websockets.exceptions import WebSocketException
 
         number = next(self._ids)
         self._send({"id": number, "method": method, "params": params})
-        while True:  # notices to every client come in between
+        while True:  # Skip broadcast notifications.
             try:
-                told = msgspec.json.decode(self._connection.recv(timeout=SOCKET_SECONDS_MAX))
+                value = msgspec.json.decode(self._connection.recv(timeout=SOCKET_SECONDS_MAX))
             except (OSError, WebSocketException, msgspec.DecodeError) as error:
-                raise Unanswered(f"{method}: {type(error).__name__}") from error
-            if isinstance(told, dict) and told.get("id") == number and "method" not in told:
-                if "result" in told:
-                    return told["result"]
-                raise Refused(f"{method}: {told.get('error')}")
+                raise ServerError(f"{method}: {type(error).__name__}") from error
+            if isinstance(value, dict) and value.get("id") == number and "method" not in value:
+                if "result" in value:
+                    return value["result"]
+                raise RpcError(f"{method}: {value.get('error')}")
 
     def _send(self, line: dict[str, Any]) -> None:
         from websockets.exceptions import WebSocketException
@@ -177,23 +178,23 @@ class Server:
         try:
             self._connection.send(msgspec.json.encode(line).decode())
         except (OSError, WebSocketException) as error:
-            raise Unanswered(f"{line['method']}: {type(error).__name__}") from error
+            raise ServerError(f"{line['method']}: {type(error).__name__}") from error
 
 
-def _as(told: Any, kind: type[_T]) -> _T:
+def _convert(value: Any, kind: type[_T]) -> _T:
     try:
-        return msgspec.convert(told, kind)
+        return msgspec.convert(value, kind)
     except msgspec.ValidationError as error:
-        raise Unanswered(str(error)) from error
+        raise ServerError(str(error)) from error
 
 
 @contextmanager
 def connected(home: Path) -> Iterator[Server]:
-    """The server of a configuration folder. Raises `NoServer` if there is none; none is started."""
-    # Codex links to a shorter one where a socket's name has no room.
+    """Connect to a configuration directory's server. Raises `NoServer` instead of starting one."""
+    # Codex makes this a symlink if the path is too long for a socket.
     path = os.path.realpath(socket_path(home))
     if not os.path.exists(path):
-        raise NoServer(f"{path}: there is no such socket")
+        raise NoServer(f"{path}: the socket does not exist")
     from websockets.exceptions import WebSocketException
     from websockets.sync.client import unix_connect
 
@@ -204,19 +205,19 @@ def connected(home: Path) -> Iterator[Server]:
             open_timeout=SOCKET_SECONDS_MAX,
             ping_interval=None,
             close_timeout=SOCKET_SECONDS_MAX,
-            max_size=_ANSWER_BYTES_MAX,
+            max_size=_RESPONSE_BYTES_MAX,
         )
     except TimeoutError as error:
-        raise Unanswered(f"{path} is silent") from error
+        raise ServerError(f"{path} did not respond") from error
     except OSError as error:
         raise NoServer(f"{path}: {error.strerror}") from error
     except WebSocketException as error:
-        raise Unanswered(f"{path}: {error}") from error
+        raise ServerError(f"{path}: {error}") from error
     with connection:
         try:
             check_peer(connection.socket)
-        except Forbidden as refusal:
-            raise Unanswered(refusal.detail) from refusal
+        except Forbidden as error:
+            raise ServerError(error.detail) from error
         server = Server(connection)
-        server.greet()
+        server.initialize()
         yield server

@@ -1,8 +1,9 @@
-"""opencode. A terminal that was started with `--port` has an HTTP server, and `/doc` there describes it.
+"""opencode sessions, reached through the HTTP server of a terminal started with `--port`.
 
-The server knows every conversation of the folder, but not which one the terminal shows. So a session here is
-the terminal, and a wake goes into the conversation that was used last since the terminal was opened. Where
-nothing was said yet, the wake begins a conversation, and the terminal shows it.
+The server (documented at `/doc`) lists all conversations in the directory, but not which one the terminal
+shows. A session therefore represents the terminal, and a wake goes to the conversation used most recently
+since the terminal started. If there is none, the wake starts a new conversation and the terminal switches to
+it.
 """
 
 from __future__ import annotations
@@ -22,17 +23,17 @@ import msgspec
 import psutil
 
 from tessera.wake import states
-from tessera.wake.endpoints.protocol import Result
 from tessera.wake.limits import HOOK_SECONDS_MAX, SOCKET_SECONDS_MAX
 from tessera.wake.message_text import mentioned
 from tessera.wake.processes import started
 from tessera.wake.sessions import running_programs
 from tessera.wake.sessions.session import Session, Status
+from tessera.wake.states import Result
 
 PROGRAM: Final = "opencode"
-SERVER_KEY: Final = "OPENCODE_SERVER_PASSWORD"  # opencode's own variable, for servers and clients
-LAST_USED: Final = 5  # conversations in which a wake is looked for,
-MESSAGES: Final = 50  # and of each the last messages
+SERVER_KEY: Final = "OPENCODE_SERVER_PASSWORD"  # Defined by opencode for servers and clients.
+LAST_USED: Final = 5  # Recent conversations to search for a wake.
+MESSAGES: Final = 50  # Recent messages to search in each conversation.
 _CONTINUES: Final = frozenset({"-c", "--continue"})
 _NAMES: Final = frozenset({"-s", "--session"})
 _UNKNOWN: Final[Status] = "unknown"
@@ -44,19 +45,19 @@ _NO_TERMINAL: Final = frozenset(
 _T = TypeVar("_T")
 
 
-class _Unanswered(Exception):
-    """The server may have done what was asked, and did not say so."""
+class _RequestError(Exception):
+    """No valid response was received. The server may still have processed the request."""
 
 
-class _Away(_Unanswered):
-    """Nobody listens there."""
+class _NoServer(_RequestError):
+    """No server is listening at the address."""
 
 
-class _Refused(_Unanswered):
-    """The server did not do what was asked."""
+class _StatusError(_RequestError):
+    """The server returned an error status."""
 
-    def __init__(self, status: int, said: bytes) -> None:
-        super().__init__(f"{status} {said.decode(errors='replace')}"[:150])
+    def __init__(self, status: int, content: bytes) -> None:
+        super().__init__(f"{status} {content.decode(errors='replace')}"[:150])
         self.status = status
 
 
@@ -84,7 +85,7 @@ class _Message(msgspec.Struct, frozen=True):
 
 class _State(msgspec.Struct, frozen=True):
     type: str
-    message: str = ""  # why it asks its model again
+    message: str = ""  # The error that caused a retry of the model request.
     attempt: int = 0
 
 
@@ -97,13 +98,13 @@ class _Health(msgspec.Struct, frozen=True):
 
 
 def home_of(environ: Mapping[str, str]) -> Path:
-    """The folder of the user's `opencode.json`."""
+    """Return the directory of the user's `opencode.json`."""
     configuration = environ.get("XDG_CONFIG_HOME") or Path(environ.get("HOME") or Path.home()) / ".config"
     return Path(configuration) / "opencode"
 
 
 def find(homes: Iterable[Path]) -> list[Session]:
-    """The open terminals, those without a server too. Other commands of opencode are left out."""
+    """Return the open opencode terminals, including those without a server. Subcommands are excluded."""
     wanted = set(homes)
     found = []
     for process in running_programs.processes(PROGRAM):
@@ -120,13 +121,13 @@ def _session(process: psutil.Process, since: str, home: Path) -> Session:
     address = "" if port is None else f"http://127.0.0.1:{port}"
     folder, status, version = running_programs.folder(process), _UNKNOWN, ""
     trouble = "" if address else "no_port"
-    with suppress(_Unanswered):  # a busy machine answers late
+    with suppress(_RequestError):  # A busy machine may time out.
         if address:
             try:
-                version = _ask(address, "/global/health", _Health).version
-                folder, status = _ask(address, "/path", _Where).directory, _doing(address)
-            except _Refused as refusal:
-                trouble = "no_password" if refusal.status == 401 else "no_inbox"
+                version = _request(address, "/global/health", _Health).version
+                folder, status = _request(address, "/path", _Where).directory, _status(address)
+            except _StatusError as error:
+                trouble = "no_password" if error.status == 401 else "no_inbox"
     return Session(
         program=PROGRAM,
         session_id=f"{process.pid}-{since}",
@@ -142,15 +143,15 @@ def _session(process: psutil.Process, since: str, home: Path) -> Session:
     )
 
 
-def _doing(address: str) -> Status:
-    if _ask(address, "/permission", list[Any]) or _ask(address, "/question", list[Any]):
+def _status(address: str) -> Status:
+    if _request(address, "/permission", list[Any]) or _request(address, "/question", list[Any]):
         return "blocked"
-    turns = _ask(address, "/session/status", dict[str, _State]).values()
+    turns = _request(address, "/session/status", dict[str, _State]).values()
     return "busy" if any(turn.type != "idle" for turn in turns) else "idle"
 
 
 async def deliver(session: Session, message_id: str, text: str) -> Result:
-    """Begin a turn with the text."""
+    """Start a turn with the text."""
     return await asyncio.to_thread(_prompt, session, text)
 
 
@@ -158,53 +159,55 @@ def _prompt(session: Session, text: str) -> Result:
     if started(session.pid) != session.started:
         return Result(states.LOST, "owner_ended")
     try:
-        shown = _shown(session)
-        conversation = shown or _ask(session.address, "/session", _Conversation, {}).id
-    except _Unanswered:
+        current = _current_conversation(session)
+        conversation = current or _request(session.address, "/session", _Conversation, {}).id
+    except _RequestError:
         return Result(states.NOT_READY, "no_inbox")
     prompt = {"parts": [{"type": "text", "text": text}]}
     try:
-        _ask(session.address, f"/session/{conversation}/prompt_async", type(None), prompt, HOOK_SECONDS_MAX)
-    except _Away:
+        _request(
+            session.address, f"/session/{conversation}/prompt_async", type(None), prompt, HOOK_SECONDS_MAX
+        )
+    except _NoServer:
         return Result(states.NOT_READY, "no_inbox")
-    except _Refused as refusal:
-        return Result(states.NOT_READY, f"inbox_refused: {refusal}")
-    except _Unanswered:
+    except _StatusError as error:
+        return Result(states.NOT_READY, f"inbox_refused: {error}")
+    except _RequestError:
         return Result(states.STAGED, "inbox_silent")
-    if shown is None:
-        with suppress(_Unanswered):
-            _ask(session.address, "/tui/select-session", bool, {"sessionID": conversation})
+    if current is None:
+        with suppress(_RequestError):
+            _request(session.address, "/tui/select-session", bool, {"sessionID": conversation})
     return Result(states.WRITTEN)
 
 
-def _shown(session: Session) -> str | None:
-    """The conversation that the terminal probably shows; None before it has one."""
+def _current_conversation(session: Session) -> str | None:
+    """Return the id of the conversation that the terminal most likely shows, or None if it has none."""
     process = psutil.Process(session.pid)
-    words = running_programs.words(process)
+    argv = running_programs.words(process)
     last = next(iter(_conversations(session, 1)), None)
-    if last is not None and (last.time.updated >= process.create_time() * 1_000 or _CONTINUES & {*words}):
+    if last is not None and (last.time.updated >= process.create_time() * 1_000 or _CONTINUES & {*argv}):
         return last.id
-    named = [after for word, after in pairwise(words) if word in _NAMES]
+    named = [after for arg, after in pairwise(argv) if arg in _NAMES]
     return named[0] if named else None
 
 
 def _conversations(session: Session, count: int) -> list[_Conversation]:
-    """Those of the terminal's folder, the one used last first. Those of helping agents are left out."""
-    asked = urlencode({"directory": session.folder, "roots": "true", "limit": count})
-    return _ask(session.address, f"/session?{asked}", list[_Conversation])
+    """Return the directory's conversations, most recently used first, excluding those of subagents."""
+    query = urlencode({"directory": session.folder, "roots": "true", "limit": count})
+    return _request(session.address, f"/session?{query}", list[_Conversation])
 
 
 async def taken(session: Session, message_ids: Iterable[str]) -> set[str]:
-    """Those that the folder's conversations hold as somebody's prompt."""
+    """Return the given wake ids that appear in user messages of the directory's recent conversations."""
     return await asyncio.to_thread(_taken, session, set(message_ids))
 
 
 def _taken(session: Session, message_ids: set[str]) -> set[str]:
     found: set[str] = set()
-    with suppress(_Unanswered):
-        for one in _conversations(session, LAST_USED):
-            for message in _ask(
-                session.address, f"/session/{one.id}/message?limit={MESSAGES}", list[_Message]
+    with suppress(_RequestError):
+        for conversation in _conversations(session, LAST_USED):
+            for message in _request(
+                session.address, f"/session/{conversation.id}/message?limit={MESSAGES}", list[_Message]
             ):
                 if message.info.role == "user":
                     found |= message_ids.intersection(
@@ -214,31 +217,31 @@ def _taken(session: Session, message_ids: set[str]) -> set[str]:
 
 
 def last_messages(session: Session) -> tuple[Status, list[Any]]:
-    """What the terminal is doing, and the end of its conversation as the server tells it."""
+    """Return the terminal's status and the raw JSON of its conversation's latest messages."""
     try:
-        status, shown = _doing(session.address), _shown(session)
-        path = f"/session/{shown}/message?limit={MESSAGES}"
-        return status, [] if shown is None else _ask(session.address, path, list[Any])
-    except (_Unanswered, psutil.Error):
+        status, current = _status(session.address), _current_conversation(session)
+        path = f"/session/{current}/message?limit={MESSAGES}"
+        return status, [] if current is None else _request(session.address, path, list[Any])
+    except (_RequestError, psutil.Error):
         return _UNKNOWN, []
 
 
 def retried_error(session: Session, times: int) -> str:
-    """The error that the model has given so many times in the turn under way; empty if there is none."""
-    with suppress(_Unanswered):
-        turns = _ask(session.address, "/session/status", dict[str, _State]).values()
+    """Return the model error that the current turn has retried at least `times` times, or an empty string."""
+    with suppress(_RequestError):
+        turns = _request(session.address, "/session/status", dict[str, _State]).values()
         return next((turn.message for turn in turns if turn.attempt >= times), "")
     return ""
 
 
-def _ask(
+def _request(
     address: str,
     path: str,
     kind: type[_T],
     body: Mapping[str, Any] | None = None,
     seconds: float = SOCKET_SECONDS_MAX,
 ) -> _T:
-    """What the server answers to a GET, or to a POST if there is a body."""
+    """Send a GET request, or a POST if there is a body, and decode the response."""
     port = urlsplit(address).port
     headers = {"content-type": "application/json"}
     if password := os.environ.get(SERVER_KEY):
@@ -247,17 +250,17 @@ def _ask(
         try:
             connection.connect()
         except OSError as error:
-            raise _Away(address) from error
+            raise _NoServer(address) from error
         try:
             sent = None if body is None else msgspec.json.encode(body)
             connection.request("GET" if body is None else "POST", path, sent, headers)
-            answer = connection.getresponse()
-            said = answer.read()
+            response = connection.getresponse()
+            content = response.read()
         except (OSError, HTTPException) as error:
-            raise _Unanswered(f"{path}: {type(error).__name__}") from error
-    if answer.status >= 400:
-        raise _Refused(answer.status, said)
+            raise _RequestError(f"{path}: {type(error).__name__}") from error
+    if response.status >= 400:
+        raise _StatusError(response.status, content)
     try:
-        return msgspec.json.decode(said or b"null", type=kind)
+        return msgspec.json.decode(content or b"null", type=kind)
     except msgspec.MsgspecError as error:
-        raise _Unanswered(f"{path}: {error}") from error
+        raise _RequestError(f"{path}: {error}") from error

@@ -1,4 +1,4 @@
-"""The agent programs whose sessions take messages, by the name that a registration calls them."""
+"""The supported agent programs, by name."""
 
 from __future__ import annotations
 
@@ -13,5 +13,5 @@ PROGRAMS: Final[Mapping[str, Program]] = {
     codex.PROGRAM: codex,
     opencode.PROGRAM: opencode,
 }
-# The version of each that wakes were delivered to in tests. `wake doctor` names it.
+# The version of each program that delivery was tested with, as shown by `wake doctor`.
 TRIED: Final[Mapping[str, str]] = {"claude": "2.1.357", "codex": "0.177.3", "opencode": "1.19.5"}

@@ -1,4 +1,4 @@
-"""The live processes of an agent program, and which of them listens on a port or holds a file open."""
+"""Inspection of running agent processes: their ports, open files, arguments and environment."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import psutil
 
 
 def processes(program: str) -> list[psutil.Process]:
-    """The processes of this user that run a program, by the program's name."""
+    """Return the current user's processes with the given name."""
     found = []
     for process in psutil.process_iter():
         with suppress(psutil.Error):
@@ -21,12 +21,12 @@ def processes(program: str) -> list[psutil.Process]:
 
 
 def listener(port: int, among: Iterable[psutil.Process]) -> psutil.Process | None:
-    """The process that listens on a port."""
+    """Return the process in `among` that listens on a port, or None."""
     return next((process for process in among if port in ports(process)), None)
 
 
 def ports(process: psutil.Process) -> tuple[int, ...]:
-    """The ports that a process listens on; none if it has ended."""
+    """Return the TCP ports that a process listens on, or an empty tuple if it has exited."""
     with suppress(psutil.Error, LookupError):
         return _ports(process)
     return ()
@@ -34,11 +34,15 @@ def ports(process: psutil.Process) -> tuple[int, ...]:
 
 @functools.lru_cache(maxsize=256)
 def _ports(process: psutil.Process) -> tuple[int, ...]:
-    """Kept once there are some: agent programs open their port when they start, and the look is slow. Two
-    processes are equal only if their numbers and their starts are.
+    """Return a process's listening ports, raising `LookupError` for none so that this is not cached.
+
+    The lookup is slow, and agents open their port at start-up. PID reuse is safe, because psutil also
+    compares start times.
     """
     found = tuple(
-        one.laddr.port for one in process.net_connections("tcp") if one.status == psutil.CONN_LISTEN
+        connection.laddr.port
+        for connection in process.net_connections("tcp")
+        if connection.status == psutil.CONN_LISTEN
     )
     if not found:
         raise LookupError(process.pid)
@@ -46,7 +50,7 @@ def _ports(process: psutil.Process) -> tuple[int, ...]:
 
 
 def holders(folder: str, among: Iterable[psutil.Process]) -> dict[str, psutil.Process]:
-    """The files of a folder that processes hold open, by their names."""
+    """Map the names of a directory's open files to the processes that hold them."""
     found = {}
     for process in among:
         with suppress(psutil.Error):
@@ -58,35 +62,35 @@ def holders(folder: str, among: Iterable[psutil.Process]) -> dict[str, psutil.Pr
 
 
 def words(process: psutil.Process) -> list[str]:
-    """The words that a process was started with; none if it has ended."""
+    """Return a process's command-line arguments, or an empty list if it has exited."""
     with suppress(psutil.Error):
         return process.cmdline()
     return []
 
 
 def folder(process: psutil.Process) -> str:
-    """The folder that a process works in; empty if it has ended."""
+    """Return a process's working directory, or an empty string if it has exited."""
     with suppress(psutil.Error):
         return process.cwd()
     return ""
 
 
 def executable(process: psutil.Process) -> str:
-    """The full path of the file that a process runs; empty if it has ended."""
+    """Return the path of a process's executable, or an empty string if it has exited."""
     with suppress(psutil.Error):
         return process.exe()
     return ""
 
 
 def environment(process: psutil.Process) -> dict[str, str]:
-    """The environment that a process was started with; none if it has ended, or the system does not tell."""
+    """Return a process's initial environment, or an empty dict if it is unavailable."""
     with suppress(psutil.Error, OSError):
         return process.environ()
     return {}
 
 
 def line(pid: int) -> tuple[int, ...]:
-    """A process and those it descends from, the nearest first."""
+    """Return the PIDs of a process and its ancestors, nearest first."""
     with suppress(psutil.Error):
         return (pid, *(parent.pid for parent in psutil.Process(pid).parents()))
     return (pid,)

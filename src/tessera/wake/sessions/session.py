@@ -1,7 +1,7 @@
-"""What is known of a live agent session, and what the module of each agent program offers.
+"""The `Session` type and the interface that each agent program's module implements.
 
-A session is a conversation that an agent program has open in a live process. It takes text through a
-channel of the program's own: a socket, a queue, a server. Nothing is typed into its terminal.
+A session is a conversation that is open in a running agent process. It receives text through the program's
+own socket, queue or server instead of through its terminal.
 """
 
 from __future__ import annotations
@@ -11,26 +11,26 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal, Protocol
 
-from tessera.wake.endpoints.protocol import Result
+from tessera.wake.states import Result
 
 Status = Literal["idle", "busy", "blocked", "unknown"]
 
 
 @dataclass(frozen=True, slots=True)
 class Session:
-    """A live session, as its program describes it. Every field can be stored as JSON."""
+    """A live session as reported by its program. All fields are JSON-serializable."""
 
     program: str  # claude, codex or opencode
-    session_id: str  # the program's own id: the same after the conversation is resumed in another process
-    pid: int  # the process that has the session open
-    started: str  # when that process started, in the words of `processes.started`
-    folder: str  # where the session works; the repository is found from it
-    home: str  # the program's configuration folder, as this session has it
-    status: Status = "unknown"  # blocked: the program asks its user a question
-    address: str = ""  # where text for the session goes: a socket's path, a server's URL
-    executable: str = ""  # the full path of the program, for a channel that is a command
-    version: str = ""  # of the program, if it is told
-    trouble: str = ""  # why it cannot take messages, a word of `reasons.py`: then it is no endpoint
+    session_id: str  # The program's own id, which is stable when the conversation is resumed.
+    pid: int  # The process that has the session open.
+    started: str  # The process's start time, from `processes.started`.
+    folder: str  # The working directory, which determines the repository.
+    home: str  # The session's configuration directory.
+    status: Status = "unknown"  # `blocked` means that the program is asking its user a question.
+    address: str = ""  # The socket path or server URL that receives messages.
+    executable: str = ""  # The program's path, for delivery by command.
+    version: str = ""  # The program's version, if known.
+    trouble: str = ""  # A `delay_reasons` code if it cannot receive messages and so has no endpoint.
 
     @property
     def name(self) -> str:
@@ -40,38 +40,43 @@ class Session:
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """A live session with what the store needs to know to find its endpoint."""
+    """A discovered session with the context needed to assign it an endpoint."""
 
     session: Session
-    repo: str | None  # None: the session works outside of every repository that gita knows
-    line: tuple[int, ...]  # the session's process and those it descends from
+    repo: str | None  # None if the session is outside all repositories known to gita.
+    ancestry: tuple[int, ...]  # The PIDs of the session's process and its ancestors.
 
 
 class Program(Protocol):
-    """What a module such as `claude.py` offers. The wake service calls nothing else of it."""
+    """The interface of an agent program's module, such as `claude.py`."""
 
     def home_of(self, environ: Mapping[str, str]) -> Path:
-        """The configuration folder of a session that has this environment."""
+        """Return the configuration directory for a session with this environment."""
         ...
 
     def find(self, homes: Iterable[Path]) -> list[Session]:
-        """Every live session of these configuration folders. Runs that ask once and end (`claude -p`,
-        `codex exec`) are left out. This runs in a thread, every few seconds, so it is quick. A file that is
-        missing, unreadable or half written is passed over.
+        """Return the live sessions in these configuration directories.
+
+        One-shot runs (`claude -p`, `codex exec`) are excluded, and missing, unreadable or partly written
+        files are skipped. This runs in a thread every few seconds, so it must be fast.
         """
         ...
 
     async def deliver(self, session: Session, message_id: str, text: str) -> Result:
-        """Hand a text to the session, once. `text` is framed already and names the message's id.
+        """Send already framed text to the session once.
 
-        `written`: the program has it. `not_ready`: it certainly does not have it, and the reason says why.
-        `staged`: it may have it, so the same message is never handed to this session again.
-        `gone`: the session has ended. No exception leaves this function for what a program does.
+        Failures of the agent program are returned as outcomes, not raised:
+
+        - `written`: the program received the text.
+        - `not_ready`: the program definitely did not receive it.
+        - `staged`: the program may have received it, so it is never sent to this session again.
+        - `gone`: the session has ended.
         """
         ...
 
     async def taken(self, session: Session, message_ids: Iterable[str]) -> set[str]:
-        """Those of the messages that the session's model was given, by the program's own record (such as a
-        transcript). Empty where there is no record. Asked until the acknowledgement is there.
+        """Return the given wake ids that reached the model, according to a record such as the transcript.
+
+        Returns an empty set if there is no record. Polled until the wake is acknowledged.
         """
         ...

@@ -1,4 +1,4 @@
-"""Reading from a session's transcript which wakes its model was given."""
+"""Detection of delivered wakes in a session's transcript."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ from tessera.wake.limits import TRANSCRIPT_BYTES_MAX
 from tessera.wake.message_text import mentioned
 
 
-def given(path: Path) -> list[str]:
-    """The ids of the wakes in the last part of a transcript of JSON lines, each once, in order. Lines that
-    only say that a message waits in the program's queue do not count.
+def delivered_ids(path: Path) -> list[str]:
+    """Return the unique wake ids near the end of a JSON Lines transcript, in order.
+
+    Entries that only record a message being queued are ignored.
     """
     found: dict[str, None] = {}
     for line in _last_lines(path):
@@ -35,9 +36,9 @@ def _last_lines(path: Path) -> Iterator[str]:
 
 
 def _kind(line: str) -> str | None:
-    """The type of a transcript's line; None if it has none, or if its beginning was not read."""
+    """Return a transcript entry's type, or None if the line is truncated or not a JSON object."""
     try:
-        told: Any = json.loads(line)
+        entry: Any = json.loads(line)
     except (ValueError, RecursionError):
         return None
-    return str(told.get("type")) if isinstance(told, dict) else None
+    return str(entry.get("type")) if isinstance(entry, dict) else None

@@ -1,4 +1,4 @@
-"""The forms of names: filenames, ids, addresses, keys, and lines of text. All pure."""
+"""Validation and formatting of filenames, ids, addresses, keys and header values. Performs no I/O."""
 
 from __future__ import annotations
 
@@ -14,79 +14,79 @@ _FILENAME: Final = re.compile(r"[0-9]{13}-[0-9a-z]{6}\.md")
 _DIGEST: Final = re.compile(r"[0-9a-f]{64}")
 _SEGMENT: Final = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
 _ADDRESS: Final = re.compile(rf"{_SEGMENT}(?:\.{_SEGMENT})*")
-_ID: Final = re.compile(r"[\x21-\x2e\x30-\x5b\x5d-\x7e]{1,255}")  # printable, neither space nor a slash
+_ID: Final = re.compile(r"[\x21-\x2e\x30-\x5b\x5d-\x7e]{1,255}")  # Printable ASCII except space and slashes.
 _COMPONENT: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._~-]{0,200}")
-_BREAKS: Final = frozenset({"Cc", "Zl", "Zp", "Cs"})  # categories that could end or corrupt a line
+_BREAKS: Final = frozenset({"Cc", "Zl", "Zp", "Cs"})  # Unicode categories that can break a line.
 
-SYMBOLS: Final = "0123456789abcdefghjkmnpqrstvwxyz"  # of a new filename: none is mistaken for another
-FILENAME_MS_MIN: Final = 10**12  # the first and the last instant that thirteen digits can tell
+SYMBOLS: Final = "0123456789abcdefghjkmnpqrstvwxyz"  # Filename alphabet, without look-alike characters.
+FILENAME_MS_MIN: Final = 10**12  # The range of 13-digit timestamps.
 FILENAME_MS_MAX: Final = 10**13 - 1
 
 
 def is_filename(name: str) -> bool:
-    """Whether it is a canonical message filename: milliseconds since 1970, `-`, six symbols, `.md`."""
+    """Return True for a message filename: Unix time in milliseconds, `-`, six characters and `.md`."""
     return _FILENAME.fullmatch(name) is not None
 
 
 def filename_ms(filename: str) -> int:
-    """The instant that a canonical filename tells, in milliseconds since 1970."""
+    """Return the timestamp in a message filename, as Unix time in milliseconds."""
     return int(filename[:13])
 
 
 def fresh_filename(now_ms: int, secret: str) -> str:
-    """A canonical filename of this instant; its six symbols are drawn from a fresh secret.
+    """Generate a message filename for `now_ms`, deriving its six random characters from `secret`.
 
-    Refuses (`InvalidRequest`) a clock that thirteen digits cannot tell.
+    Raises `InvalidRequest` if the time does not have 13 digits.
     """
     if not FILENAME_MS_MIN <= now_ms <= FILENAME_MS_MAX:
-        raise InvalidRequest(f"the clock says {now_ms} ms since 1970, which no filename can tell")
-    chance = hashlib.sha256(secret.encode()).digest()
-    return f"{now_ms}-{''.join(SYMBOLS[byte % 32] for byte in chance[:6])}.md"
+        raise InvalidRequest(f"the system time ({now_ms} ms since 1970) is out of range for a filename")
+    entropy = hashlib.sha256(secret.encode()).digest()
+    return f"{now_ms}-{''.join(SYMBOLS[byte % 32] for byte in entropy[:6])}.md"
 
 
 def is_digest(text: str) -> bool:
-    """Whether it is a SHA-256 in lower-case hex."""
+    """Return True for a SHA-256 digest in lowercase hex."""
     return _DIGEST.fullmatch(text) is not None
 
 
 def is_id(text: str) -> bool:
-    """Whether it could be an agent's id: 1 to 255 printable ASCII characters, opaque, never a path."""
+    """Return True for a valid agent id: 1 to 255 printable ASCII characters that cannot form a path."""
     return _ID.fullmatch(text) is not None and not (text[0] == "." or text[-1] == "." or ".." in text)
 
 
 def is_address(text: str) -> bool:
-    """Whether it could be an address, or a host: dotted segments of a-z, 0-9 and inner hyphens."""
+    """Return True for a valid address or host: dot-separated segments of a-z, 0-9 and inner hyphens."""
     return len(text) <= limits.ADDRESS_CHARS_MAX and _ADDRESS.fullmatch(text) is not None
 
 
 def is_component(text: str) -> bool:
-    """Whether it may be one step of a path in the catalog."""
+    """Return True if `text` is safe to use as a single path component in the catalog."""
     return _COMPONENT.fullmatch(text) is not None and ".." not in text and text[-1] != "."
 
 
 def dashed(hex_digits: str) -> str:
-    """A UUID's 32 hex digits as it is usually written."""
+    """Format 32 hex digits as a hyphenated UUID."""
     parts = (hex_digits[:8], hex_digits[8:12], hex_digits[12:16], hex_digits[16:20], hex_digits[20:])
     return "-".join(part for part in parts if part)
 
 
 def breaks_line(text: str) -> bool:
-    """Whether some character could end a line, drive a terminal, or not be written as UTF-8."""
+    """Return True if `text` has a line break, control character or lone surrogate."""
     return any(unicodedata.category(char) in _BREAKS for char in text)
 
 
 def require_line(text: str | None, where: str) -> None:
-    """Refuse (`InvalidRequest`) a header value that is not one line of ordinary text."""
+    """Raise `InvalidRequest` if a header value is too long or is not a single line of plain text."""
     if text is None:
         return
     if len(text) > limits.MESSAGE_LINE_CHARS_MAX:
         raise InvalidRequest(f"{where}: more than {limits.MESSAGE_LINE_CHARS_MAX:,} characters")
     if breaks_line(text):
-        raise InvalidRequest(f"{where}: control characters and line breaks are refused")
+        raise InvalidRequest(f"{where}: control characters and line breaks are not allowed")
 
 
 def require_key(key: str | None) -> None:
-    """Refuse (`InvalidRequest`) an idempotency key that a header line could not carry unchanged."""
+    """Raise `InvalidRequest` if an idempotency key would not survive a round trip through a header."""
     if key is None:
         return
     require_line(key, "idempotency_key")
@@ -97,6 +97,6 @@ def require_key(key: str | None) -> None:
 
 
 def one_line(text: str) -> str:
-    """A foreign header value made safe for a header of ours: what breaks a line becomes a space."""
+    """Make an untrusted header value safe to render by replacing line breaks with spaces and truncating."""
     safe = "".join(" " if breaks_line(char) else char for char in text)
     return safe[: limits.MESSAGE_LINE_CHARS_MAX].strip()

@@ -1,4 +1,4 @@
-"""A catalog on the disk: where the agents are, and the way into one agent's folders."""
+"""The catalog directory, which serves as the address book: it finds agents and opens their directories."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SENT: Final = "sent"
 
 
 class Catalog:
-    """An open catalog. Opening makes nothing; a catalog that is not there holds no agents."""
+    """An open catalog directory. Opening does not create the directory."""
 
     def __init__(self, path: str | Path, runtime: Runtime) -> None:
         self.path = str(path)
@@ -43,34 +43,34 @@ class Catalog:
         self.close()
 
     def close(self) -> None:
-        """Let go of the catalog's folder."""
+        """Close the catalog directory."""
         if self._root is not None:
             self._root.__exit__(None, None, None)
             self._root = None
 
     @property
     def root(self) -> Folder:
-        """The catalog's folder. Raises `NotFound` if there is none."""
+        """The catalog directory. Raises `NotFound` if it does not exist."""
         if self._root is None:
             raise NotFound(
-                f"no catalog at {self.path}: make it with `tessera message agents add HOST.ADDRESS`"
+                f"no catalog at {self.path}: create it with `tessera message agents add HOST.ADDRESS`"
             )
         return self._root
 
     def make(self) -> Folder:
-        """The catalog's folder, made if it is missing, for its owner alone: mail is private."""
+        """Return the catalog directory, creating it with owner-only permissions if it is missing."""
         make_path(self.path, 0o700)
         if self._root is None:
             self._root = Folder.open(self.path, self.runtime.token)
         return self._root
 
     def book(self) -> Book:
-        """All agents, as of one instant: a move or a retirement is seen whole or not at all."""
+        """Return a consistent snapshot of all agents, even while one is being moved or retired."""
         root = self.root
         try:
             with file_lock.shared(root, self.runtime) as held:
                 book = agents.read_book(root)
-            if not held and root.has(file_lock.NAME):  # somebody began to change agents meanwhile
+            if not held and root.has(file_lock.NAME):  # A writer created the lock during the read.
                 with file_lock.shared(root, self.runtime):
                     book = agents.read_book(root)
         except OSError as error:
@@ -78,24 +78,27 @@ class Catalog:
         return book
 
     def find(self, wanted: str) -> Subject:
-        """The agent meant by an address, or by an `AgentId`. Raises `NotFound` or `AmbiguousAgent`."""
+        """Return the agent with the given address or `AgentId`. Raises `NotFound` or `AmbiguousAgent`."""
         return addresses.resolve(self.book(), wanted, self.path)
 
     def contested(self) -> legacy_identities.Contested:
-        """The legacy identities that denote more than one agent."""
+        """Return the legacy identities that refer to more than one agent."""
         return legacy_identities.read(self.root)
 
-    def folder(self, subject: Subject, temps: Callable[[], str] | None = None) -> Folder:
-        """An agent's folder, open, no link on the way. Raises OSError."""
+    def directory(self, subject: Subject, temps: Callable[[], str] | None = None) -> Folder:
+        """Open an agent's directory without following symlinks. Raises `OSError`."""
         with self.root.sub(agents.AGENTS) as all_hosts, all_hosts.sub(subject.host_folder) as host:
             return host.sub(subject.folder, temps)
 
     def temps_of(self, subject: Subject) -> Callable[[], str]:
-        """Endings of temporary names that tell whose they are, so that their owner may sweep them."""
+        """Return a generator function for temporary file suffixes that are tagged with the agent.
+
+        The tag lets an agent clean up its own leftover files.
+        """
         owner = owner_tag(subject)
         return lambda: f"{owner}-{self.runtime.token()}"
 
 
 def owner_tag(subject: Subject) -> str:
-    """Sixteen hex digits that stand for one agent's folder in the names of temporary files."""
+    """Return the 16 hex digits that identify an agent in the names of its temporary files."""
     return hashlib.sha256(subject.place.encode()).hexdigest()[:16]

@@ -1,6 +1,4 @@
-"""`tessera wake mcp`: one tool over stdio, with which an agent acknowledges its wakes from outside its
-sandbox.
-"""
+"""The `tessera wake mcp` stdio server, whose single tool lets a sandboxed agent acknowledge wakes."""
 
 from __future__ import annotations
 
@@ -20,16 +18,16 @@ _ID: Final = r"^m_[0-9a-f]{16}$"
 _NOTE_CHARS_MAX: Final = 512
 _TOOL: Final[dict[str, Any]] = {
     "name": "wake_ack",
-    "description": "Acknowledge a wake: you have read it. Says whether it was acknowledged before.",
+    "description": "Acknowledge that you have read a wake. Returns whether it was already acknowledged.",
     "inputSchema": {
         "type": "object",
         "properties": {
-            "message_id": {"type": "string", "pattern": _ID, "description": "The id in the wake's head."},
+            "message_id": {"type": "string", "pattern": _ID, "description": "The id in the wake's header."},
             "note": {
                 "type": "string",
                 "default": "",
                 "maxLength": _NOTE_CHARS_MAX,
-                "description": "A word for the sender.",
+                "description": "Optional note for the sender.",
             },
         },
         "required": ["message_id"],
@@ -39,14 +37,14 @@ _TOOL: Final[dict[str, Any]] = {
 
 
 class _Ack(Struct, frozen=True):
-    """The tool's arguments."""
+    """The arguments of the `wake_ack` tool."""
 
     message_id: Annotated[str, Meta(pattern=_ID)]
     note: Annotated[str, Meta(max_length=_NOTE_CHARS_MAX)] = ""
 
 
 def serve(client: Client) -> None:
-    """Serve the tool until stdin ends."""
+    """Serve the tool until stdin is closed."""
     server = Server(
         "tessera-wake",
         "Tessera wake",
@@ -56,7 +54,7 @@ def serve(client: Client) -> None:
 
     async def call(name: str, arguments: dict[str, Any]) -> Result:
         if name != _TOOL["name"]:
-            raise Fault(INVALID_PARAMS, "there is no such tool: tools/list names all")
+            raise Fault(INVALID_PARAMS, "unknown tool: call tools/list to see the available tools")
         try:
             ack = msgspec.convert(arguments, _Ack)
         except msgspec.ValidationError as error:
@@ -69,9 +67,9 @@ def serve(client: Client) -> None:
 
 def _acknowledge(client: Client, ack: _Ack) -> Result:
     try:
-        answer = client.call("ack", message_id=ack.message_id, source="mcp", note=ack.note or None)
-    except WakeError as refusal:
-        return Result(f"{refusal.code}: {refusal.detail}", is_error=True)
-    said = {"message_id": ack.message_id, "state": answer["state"], "already": answer["already"]}
-    text = msgspec.json.encode(said)
+        response = client.call("ack", message_id=ack.message_id, source="mcp", note=ack.note or None)
+    except WakeError as error:
+        return Result(f"{error.code}: {error.detail}", is_error=True)
+    result = {"message_id": ack.message_id, "state": response["state"], "already": response["already"]}
+    text = msgspec.json.encode(result)
     return Result(text.decode(), Raw(text))

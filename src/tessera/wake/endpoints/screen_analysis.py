@@ -1,13 +1,12 @@
-"""The judge of a terminal's screen: may a wake be typed here, and does one stand in the composer?
+"""Screen analysis that decides whether a wake can be typed and whether one is in the input box.
 
-Both ways of typing ask it, the one into a tmux pane and the one into the terminal of `tessera wake run`.
-It is pure: a screen goes in, a word comes out. It knows of composers that
+Both tmux and pty endpoints use these pure functions. They recognize an input box by these conventions:
 
-- a prompt mark begins them; behind Claude Code's stands a no-break space, behind that of its menus a blank;
-- text that an application suggests is faint, and text that somebody typed is not;
-- an application that hides the cursor draws one: a single reversed cell.
+- It starts with a prompt symbol. In Claude Code a no-break space follows it, or a plain space in menus.
+- Suggested text is faint, and typed text is not.
+- An application that hides the cursor draws its own as a single reverse-video cell.
 
-Where it sees no such composer, nothing may be typed.
+If no input box is recognized, nothing may be typed.
 
 Why: docs/decisions/wakes.md#typing-is-the-last-resort
 """
@@ -26,9 +25,9 @@ NO_PROMPT: Final = "no_prompt"
 DIALOG: Final = "dialog"
 NOT_AT_PROMPT: Final = "not_at_prompt"
 REASONS: Final = (NO_PROMPT, DIALOG, NOT_AT_PROMPT, states.DRAFT)
-Stands = Literal["alone", "mixed", "absent"]
+Presence = Literal["alone", "mixed", "absent"]
 
-_SIDES: Final = "\u2502\u2503|\u2551\u258c\u258f"  # of a box around a composer
+_SIDES: Final = "\u2502\u2503|\u2551\u258c\u258f"  # Vertical borders of an input box.
 _BLANK: Final = _SIDES + " \u00a0"
 
 
@@ -49,14 +48,14 @@ _QUESTION: Final = re.compile(
     r"[^?]*\?\s*$",
     re.IGNORECASE,
 )
-_STAND_IN: Final = re.compile(r"\[Pasted(?:Content|text)[^\]]*\]")  # in a text without blanks
-_END_SHOWN: Final = 200  # characters of a wake's end to compare where its beginning has left the screen
+_PLACEHOLDER: Final = re.compile(r"\[Pasted(?:Content|text)[^\]]*\]")  # Matched with whitespace removed.
+_END_SHOWN: Final = 200  # Trailing characters to compare if a wake's start has scrolled off screen.
 _STYLE: Final = re.compile(r"\x1b\[([0-9;:]*)m|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)|\x1b[()][A-Z0-9]|[\x0e\x0f]")
 
 
 @dataclass(frozen=True, slots=True)
 class Cell:
-    """One cell of a row, with what matters of its style. The second cell of a wide character is empty."""
+    """A screen cell and the relevant parts of its style. A wide character's second cell is empty."""
 
     char: str
     faint: bool = False
@@ -65,28 +64,28 @@ class Cell:
 
 @dataclass(frozen=True, slots=True)
 class Screen:
-    """A terminal as it is shown."""
+    """The visible contents of a terminal."""
 
     rows: tuple[tuple[Cell, ...], ...]
-    cursor: tuple[int, int] | None  # column and row; None: hidden
+    cursor: tuple[int, int] | None  # Column and row, or None if hidden.
     width: int
 
     def text(self, row: int) -> str:
-        """A row without style, one character for each cell."""
+        """Return a row as plain text, with one character per cell."""
         return "".join(cell.char[:1] or " " for cell in self.rows[row]).rstrip()
 
 
 @dataclass(frozen=True, slots=True)
-class Manner:
-    """What the user has said of the program that reads the keys."""
+class PromptStyle:
+    """The user's settings for recognizing a program's prompt."""
 
-    promptless: bool = False  # it may show no prompt mark
-    lines: bool = False  # it reads plain lines, and may ask for them with a word such as `You:`
-    shell: bool = False  # it may be a shell
+    promptless: bool = False  # The program may show no prompt symbol.
+    lines: bool = False  # The program reads plain lines and may prompt with a label such as `You:`.
+    shell: bool = False  # The program may be a shell.
 
     @property
     def mark(self) -> re.Pattern[str]:
-        """What a prompt begins with."""
+        """The pattern that matches the start of a prompt."""
         return _MARKS[self.lines, self.shell]
 
 
@@ -98,12 +97,12 @@ _MARKS: Final = {
 
 
 def cells(row: str) -> tuple[Cell, ...]:
-    """The cells of a row that carries SGR sequences, as `tmux capture-pane -e` gives it."""
+    """Parse a row with SGR escape sequences, as printed by `tmux capture-pane -e`, into cells."""
     found: list[Cell] = []
     faint = reverse = False
-    place = 0
+    position = 0
     for escape in [*_STYLE.finditer(row), None]:
-        for char in row[place : escape.start() if escape else len(row)]:
+        for char in row[position : escape.start() if escape else len(row)]:
             if unicodedata.combining(char) and found:
                 found[-1] = Cell(found[-1].char + char, faint, reverse)
                 continue
@@ -111,17 +110,17 @@ def cells(row: str) -> tuple[Cell, ...]:
             if unicodedata.east_asian_width(char) in "WF":
                 found.append(Cell("", faint, reverse))
         if escape is not None:
-            place = escape.end()
+            position = escape.end()
             if escape[1] is not None:
-                faint, reverse = _style(escape[1], faint, reverse)
+                faint, reverse = _apply_sgr(escape[1], faint, reverse)
     return tuple(found)
 
 
-def _style(codes: str, faint: bool, reverse: bool) -> tuple[bool, bool]:
+def _apply_sgr(codes: str, faint: bool, reverse: bool) -> tuple[bool, bool]:
     numbers = [int(code.split(":")[0] or 0) for code in codes.split(";")]
     while numbers:
         code = numbers.pop(0)
-        if code in (38, 48, 58) and numbers:  # a colour, whose own numbers are no styles
+        if code in (38, 48, 58) and numbers:  # Skip a color's parameters, which are not styles.
             del numbers[: 2 if numbers[0] == 5 else 4]
         elif code == 0:
             faint = reverse = False
@@ -134,13 +133,13 @@ def _style(codes: str, faint: bool, reverse: bool) -> tuple[bool, bool]:
     return faint, reverse
 
 
-def why_not(screen: Screen, manner: Manner) -> str | None:
-    """None where somebody could begin to type a new prompt; else the reason why nothing may be typed."""
+def why_not(screen: Screen, style: PromptStyle) -> str | None:
+    """Return why nothing can be typed, or None if the cursor is at an empty prompt."""
     caret = _caret(screen)
     if caret is None or caret[1] >= len(screen.rows):
-        return DIALOG if _offers_choices(screen, manner) else NO_PROMPT
+        return DIALOG if _offers_choices(screen, style) else NO_PROMPT
     column, row = caret
-    mark = manner.mark.match(screen.text(row))
+    mark = style.mark.match(screen.text(row))
     if mark is not None:
         if text := _typed(screen, row, caret, mark.end()).strip(_BLANK):
             return DIALOG if _CHOICE.match(text) else states.DRAFT
@@ -148,42 +147,43 @@ def why_not(screen: Screen, manner: Manner) -> str | None:
             return NOT_AT_PROMPT
         if row > 0 and _QUESTION.search(screen.text(row - 1)):
             return DIALOG
-        return states.DRAFT if _goes_on_below(screen, row) else None
-    draft = _draft_above(screen, caret, manner)
+        return states.DRAFT if _continues_below(screen, row) else None
+    draft = _draft_above(screen, caret, style)
     if draft is not None:
         return DIALOG if _CHOICE.match(draft) else states.DRAFT
     if _typed(screen, row, caret).strip(_BLANK):
         return NOT_AT_PROMPT
-    return None if manner.promptless else NO_PROMPT
+    return None if style.promptless else NO_PROMPT
 
 
-def stands(screen: Screen, manner: Manner, message_id: str, texts: tuple[str, ...]) -> Stands:
-    """Whether a wake waits in the composer for its Enter: `alone`, `mixed` with other text or drawn in part,
-    or `absent`. `texts` are the forms in which it may have been typed.
+def presence(screen: Screen, style: PromptStyle, message_id: str, texts: tuple[str, ...]) -> Presence:
+    """Determine whether a wake is in the input box.
 
-    An application may show a stand-in for a long paste, or so much of it that its beginning has left the
-    screen.
+    Returns `alone`, `mixed` (with other text, or partly drawn) or `absent`. `texts` are the forms in which
+    the wake may have been typed. A long paste is also recognized if the application shows a placeholder for
+    it or its start has scrolled off screen.
     """
     caret = _caret(screen)
     if caret is None or caret[1] >= len(screen.rows):
         return "absent"
     first, last = _squeezed(head(message_id)), _squeezed(end(message_id))
-    found: Stands = "absent"
+    found: Presence = "absent"
     below = ""
     for row in range(caret[1], -1, -1):
         shown = screen.text(row)
         if _RULE.match(shown):
             break
-        if mark := manner.mark.match(shown):
+        if mark := style.mark.match(shown):
             typed = _squeezed(_typed(screen, row, caret, mark.end())) + below
             held = _continues(screen, row, caret)
-            if _fits(typed, texts) or (typed.startswith(first) and typed.endswith(last)):
+            if _is_placeholder_for(typed, texts) or (typed.startswith(first) and typed.endswith(last)):
                 return "alone" if held or screen.text(caret[1]).strip(_BLANK) else "mixed"
-            if held and not (first in typed or last in typed or _STAND_IN.search(typed)):
+            if held and not (first in typed or last in typed or _PLACEHOLDER.search(typed)):
                 return found
-            found = "mixed" if held else found  # a line of the wake may begin with a mark: look on above
+            # A line of the wake may resemble a prompt, so keep searching upwards.
+            found = "mixed" if held else found
         below = _squeezed(_typed(screen, row, caret)) + below
-        if manner.promptless and below.startswith(first) and below.endswith(last):
+        if style.promptless and below.startswith(first) and below.endswith(last):
             return "alone"
     begun_above = first not in below and below.endswith(last)
     if begun_above and any(_squeezed(text).endswith(below[-_END_SHOWN:]) for text in texts):
@@ -191,9 +191,9 @@ def stands(screen: Screen, manner: Manner, message_id: str, texts: tuple[str, ..
     return found
 
 
-def _fits(typed: str, texts: tuple[str, ...]) -> bool:
-    """Whether this is a stand-in, alone, with a number that fits a text."""
-    if not _STAND_IN.fullmatch(typed):
+def _is_placeholder_for(typed: str, texts: tuple[str, ...]) -> bool:
+    """Return True if `typed` is only a paste placeholder whose size matches one of the texts."""
+    if not _PLACEHOLDER.fullmatch(typed):
         return False
     numbers = set(re.findall(r"\d+", typed.replace(",", "")))
     lines = [text.count("\n") for text in texts]
@@ -201,7 +201,7 @@ def _fits(typed: str, texts: tuple[str, ...]) -> bool:
 
 
 def _squeezed(text: str) -> str:
-    """A text without blanks, line ends and the sides of a box: however it is wrapped, it is the same."""
+    """Strip whitespace and box borders, so that texts compare equal however they are wrapped."""
     return "".join(text.replace(END_OF_LINE, "").translate(_NO_SIDES).split())
 
 
@@ -209,7 +209,7 @@ _NO_SIDES: Final = str.maketrans("", "", _SIDES)
 
 
 def _caret(screen: Screen) -> tuple[int, int] | None:
-    """Where the next character would go: the cursor, or the single reversed cell that stands for it."""
+    """Return the position of the cursor, or of the single reverse-video cell that represents it."""
     if screen.cursor is not None:
         return screen.cursor
     for row in reversed(range(len(screen.rows))):
@@ -220,7 +220,7 @@ def _caret(screen: Screen) -> tuple[int, int] | None:
 
 
 def _typed(screen: Screen, row: int, caret: tuple[int, int], begin: int = 0) -> str:
-    """What somebody typed in a row: nothing faint, and no letter of a suggestion under a drawn cursor."""
+    """Return the typed text in a row, excluding suggestions, even under a drawn cursor."""
     line = screen.rows[row]
     suggested = begin < len(line) and any(cell.faint and cell.char.strip() for cell in line[caret[0] + 1 :])
     return "".join(
@@ -235,8 +235,9 @@ def _indent(text: str) -> int:
 
 
 def _continues(screen: Screen, first: int, caret: tuple[int, int]) -> bool:
-    """Whether the rows from behind a prompt's to the cursor's go on with what was typed there: they are
-    indented, or the row before each was full.
+    """Return True if the rows from a prompt down to the cursor are one multi-line input.
+
+    Each continuation row must be indented or follow a full row.
     """
     edge = _indent(screen.text(first))
     for row in range(first + 1, caret[1] + 1):
@@ -247,19 +248,19 @@ def _continues(screen: Screen, first: int, caret: tuple[int, int]) -> bool:
     return True
 
 
-def _draft_above(screen: Screen, caret: tuple[int, int], manner: Manner) -> str | None:
-    """What a prompt holds whose later line the cursor is in; None if it is in no such line."""
+def _draft_above(screen: Screen, caret: tuple[int, int], style: PromptStyle) -> str | None:
+    """Return the first line of the multi-line draft that contains the cursor, or None."""
     for row in range(caret[1] - 1, -1, -1):
         text = screen.text(row)
         if _RULE.match(text):
             return None
-        if (mark := manner.mark.match(text)) and _continues(screen, row, caret):
+        if (mark := style.mark.match(text)) and _continues(screen, row, caret):
             return text[mark.end() :]
     return None
 
 
-def _goes_on_below(screen: Screen, row: int) -> bool:
-    """Whether the row under an empty first line looks like the next line of a draft."""
+def _continues_below(screen: Screen, row: int) -> bool:
+    """Return True if the row below an empty prompt looks like the continuation of a draft."""
     if row + 1 >= len(screen.rows):
         return False
     text = screen.text(row + 1)
@@ -269,6 +270,6 @@ def _goes_on_below(screen: Screen, row: int) -> bool:
     return bool(typed) and text.startswith("  ") and not _RULE.match(text)
 
 
-def _offers_choices(screen: Screen, manner: Manner) -> bool:
+def _offers_choices(screen: Screen, style: PromptStyle) -> bool:
     texts = [screen.text(row) for row in range(len(screen.rows))]
-    return any((mark := manner.mark.match(text)) and _CHOICE.match(text[mark.end() :]) for text in texts)
+    return any((mark := style.mark.match(text)) and _CHOICE.match(text[mark.end() :]) for text in texts)

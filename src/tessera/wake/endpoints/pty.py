@@ -1,0 +1,104 @@
+"""Pty endpoints, the service's side of `tessera wake run`.
+
+The service sends requests over the wrapper's connection. The wrapper, which sees all input and output,
+decides whether typing is safe and types the wake.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from tessera.wake import states
+from tessera.wake.deliveries import Delivery
+from tessera.wake.endpoints.protocol import ALIVE, Gate, Liveness
+from tessera.wake.limits import LEASE_MS, WRITE_US
+from tessera.wake.rows import EndpointRow, MessageRow
+from tessera.wake.states import Result
+
+READY_SECONDS = 3.0
+WRITE_SECONDS = WRITE_US / 1e6
+Send = Callable[[dict[str, Any]], Awaitable[None]]
+
+
+class WrapperConnection:
+    """The service's connection to one wrapper, which matches responses to requests by key."""
+
+    def __init__(self, send: Send) -> None:
+        self._send = send
+        self._waiting: dict[str, asyncio.Future[dict[str, Any]]] = {}
+
+    async def request(self, key: str, payload: dict[str, Any], seconds: float) -> dict[str, Any]:
+        """Send a request and wait for the wrapper's response. Raises `TimeoutError` or `ConnectionError`."""
+        response: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
+        self._waiting[key] = response
+        try:
+            await self._send(payload)
+            async with asyncio.timeout(seconds):
+                return await response
+        finally:
+            self._waiting.pop(key, None)
+
+    def resolve(self, key: str, response: dict[str, Any]) -> None:
+        """Complete the request with this key. A response that matches no request is dropped."""
+        waiting = self._waiting.get(key)
+        if waiting is not None and not waiting.done():
+            waiting.set_result(response)
+
+    def close(self) -> None:
+        """Fail all pending requests, because the connection has closed."""
+        for waiting in self._waiting.values():
+            if not waiting.done():
+                waiting.set_exception(ConnectionError("the wrapper disconnected"))
+
+
+class PtyEndpoint:
+    """An endpoint that delivers through a `wake run` wrapper."""
+
+    def __init__(self, row: EndpointRow, wrappers: dict[str, WrapperConnection]) -> None:
+        self._endpoint_id = row.endpoint_id
+        self._wrappers = wrappers
+
+    async def identify(self) -> Liveness:
+        """Report the endpoint as live while the wrapper is connected."""
+        return ALIVE if self._endpoint_id in self._wrappers else Liveness(states.STALE, "not_connected")
+
+    async def ready(self, message: MessageRow) -> str | None:
+        """Ask the wrapper why the wake cannot be typed now, and return its reason or None."""
+        wrapper = self._wrappers.get(self._endpoint_id)
+        if wrapper is None:
+            return "not_connected"
+        payload = {"event": "look", "message_id": message.message_id}
+        try:
+            response = await wrapper.request(message.message_id, payload, READY_SECONDS)
+        except (TimeoutError, ConnectionError) as error:
+            return f"wrapper_silent: {type(error).__name__}"
+        reason = response.get("reason")
+        return None if reason is None else str(reason)
+
+    async def write(self, delivery: Delivery, gate: Gate) -> Result:
+        """Send the text to the wrapper and return the outcome that it reports."""
+        wrapper = self._wrappers.get(self._endpoint_id)
+        message = delivery.message
+        if wrapper is None:
+            return Result(states.LOST, "not_connected")
+        if not await gate.typing() or gate.late():
+            return Result(states.NOT_READY, "lease_lost")
+        payload = {
+            "event": "inject",
+            "message_id": message.message_id,
+            "lease_id": delivery.lease_id,
+            "attempt": message.total_attempts,
+            "text": delivery.framed(),
+            "within_ms": min(LEASE_MS, WRITE_US // 1_000),
+        }
+        try:
+            response = await wrapper.request(delivery.lease_id, payload, WRITE_SECONDS)
+        except (TimeoutError, ConnectionError) as error:
+            return Result(states.STAGED, f"wrapper_silent: {type(error).__name__}")
+        outcome = response.get("outcome")
+        if outcome not in states.OUTCOMES:
+            return Result(states.STAGED, "wrapper_unclear")
+        await gate.typed()
+        return Result(outcome, None if response.get("reason") is None else str(response["reason"]))
