@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from heapq import heappop, heappush
 
 from tessera.service.admission_limit import AdmissionLimit
-from tessera.service.fair_turns import Turns
+from tessera.service.fair_turns import FairQueue
 from tessera.storage.engine_metrics import EngineMetrics
 
 HTTP_US = 200  # to read a request, and as much to send its answer
@@ -62,7 +62,7 @@ class Engine:
         self._order = 0
         self._work: deque[tuple[int, Callable[[], None]]] = deque()  # for the core
         self._busy = False
-        self._gate: Turns[Request] = Turns()
+        self._gate: FairQueue[Request] = FairQueue()
         self._running = 0
         self._line: list[Request] = []
         self._turn_planned = False
@@ -118,7 +118,7 @@ class Engine:
         self._running -= 1
         self.seen.claims[request.key or ""] += 1
         took = self.now - request.entered_us
-        self.admission.note(self.now, took, self._meter.sync_us, crowded)
+        self.admission.record(self.now, took, self._meter.sync_us, crowded)
         self.seen.limits.append((self.now, self._limit()))
         self._let_in()
 

@@ -130,8 +130,8 @@ def test_the_limit_stays_within_its_bounds() -> None:
     now = 0
     for _ in range(5_000):
         now += 1_000
-        slow.note(now, 50_000, 1_000, True)
-        quick.note(now, 1_000, 1_000, True)
+        slow.record(now, 50_000, 1_000, True)
+        quick.record(now, 1_000, 1_000, True)
 
     assert slow.limit(now) == CLAIMS_AT_ONCE_MIN
     assert quick.limit(now) == CLAIMS_AT_ONCE_MAX
@@ -142,7 +142,7 @@ def test_nothing_is_learned_of_a_limit_that_holds_nobody_back(sync_us: int, crow
     """Without a crowd, or without a disk that tells how long it takes, the limit stays where it was."""
     admission = AdmissionLimit()
     for now in range(0, 5 * SECOND, MS):
-        admission.note(now, 50_000, sync_us, crowded)
+        admission.record(now, 50_000, sync_us, crowded)
 
     assert admission.limit(5 * SECOND) == CLAIMS_AT_ONCE
 
@@ -154,5 +154,5 @@ def test_when_to_come_back() -> None:
     admission = AdmissionLimit()
     assert admission.wait_seconds(10_000) == 1
     for now in range(0, 2 * SECOND, 10 * MS):  # 24 at a time, half a second each: 48 a second
-        admission.note(now + SECOND, SECOND // 2, 1_000, False)
+        admission.record(now + SECOND, SECOND // 2, 1_000, False)
     assert [admission.wait_seconds(claims) for claims in (0, 40, 100, 100_000)] == [1, 1, 3, 30]

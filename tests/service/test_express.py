@@ -20,15 +20,15 @@ from tessera.core.settings import Settings
 from tessera.queue.models import Submit
 from tessera.service.cors import Cors
 from tessera.service.edge_secret import Edge
-from tessera.service.fast_path import EXPRESS_BODY_BYTES_MAX, FastPath
-from tessera.service.key_cache import Keys
+from tessera.service.fast_path import FAST_PATH_BODY_BYTES_MAX, FastPath
+from tessera.service.key_cache import KeyCache
 from tessera.service.metrics import Metrics
 from tessera.service.notifier import Notifier
 from tessera.service.repeated_heads import RepeatedHeads
 from tessera.service.request_log import RequestLog
-from tessera.service.response_headers import ResponseHeaders
+from tessera.service.request_tracker import RequestTracker
 from tessera.service.routes import Routes
-from tessera.service.waiting import Waits
+from tessera.service.waiting import LongPolling
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.surface import SURFACE
 from tests.service.running import Reply, Running, reply_on
@@ -88,7 +88,7 @@ def silent(bare: socket.socket, seconds: float) -> None:
     ("/v1/tasks/submit", b'{"task_id":"t_none","fencing_token":1}', ()),
     ("/v1/tasks/release", b'{"task_id":"t_none","fencing_token":0}', ()),
     ("/v1/tasks/claim?queue=express", b'{"worker":"w"}', ()),
-    ("/v1/tasks/claim", b"{" + b" " * EXPRESS_BODY_BYTES_MAX + b"}", ()),
+    ("/v1/tasks/claim", b"{" + b" " * FAST_PATH_BODY_BYTES_MAX + b"}", ()),
 ])  # fmt: skip
 def test_both_ways_answer_alike(service: Running, path: str, body: bytes, headers: tuple[str, ...]) -> None:
     """A request in one piece and the same in chunks have the same status, headers and body, but for what
@@ -231,7 +231,7 @@ class Heard:
         self.came = asyncio.Event()
         self.hung_up = False
 
-    def unread(self) -> bool:
+    def has_unread_body(self) -> bool:
         """Nothing is."""
         return False
 
@@ -250,12 +250,12 @@ class Heard:
         self.reply(int(head.split()[1]), None, body)
 
 
-def express_of(engine: LoopEngine, keys: Keys) -> FastPath:
+def express_of(engine: LoopEngine, keys: KeyCache) -> FastPath:
     """The express way of a service on an engine."""
     runtime, metrics, settings = real_runtime(), Metrics(), Settings()
     log = RequestLog(StringIO(), runtime, False, asyncio.get_running_loop())
-    replies = ResponseHeaders(runtime, Cors(()), metrics, log, None)
-    waits = Waits(engine, settings, runtime, Notifier(), metrics, None)
+    replies = RequestTracker(runtime, Cors(()), metrics, log, None)
+    waits = LongPolling(engine, settings, runtime, Notifier(), metrics, None)
     return FastPath(engine, Routes(SURFACE.values()), keys, Edge(None), waits, replies, metrics, runtime)
 
 
@@ -276,9 +276,9 @@ def test_it_makes_no_task_and_knows_its_keys(tmp_path: Path) -> None:
 
     async def main() -> list[int]:
         engine = LoopEngine(str(tmp_path / "s.db"), real_runtime(), asyncio.get_running_loop())
-        keys = Keys(engine, real_runtime())
+        keys = KeyCache(engine, real_runtime())
         fast_path = express_of(engine, keys)
-        assert fast_path.passage(b"/v1/tasks/claim", headers, None) is None
+        assert fast_path.try_request(b"/v1/tasks/claim", headers, None) is None
         await keys.caller(secret, "here")
         statuses = []
         for path, body in (
@@ -287,12 +287,12 @@ def test_it_makes_no_task_and_knows_its_keys(tmp_path: Path) -> None:
             (b"submit", lease),
         ):
             passage, heard = (
-                fast_path.passage(b"/v1/tasks/" + path, headers[: 2 + (path != b"heartbeat")], None),
+                fast_path.try_request(b"/v1/tasks/" + path, headers[: 2 + (path != b"heartbeat")], None),
                 Heard(),
             )
             assert passage is not None
-            assert passage.heard(body)
-            passage.go(heard)
+            assert passage.accept_body(body)
+            passage.start(heard)
             assert asyncio.all_tasks() == {asyncio.current_task()}
             await heard.came.wait()
             statuses.append(heard.answers[0][0])
@@ -313,7 +313,7 @@ def test_a_head_is_parsed_once(tmp_path: Path) -> None:
 
     async def main() -> None:
         engine = LoopEngine(str(tmp_path / "s.db"), real_runtime(), asyncio.get_running_loop())
-        keys = Keys(engine, real_runtime())
+        keys = KeyCache(engine, real_runtime())
         await keys.caller(secret, "here")
         fast_path = express_of(engine, keys)
         heads = RepeatedHeads(fast_path)
@@ -324,17 +324,17 @@ def test_a_head_is_parsed_once(tmp_path: Path) -> None:
             (b"idempotency-key", b"first"),
             (b"content-length", b"33"),
         ]
-        first = fast_path.passage(b"/v1/tasks/submit", headers, None)
+        first = fast_path.try_request(b"/v1/tasks/submit", headers, None)
         assert first is not None
-        assert first.heard(b'{"task_id":"t","fencing_token":1}')
+        assert first.accept_body(b'{"task_id":"t","fencing_token":1}')
         heads.learn(first)
 
         second = heads.request(submit(b'{"task_id":"t","fencing_token":12}', "second"), None)
 
         assert second is not None
-        assert second.ask == Submit(task_id="t", fencing_token=12, idempotency_key="second")
+        assert second.params == Submit(task_id="t", fencing_token=12, idempotency_key="second")
         whole = submit(b'{"task_id":"t","fencing_token":12}', "again")  # the same body is decoded once
-        assert heads.request(whole, None).ask.idempotency_key == "again"
+        assert heads.request(whole, None).params.idempotency_key == "again"
         for other in (whole + whole, *(whole[:size] for size in range(len(whole)))):
             assert heads.request(other, None) is None
         for key in ("", "a\nx: y", "a\r\n b", "a\r\nx: y", "\u00e9", "k" * 256):
@@ -358,14 +358,14 @@ def test_what_fails_unforeseen_is_answered_and_logged(
 
     async def main() -> tuple[int, bytes]:
         engine = LoopEngine(str(tmp_path / "s.db"), real_runtime(), asyncio.get_running_loop())
-        keys = Keys(engine, real_runtime())
+        keys = KeyCache(engine, real_runtime())
         await keys.caller(secret, "here")
         fast_path, heard = express_of(engine, keys), Heard()
         fast_path.call = lambda then, *_: then(RuntimeError("the floor is lava"))
-        passage = fast_path.passage(b"/v1/tasks/heartbeat", headers, None)
+        passage = fast_path.try_request(b"/v1/tasks/heartbeat", headers, None)
         assert passage is not None
-        assert passage.heard(b'{"task_id":"t","fencing_token":1}')
-        passage.go(heard)
+        assert passage.accept_body(b'{"task_id":"t","fencing_token":1}')
+        passage.start(heard)
         engine.close()
         return heard.answers[0]
 

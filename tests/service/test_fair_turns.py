@@ -7,10 +7,10 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tessera.service.fair_turns import Turns
+from tessera.service.fair_turns import FairQueue
 
 
-def emptied(turns: Turns[str]) -> list[str]:
+def emptied(turns: FairQueue[str]) -> list[str]:
     """Everybody in line, in order."""
     order = []
     while (one := turns.next()) is not None:
@@ -20,7 +20,7 @@ def emptied(turns: Turns[str]) -> list[str]:
 
 def test_one_key_is_served_in_order() -> None:
     """Under one key, first come, first served."""
-    turns: Turns[str] = Turns()
+    turns: FairQueue[str] = FairQueue()
     for n in range(5):
         turns.add("k", str(n), 1 + n % 2)
 
@@ -31,7 +31,7 @@ def test_one_key_is_served_in_order() -> None:
 
 def test_a_key_with_many_does_not_hold_up_one_with_few() -> None:
     """A claim of another key that comes after a hundred of one is second in line."""
-    turns: Turns[str] = Turns()
+    turns: FairQueue[str] = FairQueue()
     for _ in range(100):
         turns.add("many", "many", 1)
     assert turns.next() == "many"
@@ -42,7 +42,7 @@ def test_a_key_with_many_does_not_hold_up_one_with_few() -> None:
 
 def test_a_batch_costs_its_key_as_much_as_it_takes() -> None:
     """After a batch of ten, the other key has ten turns."""
-    turns: Turns[str] = Turns()
+    turns: FairQueue[str] = FairQueue()
     for n in range(20):
         turns.add("batches", f"b{n}", 10)
         turns.add("singles", f"s{n}", 1)
@@ -53,7 +53,7 @@ def test_a_batch_costs_its_key_as_much_as_it_takes() -> None:
 
 def test_nothing_is_saved_up() -> None:
     """A key that was away while another had a hundred turns has the next turn, not the next hundred."""
-    turns: Turns[str] = Turns()
+    turns: FairQueue[str] = FairQueue()
     turns.add("away", "a", 1)
     turns.next()
     for _ in range(100):
@@ -69,7 +69,7 @@ def test_nothing_is_saved_up() -> None:
 @given(st.lists(st.one_of(st.tuples(st.sampled_from("abc"), st.integers(1, 9)), st.none()), max_size=80))
 def test_nobody_is_lost_or_served_twice(steps: list[tuple[str, int] | None]) -> None:
     """Whatever is added and taken, everybody comes out once, and each key's in order."""
-    turns: Turns[str] = Turns()
+    turns: FairQueue[str] = FairQueue()
     came: list[str] = []
     went: list[str] = []
     for number, step in enumerate(steps):

@@ -28,12 +28,12 @@ def play(scene: Callable[[AdmissionQueue], Awaitable[Any]], *, pending: int = 10
 
 async def filled(gate: AdmissionQueue) -> list[Any]:
     """As many claims in the engine as may be there."""
-    return [await gate.enter("k", 1) for _ in range(CLAIMS_AT_ONCE)]
+    return [await gate.acquire("k", 1) for _ in range(CLAIMS_AT_ONCE)]
 
 
 async def in_line(gate: AdmissionQueue, key: str, claims: int = 1) -> asyncio.Task[Any]:
     """A claim that stands in line."""
-    task = asyncio.create_task(gate.enter(key, claims))
+    task = asyncio.create_task(gate.acquire(key, claims))
     await asyncio.sleep(0)
     return task
 
@@ -46,9 +46,9 @@ def test_keys_take_turns() -> None:
         order: list[str] = []
         for key in ["many"] * 10 + ["few"] * 2:
             (await in_line(gate, key)).add_done_callback(lambda _, key=key: order.append(key))
-        assert (gate.running, gate.standing) == (CLAIMS_AT_ONCE, 12)
+        assert (gate.running, gate.queued) == (CLAIMS_AT_ONCE, 12)
         for turn in inside[:6]:
-            gate.leave(turn, got=True)
+            gate.release(turn, leased=True)
             await asyncio.sleep(0.001)
         return list(order)
 
@@ -64,14 +64,14 @@ def test_a_full_line_says_when_to_come_back() -> None:
         inside = await filled(gate)
         waiting = [await in_line(gate, "k") for _ in range(2)]
         with pytest.raises(RateLimited) as refusal:
-            await gate.enter("k", 1)
+            await gate.acquire("k", 1)
         assert isinstance(refusal.value.retry_after, int)
         assert refusal.value.retry_after >= 1
-        assert gate.refused == Counter({FULL: 1})
-        parked = asyncio.create_task(gate.enter("k", 1, parked=True))
+        assert gate.rejected == Counter({FULL: 1})
+        parked = asyncio.create_task(gate.acquire("k", 1, parked=True))
         await asyncio.sleep(0)
         for turn in inside[:3]:
-            gate.leave(turn, got=False)
+            gate.release(turn, leased=False)
         await asyncio.gather(*waiting, parked)
 
     play(scene, pending=2)
@@ -85,9 +85,9 @@ def test_nobody_waits_past_the_deadline() -> None:
         late = await in_line(gate, "k")
         with pytest.raises(RateLimited):
             await late
-        assert (gate.standing, gate.refused) == (0, Counter({LATE: 1}))
+        assert (gate.queued, gate.rejected) == (0, Counter({LATE: 1}))
         after = await in_line(gate, "k")
-        gate.leave(inside[0], got=True)
+        gate.release(inside[0], leased=True)
         await after
         assert gate.running == CLAIMS_AT_ONCE
 
@@ -102,10 +102,10 @@ def test_who_hangs_up_in_line_leaves_no_gap() -> None:
         early, let_in, last = [await in_line(gate, "k") for _ in range(3)]
         early.cancel()
         await asyncio.sleep(0)
-        gate.leave(inside[0], got=True)
+        gate.release(inside[0], leased=True)
         let_in.cancel()  # the place is its own already
         await last
-        assert (gate.running, gate.standing) == (CLAIMS_AT_ONCE, 0)
+        assert (gate.running, gate.queued) == (CLAIMS_AT_ONCE, 0)
 
     play(scene)
 
@@ -117,10 +117,10 @@ def test_who_hangs_up_while_let_in_leaves_no_gap() -> None:
         inside = await filled(gate)
         first, second = [await in_line(gate, "k") for _ in range(2)]
         first.cancel()
-        gate.leave(inside[0], got=True)
+        gate.release(inside[0], leased=True)
         await second
         await asyncio.gather(first, return_exceptions=True)
-        assert (gate.running, gate.standing) == (CLAIMS_AT_ONCE, 0)
+        assert (gate.running, gate.queued) == (CLAIMS_AT_ONCE, 0)
 
     play(scene)
 
@@ -134,12 +134,12 @@ def test_thousands_that_hung_up_in_line_are_passed_over() -> None:
 
         def leave(turn: Any) -> None:
             left.append(turn)
-            gate.leave(turn, got=False)
+            gate.release(turn, leased=False)
 
         for _ in range(3_000):
-            gate.ask(leave, "k", 1, parked=True)
+            gate.request_permit(leave, "k", 1, parked=True)
         last = await in_line(gate, "k")
-        gate.leave(inside[0], got=False)
+        gate.release(inside[0], leased=False)
         await last
         assert len(left) == 3_000
 
@@ -156,6 +156,6 @@ def test_stopping_sends_everybody_away() -> None:
         with pytest.raises(Unavailable):
             await waiting
         with pytest.raises(Unavailable):
-            await gate.enter("k", 1)
+            await gate.acquire("k", 1)
 
     play(scene)

@@ -55,16 +55,16 @@ def test_a_wrong_setting_says_what_is_right(tmp_path: Path) -> None:
     """One of several words is told with the others, and how a duration is written; a wrong option of the
     command is named as it was given; a service serves no other.
     """
-    assert "TESSERA_LOG: Not one of text, json" in refused(tmp_path, TESSERA_LOG="xml")
+    assert "TESSERA_LOG: Must be one of text, json" in refused(tmp_path, TESSERA_LOG="xml")
     assert "TESSERA_REAP_SECONDS: not a duration: seconds, or units such as" in refused(
         tmp_path, TESSERA_REAP_SECONDS="soon"
     )
     for text in ("*", "https://a.example/", "https://A.example", "a.example", "https://a.example:"):
         said = refused(tmp_path, TESSERA_CORS_ORIGINS=f"https://b.example, {text}")
-        assert "TESSERA_CORS_ORIGINS: number 2 of the list: Expected an origin such as https://" in said
+        assert "TESSERA_CORS_ORIGINS: item 2: Expected an origin such as https://" in said
         assert "regex" not in said
     assert "without a port" in refused(tmp_path, TESSERA_MCP_HOSTS="a.example:80")
-    assert "on the store's own machine" in refused(tmp_path, "--store", "http://127.0.0.1:8787")
+    assert "run it on the service's machine" in refused(tmp_path, "--store", "http://127.0.0.1:8787")
     ended = subprocess.run(
         [*SERVE, "--port", "99999"], capture_output=True, text=True, timeout=30, check=False
     )
@@ -81,10 +81,10 @@ def test_an_open_address_needs_protection(tmp_path: Path) -> None:
 
 def test_a_port_in_use_is_said(tmp_path: Path, service: Running) -> None:
     """A port that somebody has is one clear line, and no store is made."""
-    assert "cannot be served" in refused(tmp_path, "--port", str(service.port))
+    assert "cannot listen on" in refused(tmp_path, "--port", str(service.port))
     taken = refused(tmp_path, "--port", "0", TESSERA_METRICS_PORT=str(service.port))
     assert "TESSERA_METRICS_PORT" in taken
-    assert "cannot be served" in taken
+    assert "cannot listen on" in taken
 
 
 def test_figures_want_a_port_of_their_own(tmp_path: Path) -> None:

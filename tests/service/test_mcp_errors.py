@@ -177,7 +177,7 @@ def test_bodies_are_what_they_should_be(service: Running) -> None:
     ]
     assert codes == [-32700, -32700, -32700, -32600, -32600, -32600, -32600]
     deep = b'{"params": {"a": %s%s}}' % (b"[" * 9_000, b"]" * 9_000)
-    lone = "a lone surrogate is no Unicode text (byte 7)"
+    lone = "a lone surrogate is not valid Unicode (byte 7)"
     for body, why in ((rb'{"a": "\ud800"}', lone), (deep, "the body is nested too deeply")):
         error = service.post("/mcp", body, headers=said).json["error"]
         assert (error["code"], error["message"]) == (-32700, why)

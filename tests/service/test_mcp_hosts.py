@@ -6,7 +6,7 @@ import pytest
 
 from tessera.core.errors import Forbidden
 from tessera.core.settings import from_environ
-from tessera.service.mcp import Strangers
+from tessera.service.mcp import HostPolicy
 from tessera.service.request_parsing import Headers
 
 
@@ -32,7 +32,7 @@ def test_who_is_a_stranger(env: dict[str, str], host: str, origin: str | None, w
     settings = from_environ({f"TESSERA_{name}": value for name, value in env.items()})
     headers = [(b"host", host.encode())] + ([(b"origin", origin.encode())] if origin else [])
     if welcome:
-        Strangers(settings).refuse(Headers(headers))
+        HostPolicy(settings).check(Headers(headers))
     else:
         with pytest.raises(Forbidden):
-            Strangers(settings).refuse(Headers(headers))
+            HostPolicy(settings).check(Headers(headers))

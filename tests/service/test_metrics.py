@@ -56,7 +56,7 @@ def open_to_this_machine(folder: Path, **env: str) -> Iterator[tuple[Running, st
     """A service, and where its figures are to be had without a key."""
     with serving(folder, TESSERA_METRICS_PORT="0", **env) as service:
         service.get("/healthz")
-        found = re.search(r"figures at (http://127\.0\.0\.1:\d+/metrics)", service.log.read_text())
+        found = re.search(r"metrics at (http://127\.0\.0\.1:\d+/metrics)", service.log.read_text())
         assert found is not None
         yield service, found[1]
 

@@ -12,12 +12,12 @@ from hypothesis import strategies as st
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import PARTS_PER_BODY_MAX
 from tessera.service import body_limits
-from tessera.service.body_limits import refuse_many_parts
-from tessera.service.fast_path import EXPRESS_BODY_BYTES_MAX
+from tessera.service.body_limits import check_container_count
+from tessera.service.fast_path import FAST_PATH_BODY_BYTES_MAX
 from tests.service.running import Running
 from tests.service.tools import ACCEPT
 
-TOO_MANY = "the body holds more than 200,000 lists and objects: send less at once"
+TOO_MANY = "the body contains more than 200,000 lists and objects; split the request"
 TEXT = st.text() | st.text('"\\[{]},:/u', max_size=20)
 JSON = st.recursive(
     st.none() | st.booleans() | st.integers() | TEXT,
@@ -37,21 +37,21 @@ def number_of_parts(value: Any) -> int:
 def test_the_brackets_outside_of_strings_are_counted(value: Any, ascii: bool) -> None:
     """Of any JSON exactly its lists and objects are counted, whatever its strings and names hold."""
     bare = body_limits._without_strings(json.dumps(value, ensure_ascii=ascii).encode())
-    assert body_limits._opened(bare) == len(bare) == number_of_parts(value)
+    assert body_limits._count_brackets(bare) == len(bare) == number_of_parts(value)
 
 
 @pytest.mark.parametrize("one", [b"[]", b"{}", b'{"a":1}', b"[", b"]["])
 def test_so_many_and_no_more(one: bytes) -> None:
     """As many as allowed are let in, and one more is refused, well formed or not."""
-    refuse_many_parts(b",".join([one] * PARTS_PER_BODY_MAX))
+    check_container_count(b",".join([one] * PARTS_PER_BODY_MAX))
     with pytest.raises(InvalidRequest) as raised:
-        refuse_many_parts(b",".join([one] * (PARTS_PER_BODY_MAX + 1)))
+        check_container_count(b",".join([one] * (PARTS_PER_BODY_MAX + 1)))
     assert raised.value.detail == TOO_MANY
 
 
 def test_a_body_of_the_express_way_cannot_hold_too_many() -> None:
     """What goes the express way is too short to be counted."""
-    assert EXPRESS_BODY_BYTES_MAX <= PARTS_PER_BODY_MAX
+    assert FAST_PATH_BODY_BYTES_MAX <= PARTS_PER_BODY_MAX
 
 
 def test_too_many_are_refused_unread(service: Running) -> None:

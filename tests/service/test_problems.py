@@ -22,7 +22,7 @@ def test_nothing_is_there(service: Running) -> None:
     for path in ("/nothing", "/v1", "/v1/tasks/", "/v1/nothing", "/v1/tasks/a/b/c", "/V1/tasks"):
         reply = service.get(path)
         assert reply.code == "not_found"
-        assert "/docs lists all" in reply.json["detail"]
+        assert "see /docs" in reply.json["detail"]
         assert service.get(path, key=None).status == 404
 
 
@@ -64,7 +64,7 @@ def test_a_misspelt_field_is_told_with_the_one_that_was_meant(service: Running) 
 
 def test_json_that_is_cut_off_is_told(service: Running) -> None:
     """A body that ends before its JSON does is told so."""
-    assert service.post("/v1/tasks", b'{"queue": "q"').json["detail"] == "The JSON ends too early"
+    assert service.post("/v1/tasks", b'{"queue": "q"').json["detail"] == "Unexpected end of JSON"
 
 
 def test_a_look_at_a_writing_path_changes_nothing(service: Running) -> None:
@@ -168,7 +168,7 @@ def test_h08_the_unforeseen_has_no_detail(own: Running) -> None:
     reply = own.post("/v1/tasks", {"queue": "q", "kind": "k", "brief": {"needle": 1}})
 
     assert (reply.status, reply.code) == (500, "internal")
-    assert reply.json["detail"] == "Something unforeseen happened."
+    assert reply.json["detail"] == "An unexpected error occurred."
     assert reply.json["definite"] is False
     assert "Traceback" in own.log.read_text()
     assert "needle" not in own.log.read_text()

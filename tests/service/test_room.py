@@ -29,9 +29,9 @@ def test_news_that_meets_a_try_under_way_is_not_lost() -> None:
         room = WaitingClaims(attempt, lambda caller, ask, answer: None)
         waiting = asyncio.ensure_future(room.wait(OWNER, ASK, room.mark(ASK)))
         await asyncio.sleep(0)
-        room.tell(NEWS)  # of a task that somebody else gets
+        room.on_commit(NEWS)  # of a task that somebody else gets
         await asyncio.sleep(0)
-        room.tell(NEWS)
+        room.on_commit(NEWS)
         tries[0].set_result(Empty(retry_after_seconds=1))
         for _ in range(5):
             await asyncio.sleep(0)
@@ -39,7 +39,7 @@ def test_news_that_meets_a_try_under_way_is_not_lost() -> None:
         tries[1].set_result(Empty(retry_after_seconds=1))  # no more news, so no more tries
         for _ in range(5):
             await asyncio.sleep(0)
-        room.tell(NEWS)
+        room.on_commit(NEWS)
         await asyncio.sleep(0)
         tries[-1].set_result("a lease")
         return await waiting, len(tries)

@@ -67,9 +67,9 @@ SLOW_TURNS = """
 import asyncio, sys, time
 from tessera.cli.main import main
 from tessera.service.connection import Connection
-from tessera.service.lifecycle import _Serving
+from tessera.service.lifecycle import _ServiceRunner
 
-turns, made, run = 0, Connection.connection_made, _Serving.run
+turns, made, run = 0, Connection.connection_made, _ServiceRunner.run
 
 def turn():
     global turns
@@ -85,7 +85,7 @@ async def run_slowly(serving):
     asyncio.get_running_loop().call_soon(turn)
     await run(serving)
 
-Connection.connection_made, _Serving.run = note, run_slowly
+Connection.connection_made, _ServiceRunner.run = note, run_slowly
 main()
 """
 

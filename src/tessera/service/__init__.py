@@ -1,1 +1,1 @@
-"""The HTTP service: one dispatcher over the surface, and what keeps it fair, quiet and private."""
+"""The HTTP service: the API, MCP endpoint, metrics and web UI, with authentication and admission control."""

@@ -1,6 +1,8 @@
-"""The gate of claims. As many are in the engine at once as `rules.admission` finds good; the others stand in
-line, for a bounded time and in bounded number, and every key's claims move on at the same speed. Heartbeats,
-submits, cancels and key checks do not pass here, so they never queue behind claims.
+"""Admission control for claims.
+
+`AdmissionLimit` decides how many claims run in the engine concurrently. The rest wait in a queue that is
+bounded in length and time, and fair across API keys. Heartbeats, submits, cancellations and key lookups
+bypass this queue, so they never wait behind claims.
 
 Why: docs/decisions/service.md#claims-are-let-in-as-the-disk-allows
 """
@@ -19,35 +21,35 @@ from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.service.admission_limit import AdmissionLimit
-from tessera.service.fair_turns import Turns
+from tessera.service.fair_turns import FairQueue
 from tessera.service.token_buckets import Buckets
 from tessera.storage.engine_metrics import EngineMetrics
 
 _MINUTE = 60
-QUOTA, FULL, LATE = "quota", "full", "late"  # why a claim was refused
+QUOTA, FULL, LATE = "quota", "full", "late"  # reasons for rejecting a claim
 
 
-class Turn(Struct):
-    """A claim, or a batch of them, in the engine."""
+class Permit(Struct):
+    """Permission for one claim or batch of claims to run in the engine."""
 
     claims: int
-    since_us: int  # when it went in
+    since_us: int  # time of admission
 
 
-Go = Callable[[Turn | TesseraError], None]
+Callback = Callable[[Permit | TesseraError], None]
 
 
-class Place(Struct, eq=False):
-    """A claim, or a batch of them, that stands in line."""
+class QueueEntry(Struct, eq=False):
+    """A claim or batch of claims that is waiting for admission."""
 
-    go: Go
+    callback: Callback
     claims: int
-    until_us: int  # so long
-    over: bool = False  # it does not stand there any more
+    until_us: int  # deadline for admission
+    removed: bool = False  # no longer in the queue
 
 
 class AdmissionQueue:
-    """Who may claim now, and how many claims wait, here or for work."""
+    """A fair queue that limits both running claims and waiting requests."""
 
     def __init__(
         self,
@@ -62,83 +64,92 @@ class AdmissionQueue:
         self._pending_max = pending_max
         self._wait_us = int(seconds_max * SECOND_US)
         self._quota = None if per_minute is None else Buckets(per_minute, _MINUTE / per_minute)
-        self._admission = AdmissionLimit()
-        self._line: Turns[Place] = Turns()
-        self._by_deadline: deque[Place] = deque()
+        self._limit = AdmissionLimit()
+        self._queue: FairQueue[QueueEntry] = FairQueue()
+        self._by_deadline: deque[QueueEntry] = deque()
         self._timer: asyncio.TimerHandle | None = None
-        self._letting_in = False
+        self._admitting = False
         self._stopping = False
-        self.running = 0  # claims in the engine
-        self.standing = 0  # claims and batches that wait for their turn
-        self.parked = 0  # claims and looks that wait for something to come
-        self.refused: Counter[str] = Counter({QUOTA: 0, FULL: 0, LATE: 0})  # claims, by why
+        self.running = 0  # claims running in the engine
+        self.queued = 0  # claims and batches waiting for admission
+        self.parked = 0  # claims and reads that are long polling
+        self.rejected: Counter[str] = Counter({QUOTA: 0, FULL: 0, LATE: 0})  # rejected claims, by reason
 
     @property
     def limit(self) -> int:
-        """How many claims may be in the engine now."""
-        return self._admission.limit(self._now_us())
+        """The current maximum number of concurrent claims."""
+        return self._limit.limit(self._now_us())
 
     def stop(self) -> None:
-        """Let nobody in any more, and send away who stands in line."""
+        """Reject all queued and future claims."""
         self._stopping = True
-        while (place := self._line.next()) is not None:
-            self._send_away(place, _stopping())
+        while (entry := self._queue.next()) is not None:
+            self._reject(entry, _stopping())
 
-    def count(self, key_id: str | None) -> None:
-        """Refuse a claim beyond the operator's quota for one key, if there is one."""
+    def check_rate_limit(self, key_id: str | None) -> None:
+        """Count a claim against the key's rate limit, if one is set. Raise `RateLimited` if it is
+        exceeded.
+        """
         if self._quota is None:
             return
         seconds = self._quota.take(key_id or "", self._now_us())
         if seconds is not None:
-            self.refused[QUOTA] += 1
-            raise RateLimited("the key has used up its claims for now", retry_after_seconds=seconds)
+            self.rejected[QUOTA] += 1
+            raise RateLimited(
+                "this API key has exceeded its rate limit for claims", retry_after_seconds=seconds
+            )
 
-    async def enter(self, key_id: str | None, claims: int, *, parked: bool = False) -> Turn:
-        """The same as `ask`, waited for."""
-        answer: asyncio.Future[Turn] = asyncio.get_running_loop().create_future()
-        place = self.ask(partial(self._hand, answer), key_id, claims, parked=parked)
+    async def acquire(self, key_id: str | None, claims: int, *, parked: bool = False) -> Permit:
+        """Wait for admission and return the permit. This is the awaitable form of `request_permit`."""
+        future: asyncio.Future[Permit] = asyncio.get_running_loop().create_future()
+        entry = self.request_permit(partial(self._resolve, future), key_id, claims, parked=parked)
         try:
-            return await answer
+            return await future
         except asyncio.CancelledError:
-            if answer.done() and not answer.cancelled() and answer.exception() is None:
-                self.leave(answer.result(), got=False)  # it was let in, and is not there any more
-            elif place is not None and not place.over:
-                self._leave_line(place)
+            if future.done() and not future.cancelled() and future.exception() is None:
+                self.release(future.result(), leased=False)  # admitted just before the cancellation
+            elif entry is not None and not entry.removed:
+                self._dequeue(entry)
             raise
 
-    def ask(self, go: Go, key_id: str | None, claims: int, *, parked: bool = False) -> Place | None:
-        """Take places in the engine for so many claims, at once or after a wait, whose place in line is
-        returned: `go` is called with the turn, which `leave` gives back, or with a refusal. A batch that is
-        larger than the engine's share goes in once anything is free. Refused with `rate_limited` is who
-        waited too long, or finds the line full and is not one that has its place among the parked; with
-        `unavailable` who comes when the service stops.
+    def request_permit(
+        self, callback: Callback, key_id: str | None, claims: int, *, parked: bool = False
+    ) -> QueueEntry | None:
+        """Request admission for `claims` claims. Return the queue entry if they must wait.
+
+        `callback` receives either a permit, which must be passed to `release`, or an error. A batch larger
+        than the concurrency limit is admitted as soon as any capacity is free. The error is `RateLimited` if
+        the wait times out or the queue is full, and `Unavailable` if the service is stopping. A claim that is
+        already long polling is counted as waiting, so a full queue does not reject it.
         """
         now_us = self._now_us()
         if self._stopping:
-            go(_stopping())
-        elif not self.standing and self.running < self._admission.limit(now_us):
-            go(self._begin(claims, now_us))
+            callback(_stopping())
+        elif not self.queued and self.running < self._limit.limit(now_us):
+            callback(self._begin(claims, now_us))
         elif not parked and self._is_full:
-            go(self._too_many())
+            callback(self._too_many())
         else:
-            return self._stand_in_line(go, key_id or "", claims, now_us)
+            return self._enqueue(callback, key_id or "", claims, now_us)
         return None
 
-    def leave(self, turn: Turn, *, got: bool) -> int:
-        """Give the places to the next in line; how many microseconds the claim was in the engine. `got` says
-        whether it got something, for one that did not may not have waited for the disk.
+    def release(self, permit: Permit, *, leased: bool) -> int:
+        """Release a permit, admit the next claims, and return the microseconds the permit was held.
+
+        `leased` is True if the claim obtained a task. Other claims are not used as latency samples, because
+        they may not have waited for the disk.
         """
-        self.running -= turn.claims
+        self.running -= permit.claims
         now_us = self._now_us()
-        took_us = now_us - turn.since_us
-        if got:
-            self._admission.note(now_us, took_us, self._meter.sync_us, self.standing > 0)
-        self._let_in(now_us)
+        took_us = now_us - permit.since_us
+        if leased:
+            self._limit.record(now_us, took_us, self._meter.sync_us, self.queued > 0)
+        self._admit_queued(now_us)
         return took_us
 
     @asynccontextmanager
     async def waiting(self) -> AsyncIterator[None]:
-        """One of the places for claims that wait for work."""
+        """Reserve a slot for a long-polling request. Raise `RateLimited` if none is free."""
         if self._stopping:
             raise _stopping()
         if self._is_full:
@@ -149,76 +160,78 @@ class AdmissionQueue:
         finally:
             self.parked -= 1
 
-    def _begin(self, claims: int, now_us: int) -> Turn:
-        turn = Turn(claims, now_us)
+    def _begin(self, claims: int, now_us: int) -> Permit:
+        permit = Permit(claims, now_us)
         self.running += claims
-        return turn
+        return permit
 
-    def _hand(self, answer: asyncio.Future[Turn], came: Turn | TesseraError) -> None:
-        if isinstance(came, TesseraError):
-            if not answer.done():
-                answer.set_exception(came)
-        elif answer.done():  # cancelled, and not yet gone from the line
-            self.leave(came, got=False)
+    def _resolve(self, future: asyncio.Future[Permit], outcome: Permit | TesseraError) -> None:
+        if isinstance(outcome, TesseraError):
+            if not future.done():
+                future.set_exception(outcome)
+        elif future.done():  # cancelled, but not yet removed from the queue
+            self.release(outcome, leased=False)
         else:
-            answer.set_result(came)
+            future.set_result(outcome)
 
-    def _stand_in_line(self, go: Go, key_id: str, claims: int, now_us: int) -> Place:
-        place = Place(go, claims, now_us + self._wait_us)
-        self._line.add(key_id, place, claims)
-        self.standing += 1
-        while self._by_deadline and self._by_deadline[0].over:
+    def _enqueue(self, callback: Callback, key_id: str, claims: int, now_us: int) -> QueueEntry:
+        entry = QueueEntry(callback, claims, now_us + self._wait_us)
+        self._queue.add(key_id, entry, claims)
+        self.queued += 1
+        while self._by_deadline and self._by_deadline[0].removed:
             self._by_deadline.popleft()
-        self._by_deadline.append(place)
+        self._by_deadline.append(entry)
         if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(self._wait_us / SECOND_US, self._give_up)
-        self._let_in(now_us)  # those before may all have given up
-        return place
+            self._timer = asyncio.get_running_loop().call_later(self._wait_us / SECOND_US, self._expire)
+        self._admit_queued(now_us)  # all earlier entries may have been cancelled
+        return entry
 
-    def _leave_line(self, place: Place) -> None:
-        place.over = True
-        self.standing -= 1
+    def _dequeue(self, entry: QueueEntry) -> None:
+        entry.removed = True
+        self.queued -= 1
 
-    def _let_in(self, now_us: int) -> None:
-        """Let in who is next, as long as there is room. Who is let in may leave at once, and calls this."""
-        if self._letting_in or not self.standing:
+    def _admit_queued(self, now_us: int) -> None:
+        """Admit queued claims while there is capacity. A callback may re-enter this method through
+        `release`.
+        """
+        if self._admitting or not self.queued:
             return
-        self._letting_in = True
+        self._admitting = True
         try:
-            limit = self._admission.limit(now_us)
-            while self.running < limit and (place := self._line.next()) is not None:
-                if not place.over:
-                    self._leave_line(place)
-                    place.go(self._begin(place.claims, now_us))
+            limit = self._limit.limit(now_us)
+            while self.running < limit and (entry := self._queue.next()) is not None:
+                if not entry.removed:
+                    self._dequeue(entry)
+                    entry.callback(self._begin(entry.claims, now_us))
         finally:
-            self._letting_in = False
+            self._admitting = False
 
-    def _give_up(self) -> None:
-        """Send away those who have waited for too long; they stand in the order of their deadlines."""
+    def _expire(self) -> None:
+        """Reject queued claims whose deadline has passed."""
         self._timer, now_us = None, self._now_us()
-        while self._by_deadline and (self._by_deadline[0].over or self._by_deadline[0].until_us <= now_us):
-            place = self._by_deadline.popleft()
-            if not place.over:
-                self.refused[LATE] += 1
-                seconds = self._admission.wait_seconds(self.standing)
-                late = RateLimited("the claim waited too long for its turn", retry_after_seconds=seconds)
-                self._send_away(place, late)
+        while self._by_deadline and (self._by_deadline[0].removed or self._by_deadline[0].until_us <= now_us):
+            entry = self._by_deadline.popleft()
+            if not entry.removed:
+                self.rejected[LATE] += 1
+                seconds = self._limit.wait_seconds(self.queued)
+                late = RateLimited("the claim timed out waiting for admission", retry_after_seconds=seconds)
+                self._reject(entry, late)
         if self._by_deadline:
             after = (self._by_deadline[0].until_us - now_us) / SECOND_US
-            self._timer = asyncio.get_running_loop().call_later(after, self._give_up)
+            self._timer = asyncio.get_running_loop().call_later(after, self._expire)
 
-    def _send_away(self, place: Place, refusal: TesseraError) -> None:
-        if not place.over:
-            self._leave_line(place)
-            place.go(refusal)
+    def _reject(self, entry: QueueEntry, error: TesseraError) -> None:
+        if not entry.removed:
+            self._dequeue(entry)
+            entry.callback(error)
 
     @property
     def _is_full(self) -> bool:
-        return self.standing + self.parked >= self._pending_max
+        return self.queued + self.parked >= self._pending_max
 
     def _too_many(self) -> TesseraError:
-        self.refused[FULL] += 1
-        seconds = self._admission.wait_seconds(self.standing)
+        self.rejected[FULL] += 1
+        seconds = self._limit.wait_seconds(self.queued)
         return RateLimited("too many claims are waiting", retry_after_seconds=seconds)
 
 

@@ -1,12 +1,13 @@
-"""How many claims may be in the engine at once: enough to keep it busy, too few to make others wait for them.
-Pure: instants and latencies are told.
+"""An adaptive concurrency limit for claims.
 
-The measure is how long claims take in the engine, against how long the disk takes for one sync. A claim waits
-for the sync under way, then for its own: where it takes hardly more, the disk is what everybody waits for,
-and one sync carries more claims as well, so more are let in. Where it takes longer, claims wait for each
-other, and whoever else comes waits for them: fewer are. So the limit is large on a slow disk and small on a
-quick one, and either way a heartbeat waits for little but the disk. Where the disk is so quick that nobody
-waits for it, claims wait for the core, and as many are let in as keep commits large.
+The limit should keep the engine busy without delaying other operations. It is derived by comparing claim
+latency with the duration of one disk sync. A claim waits for the sync in progress and then for its own. If it
+takes little more than that, the disk is the bottleneck and one sync can cover more claims, so the limit
+rises. If it takes longer, claims are delaying each other and everything behind them, so the limit falls.
+
+The limit is therefore high on a slow disk and low on a fast one, and in both cases a heartbeat waits for
+little except the disk. On a disk so fast that the CPU is the bottleneck, the limit stays just high enough to
+keep commits large. This module does no I/O: callers pass in times and latencies.
 
 Why: docs/decisions/service.md#claims-are-let-in-as-the-disk-allows
 """
@@ -24,71 +25,70 @@ from tessera.core.limits import (
     SECOND_US,
 )
 
-SYNCS: Final = 2.8  # that a claim may take: the one under way, its own, and some time for the core
-SLACK_US: Final = 1_500  # beyond them
-SHORT_US: Final = 20_000  # what a claim may always take
-GROW_FIRST: Final = 2.0  # what one judgement makes of the limit at most, until one has lowered it
-GROW_MAX: Final = 1.125  # and from then on
-SHRINK_MAX: Final = 0.5  # and at least
-SAMPLES_MIN: Final = 8  # claims that a judgement is made of,
-ROUNDS_MIN: Final = 3  # over so many times what one of them takes
-FORGET_US: Final = SECOND_US  # without a claim that got something, what was learned is of another time
+SYNCS: Final = 2.8  # target latency in syncs: the one in progress, the claim's own, and some CPU time
+SLACK_US: Final = 1_500  # added to the target latency
+TARGET_MIN_US: Final = 20_000  # minimum target latency
+GROW_FIRST: Final = 2.0  # maximum growth factor per adjustment, until the first decrease
+GROW_MAX: Final = 1.125  # maximum growth factor after the first decrease
+SHRINK_MAX: Final = 0.5  # smallest factor per adjustment
+SAMPLES_MIN: Final = 8  # minimum number of claims per adjustment
+ROUNDS_MIN: Final = 3  # minimum length of a sampling window, in average claim latencies
+RESET_US: Final = SECOND_US  # the limit resets after this long without a successful claim
 
 
 class AdmissionLimit:
-    """The limit, and what it was learned from."""
+    """The concurrency limit for claims and the latency samples that determine it."""
 
     def __init__(self) -> None:
-        self._last_us = 0  # the last claim that was noted
+        self._last_us = 0  # time of the latest sample
         self._limit = float(CLAIMS_AT_ONCE)
         self._crowded = False
-        self._forget()
+        self._reset()
 
     @property
     def took_us(self) -> float:
-        """Microseconds that a claim took in the engine lately; 0 when unknown."""
+        """The recent average claim latency in microseconds, or 0 if unknown."""
         return self._took_us
 
     def limit(self, now_us: int) -> int:
-        """How many claims may be in the engine now."""
-        if self._has_learned and now_us - self._last_us > FORGET_US:
-            self._forget()
+        """Return the current maximum number of concurrent claims."""
+        if self._has_samples and now_us - self._last_us > RESET_US:
+            self._reset()
         return int(self._limit)
 
-    def note(self, now_us: int, took_us: int, sync_us: float, crowded: bool) -> None:
-        """A claim that got something has been answered. It took so long in the engine, where a sync of the
-        disk takes so long these days (0: unknown); `crowded` says whether more wanted to go in than were let
-        in.
+    def record(self, now_us: int, took_us: int, sync_us: float, crowded: bool) -> None:
+        """Record the latency of a successful claim, and adjust the limit once there are enough samples.
+
+        `sync_us` is the recent duration of a disk sync, or 0 if unknown. `crowded` is True if other claims
+        were waiting for admission.
         """
         self.limit(now_us)
-        self._last_us, self._has_learned = now_us, True
+        self._last_us, self._has_samples = now_us, True
         if now_us - took_us < self._since_us:
-            return  # it went in under another limit
+            return  # admitted before this window, possibly under another limit
         self._count += 1
         self._sum_us += took_us
         self._crowded = self._crowded or crowded
         took = self._sum_us / self._count
         if self._count >= max(SAMPLES_MIN, int(self._limit)) and now_us - self._since_us >= ROUNDS_MIN * took:
             self._took_us = took
-            if sync_us and self._crowded:  # else the limit held nobody back: nothing was learned of it
-                self._steer(max(SHORT_US, SYNCS * sync_us + SLACK_US) / took)
+            if sync_us and self._crowded:  # without waiting claims, the samples say nothing about the limit
+                self._adjust(max(TARGET_MIN_US, SYNCS * sync_us + SLACK_US) / took)
             self._begin_window(now_us)
 
     def wait_seconds(self, claims: int) -> int:
-        """In how many whole seconds so many claims will have had their turn, by what was learned; from 1 to
-        30.
-        """
+        """Estimate the seconds until `claims` queued claims are admitted, clamped to between 1 and 30."""
         rate = self._limit / self._took_us if self._took_us else 0.0  # by Little's law
         seconds = claims / rate / SECOND_US if rate else 1.0
         return min(RETRY_AFTER_SECONDS_MAX, max(1, ceil(seconds)))
 
-    def _steer(self, room: float) -> None:
-        """Move the limit towards where claims take as long as they may."""
-        if room < 1:
+    def _adjust(self, headroom: float) -> None:
+        """Scale the limit by `headroom`, the ratio of target to measured latency, within bounds."""
+        if headroom < 1:
             self._grow = GROW_MAX
-            wanted = self._limit * max(SHRINK_MAX, room)
+            wanted = self._limit * max(SHRINK_MAX, headroom)
         else:
-            wanted = max(self._limit + 1, self._limit * min(self._grow, room))
+            wanted = max(self._limit + 1, self._limit * min(self._grow, headroom))
         self._limit = min(float(CLAIMS_AT_ONCE_MAX), max(float(CLAIMS_AT_ONCE_MIN), wanted))
 
     def _begin_window(self, now_us: int) -> None:
@@ -97,9 +97,9 @@ class AdmissionLimit:
         self._sum_us = 0.0
         self._crowded = False
 
-    def _forget(self) -> None:
+    def _reset(self) -> None:
         self._limit = float(CLAIMS_AT_ONCE)
         self._grow = GROW_FIRST
         self._took_us = 0.0
-        self._has_learned = False
+        self._has_samples = False
         self._begin_window(0)

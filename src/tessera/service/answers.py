@@ -1,4 +1,4 @@
-"""What goes back to a client: a document, a problem, or nothing; and the headers that all of them carry."""
+"""HTTP responses: JSON documents, problem documents and empty responses, with their standard headers."""
 
 from __future__ import annotations
 
@@ -22,35 +22,38 @@ PROBLEM: Final = (b"content-type", b"application/problem+json")
 NO_STORE: Final = (b"cache-control", b"no-store")
 NOSNIFF: Final = (b"x-content-type-options", b"nosniff")
 
-# Of most answers; its lines are written once.
+# The headers of most responses. The fast path recognises this list and uses a pre-encoded copy.
 PLAIN: Final[Pairs] = [JSON, NO_STORE, NOSNIFF]
 
 _encode = msgspec.json.Encoder().encode
-BEFORE: Final = (models.EnqueuedBefore, models.KnownJob)  # nothing new was made
+REPLAYED_RESULTS: Final = (
+    models.EnqueuedBefore,
+    models.KnownJob,
+)  # results that created nothing, so get status 200
 
 
-class Words(Protocol):
-    """What our server offers beside ASGI's own messages."""
+class ResponseWriter(Protocol):
+    """A direct way to write a response, which the server offers in addition to ASGI messages."""
 
-    def unread(self) -> bool:
-        """Whether some of the request has not arrived."""
+    def has_unread_body(self) -> bool:
+        """Return True if part of the request body has not arrived yet."""
 
     def is_closing(self) -> bool:
-        """Whether the client has hung up."""
+        """Return True if the client has disconnected."""
 
     def reply(self, status: int, headers: Pairs, body: bytes) -> None:
-        """Send a whole answer."""
+        """Write a complete response."""
 
 
-class FastWords(Words, Protocol):
-    """What it offers for a request on the fast path."""
+class FastResponseWriter(ResponseWriter, Protocol):
+    """A response writer for requests on the fast path."""
 
     def send(self, text: bytes) -> None:
-        """Send a whole answer as it stands."""
+        """Write a complete response that is already encoded."""
 
 
-class Answer:
-    """A status, headers and a whole body."""
+class Response:
+    """An HTTP response with a status, headers and a complete body."""
 
     __slots__ = ("body", "code", "headers", "status")
 
@@ -58,74 +61,78 @@ class Answer:
         self.status = status
         self.headers = headers
         self.body = body
-        self.code = code  # of the refusal, if it is one
+        self.code = code  # the error code, if this is an error response
 
-    async def send(self, send: Send, more: Pairs, words: Words | None) -> None:
-        """Send it, with more headers; by the server's own way out where there is one."""
-        if words is not None:
-            self.reply(more, words)
+    async def send(self, send: Send, extra_headers: Pairs, writer: ResponseWriter | None) -> None:
+        """Send the response with extra headers, through `writer` if there is one and otherwise through
+        ASGI.
+        """
+        if writer is not None:
+            self.reply(extra_headers, writer)
             return
-        await send({"type": "http.response.start", "status": self.status, "headers": self._headers(more)})
+        await send(
+            {"type": "http.response.start", "status": self.status, "headers": self._headers(extra_headers)}
+        )
         await send({"type": "http.response.body", "body": self.body})
 
-    def reply(self, more: Pairs, words: Words) -> None:
-        """Send it by the server's own way out, at once."""
-        words.reply(self.status, self._headers(more), self.body)
+    def reply(self, extra_headers: Pairs, writer: ResponseWriter) -> None:
+        """Write the response synchronously, with extra headers."""
+        writer.reply(self.status, self._headers(extra_headers), self.body)
 
-    def _headers(self, more: Pairs) -> Pairs:
-        headers = [*self.headers, *more]
+    def _headers(self, extra_headers: Pairs) -> Pairs:
+        headers = [*self.headers, *extra_headers]
         if self.status not in (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED):
             headers.append((b"content-length", b"%d" % len(self.body)))
         return headers
 
 
-def answered(row: Row, answer: Any) -> Answer:
-    """A verb's answer. A claim that found nothing is no content, and says when to come back."""
-    if type(answer) is row.answer and not isinstance(answer, BEFORE):  # most are
-        return Answer(row.status, PLAIN, _encode(answer))
-    if isinstance(answer, models.Empty):
-        return Answer(HTTPStatus.NO_CONTENT, [NO_STORE, _retry_after(answer.retry_after_seconds)])
-    status = HTTPStatus.OK if isinstance(answer, BEFORE) else row.status
+def answered(row: Row, result: Any) -> Response:
+    """Build the response for an operation's result. An empty claim becomes 204 with `Retry-After`."""
+    if type(result) is row.answer and not isinstance(result, REPLAYED_RESULTS):  # the common case
+        return Response(row.status, PLAIN, _encode(result))
+    if isinstance(result, models.Empty):
+        return Response(HTTPStatus.NO_CONTENT, [NO_STORE, _retry_after(result.retry_after_seconds)])
+    status = HTTPStatus.OK if isinstance(result, REPLAYED_RESULTS) else row.status
     headers = PLAIN
-    if isinstance(answer, models.EnqueuedElsewise):
+    if isinstance(result, models.EnqueuedElsewise):
         headers = [*PLAIN, (OTHER_BRIEFS.encode(), b"0")]
-    elif isinstance(answer, models.EnqueuedBatchElsewise):
-        places = ",".join(map(str, answer.other_briefs[:OTHER_BRIEFS_TOLD_MAX]))
-        headers = [*PLAIN, (OTHER_BRIEFS.encode(), places.encode())]
-        answer = models.EnqueuedBatch(task_ids=answer.task_ids)
-    return Answer(status, headers, _encode(answer))
+    elif isinstance(result, models.EnqueuedBatchElsewise):
+        indexes = ",".join(map(str, result.other_briefs[:OTHER_BRIEFS_TOLD_MAX]))
+        headers = [*PLAIN, (OTHER_BRIEFS.encode(), indexes.encode())]
+        result = models.EnqueuedBatch(task_ids=result.task_ids)
+    return Response(status, headers, _encode(result))
 
 
-def document(body: bytes) -> Answer:
-    """A JSON document of the service's own."""
-    return Answer(HTTPStatus.OK, PLAIN, body)
+def document(body: bytes) -> Response:
+    """Build a 200 response from encoded JSON."""
+    return Response(HTTPStatus.OK, PLAIN, body)
 
 
-def text(media_type: str, body: bytes) -> Answer:
-    """Text in a form of its own."""
-    return Answer(HTTPStatus.OK, [(b"content-type", media_type.encode()), NO_STORE, NOSNIFF], body)
+def text(media_type: str, body: bytes) -> Response:
+    """Build a 200 response with the given media type."""
+    return Response(HTTPStatus.OK, [(b"content-type", media_type.encode()), NO_STORE, NOSNIFF], body)
 
 
-def refused(refusal: TesseraError) -> Answer:
-    """A refusal as an RFC 9457 problem document. Of what is unforeseen no detail is told."""
-    if type(refusal) is TesseraError:
-        refusal = TesseraError()
+def from_error(error: TesseraError) -> Response:
+    """Build an RFC 9457 problem response. Details of internal errors are withheld."""
+    if type(error) is TesseraError:
+        error = TesseraError()
     headers = [PROBLEM, NO_STORE, NOSNIFF]
-    problem = refusal.problem()
-    if isinstance(refusal, RateLimited | Unavailable):
+    problem = error.problem()
+    if isinstance(error, RateLimited | Unavailable):
         headers.append(_retry_after(problem.pop("retry_after_seconds", 1)))
-    if isinstance(refusal, RangeNotSatisfiable):
+    if isinstance(error, RangeNotSatisfiable):
         headers.append((b"content-range", f"bytes */{problem['size']}".encode()))
-    if isinstance(refusal, Unauthorized):
+    if isinstance(error, Unauthorized):
         headers.append((b"www-authenticate", b"Bearer"))
     if (allow := problem.pop("allow", None)) is not None:
         headers.append((b"allow", str(allow).encode()))
-    return Answer(refusal.status, headers, _encode(problem), refusal.code)
+    return Response(error.status, headers, _encode(problem), error.code)
 
 
-def no_content(headers: Pairs) -> Answer:
-    """Only headers."""
-    return Answer(HTTPStatus.NO_CONTENT, headers)
+def no_content(headers: Pairs) -> Response:
+    """Build a 204 response."""
+    return Response(HTTPStatus.NO_CONTENT, headers)
 
 
 def _retry_after(seconds: object) -> tuple[bytes, bytes]:

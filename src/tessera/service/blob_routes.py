@@ -1,5 +1,6 @@
-"""Bytes over HTTP: puts in pieces, and blobs and objects given out whole or in part, with their validators.
-(Contract §4.13; RFC 9110 §13 and §14.)
+"""Routes that upload and download the bytes of blobs and objects.
+
+Uploads are streamed. Downloads support conditional and range requests (RFC 9110, sections 13 and 14).
 """
 
 from __future__ import annotations
@@ -16,95 +17,104 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BLOB_BYTES_MAX, BYTES_SECONDS_MAX, PIECE_SECONDS_MAX
 from tessera.core.models import Model
 from tessera.files.models import Content, GetBlob, GetObject
-from tessera.service.answers import NOSNIFF, Answer, Pairs, Send, Words, answered
-from tessera.service.request_parsing import Bodies, Gone, Headers, Receive, ask_of_strings, refuse_unread
+from tessera.service.answers import NOSNIFF, Pairs, Response, ResponseWriter, Send, answered
+from tessera.service.request_parsing import (
+    BodyReader,
+    ClientDisconnected,
+    Headers,
+    Receive,
+    check_body_headers,
+    params_from_url,
+)
 from tessera.service.routes import Route, Target
 from tessera.storage.operations_on_loop import carry_out_on_loop
 from tessera.storage.port import EngineOnLoop
 
-_INERT: Final[Pairs] = [
+_DOWNLOAD_HEADERS: Final[Pairs] = [
     NOSNIFF,
     (b"content-disposition", b"attachment"),
     (b"content-security-policy", b"default-src 'none'; sandbox"),
     (b"accept-ranges", b"bytes"),
 ]
-_FOR_EVER: Final = (b"cache-control", b"private, max-age=31536000, immutable")  # a hash names its bytes
-_ASK_AGAIN: Final = (b"cache-control", b"private, no-cache")
+_IMMUTABLE: Final = (b"cache-control", b"private, max-age=31536000, immutable")  # blobs never change
+_REVALIDATE: Final = (b"cache-control", b"private, no-cache")
 
 
-class Asked(Protocol):
-    """What a look at bytes needs to know of its request."""
+class DownloadRequest(Protocol):
+    """The parts of a request that a download needs."""
 
     method: str
     headers: Headers
 
 
 class BlobRoutes:
-    """The rows whose body or answer is bytes."""
+    """Handlers for operations whose request or response body is raw bytes."""
 
-    def __init__(self, engine: EngineOnLoop, bodies: Bodies) -> None:
+    def __init__(self, engine: EngineOnLoop, bodies: BodyReader) -> None:
         self._engine = engine
         self._bodies = bodies
 
     async def put(
-        self, target: Target, caller: Caller, ask: Model, headers: Headers, receive: Receive
-    ) -> Answer:
-        """Carry out a put whose bytes come in pieces: taken as they come, up to the limit, and no further."""
-        refuse_unread(headers, BLOB_BYTES_MAX)
-        take = _Pieces(receive).take
+        self, target: Target, caller: Caller, params: Model, headers: Headers, receive: Receive
+    ) -> Response:
+        """Run an upload, reading the body in chunks and stopping at the size limit."""
+        check_body_headers(headers, BLOB_BYTES_MAX)
+        take = _BodyStream(receive).take
         try:
             async with asyncio.timeout(BYTES_SECONDS_MAX):
-                act = target.row.verb(ask, None)
-                answer = await carry_out_on_loop(act, self._engine, caller, take)
+                operation = target.row.verb(params, None)
+                result = await carry_out_on_loop(operation, self._engine, caller, take)
         except TimeoutError as error:
-            raise InvalidRequest("the body did not arrive in time") from error
-        return answered(target.row, answer)
+            raise InvalidRequest("the request body did not arrive in time") from error
+        return answered(target.row, result)
 
     async def get(
         self,
         route: Route,
         target: Target,
         caller: Caller,
-        said: tuple[dict[str, str], dict[str, str]],
-        request: Asked,
-    ) -> Answer:
-        """Bytes, or a range of them; 304 when the client has them already."""
-        named, fields = said
-        ask = ask_of_strings(target.row, named, fields, request.headers)
-        assert isinstance(ask, GetBlob | GetObject)
+        url_params: tuple[dict[str, str], dict[str, str]],
+        request: DownloadRequest,
+    ) -> Response:
+        """Return the content or the requested range, or 304 or 412 as conditional headers require."""
+        path_params, fields = url_params
+        params = params_from_url(target.row, path_params, fields, request.headers)
+        assert isinstance(params, GetBlob | GetObject)
         if request.method == "HEAD":
-            ask = replace(ask, range=None)  # a range is asked for with GET alone
-        if (known := request.headers.last(b"if-match")) is not None:
-            meta = await self._meta(route, caller, named, fields)
-            if not _names(known, meta.sha256):
-                return Answer(HTTPStatus.PRECONDITION_FAILED, [_etag(meta.sha256), _caching(ask)])
-        if (known := request.headers.last(b"if-none-match")) is not None:
-            meta = await self._meta(route, caller, named, fields)
-            if _names(known, meta.sha256, weak=True):
-                return Answer(HTTPStatus.NOT_MODIFIED, [_etag(meta.sha256), _caching(ask)])
-        if ask.range is not None and (known := request.headers.last(b"if-range")) is not None:
-            meta = await self._meta(route, caller, named, fields)
-            if known != _etag(meta.sha256)[1]:
-                ask = replace(ask, range=None)  # the client's part is of other bytes
-        content: Content = await self._engine.read(target.run, caller, ask)
-        self._bodies.refuse_beyond(content.length)
-        return _Bytes(content, _caching(ask), self._bodies)
+            params = replace(params, range=None)  # `Range` applies only to GET
+        if (condition := request.headers.last(b"if-match")) is not None:
+            meta = await self._meta(route, caller, path_params, fields)
+            if not _matches_etag(condition, meta.sha256):
+                return Response(HTTPStatus.PRECONDITION_FAILED, [_etag(meta.sha256), _caching(params)])
+        if (condition := request.headers.last(b"if-none-match")) is not None:
+            meta = await self._meta(route, caller, path_params, fields)
+            if _matches_etag(condition, meta.sha256, weak=True):
+                return Response(HTTPStatus.NOT_MODIFIED, [_etag(meta.sha256), _caching(params)])
+        if params.range is not None and (condition := request.headers.last(b"if-range")) is not None:
+            meta = await self._meta(route, caller, path_params, fields)
+            if condition != _etag(meta.sha256)[1]:
+                params = replace(params, range=None)  # the client's partial copy is out of date
+        content: Content = await self._engine.read(target.run, caller, params)
+        self._bodies.check_budget(content.length)
+        return _ContentResponse(content, _caching(params), self._bodies)
 
-    async def _meta(self, route: Route, caller: Caller, named: dict[str, str], fields: dict[str, str]) -> Any:
-        """What the row beside it says of the bytes without reading them."""
+    async def _meta(
+        self, route: Route, caller: Caller, path_params: dict[str, str], fields: dict[str, str]
+    ) -> Any:
+        """Fetch the content's metadata without reading its bytes."""
         target = route.target("GET", {"meta": "true"})
         assert target is not None
-        ask = models.convert({**named, **fields}, target.row.ask)
-        return await self._engine.read(target.run, caller, ask)
+        params = models.convert({**path_params, **fields}, target.row.ask)
+        return await self._engine.read(target.run, caller, params)
 
 
-class _Bytes(Answer):
-    """Verified bytes, sent a piece at a time as the client takes them."""
+class _ContentResponse(Response):
+    """A response that streams verified content in chunks."""
 
-    def __init__(self, content: Content, caching: tuple[bytes, bytes], bodies: Bodies) -> None:
+    def __init__(self, content: Content, caching: tuple[bytes, bytes], bodies: BodyReader) -> None:
         status = HTTPStatus.PARTIAL_CONTENT if content.partial else HTTPStatus.OK
         headers = [
-            *_INERT,
+            *_DOWNLOAD_HEADERS,
             caching,
             _etag(content.sha256),
             (b"content-type", content.content_type.encode()),
@@ -120,35 +130,39 @@ class _Bytes(Answer):
         self._content = content
         self._bodies = bodies
 
-    async def send(self, send: Send, more: Pairs, words: Words | None) -> None:
-        """Send the pieces, each once there is room; a client that takes none is dropped by the server."""
+    async def send(self, send: Send, extra_headers: Pairs, writer: ResponseWriter | None) -> None:
+        """Send the chunks as fast as the client reads them. The server disconnects a client that stalls."""
         with self._bodies.holding(self._content.length):
-            start = {"type": "http.response.start", "status": self.status, "headers": [*self.headers, *more]}
+            start = {
+                "type": "http.response.start",
+                "status": self.status,
+                "headers": [*self.headers, *extra_headers],
+            }
             await send(start)
             for piece in self._content.pieces:
                 await send({"type": "http.response.body", "body": piece, "more_body": True})
             await send({"type": "http.response.body", "body": b""})
 
 
-class _Pieces:
-    """A body as it comes."""
+class _BodyStream:
+    """A reader for a streamed request body."""
 
     def __init__(self, receive: Receive) -> None:
         self._receive = receive
         self._more = True
 
     async def take(self) -> bytes:
-        """The next bytes, none at the end. Raises `Gone` if the client hangs up before."""
+        """Return the next chunk, or empty bytes at the end. May raise `ClientDisconnected`."""
         piece = b""
         try:
             async with asyncio.timeout(PIECE_SECONDS_MAX):
                 while self._more and not piece:
                     message = await self._receive()
                     if message["type"] == "http.disconnect":
-                        raise Gone
+                        raise ClientDisconnected
                     piece, self._more = message.get("body", b""), message.get("more_body", False)
         except TimeoutError as error:
-            raise InvalidRequest(f"no byte of the body came for {PIECE_SECONDS_MAX} seconds") from error
+            raise InvalidRequest(f"the request body stalled for {PIECE_SECONDS_MAX} seconds") from error
         return piece
 
 
@@ -156,9 +170,10 @@ def _etag(sha256: str) -> tuple[bytes, bytes]:
     return b"etag", b'"%s"' % sha256.encode()
 
 
-def _names(header: bytes, sha256: str, *, weak: bool = False) -> bool:
-    """Whether an `If-Match` or an `If-None-Match` names these bytes; for the latter a weak tag of the same
-    name does too.
+def _matches_etag(header: bytes, sha256: str, *, weak: bool = False) -> bool:
+    """Return True if an `If-Match` or `If-None-Match` value matches the hash.
+
+    `weak` also accepts weak entity tags, as `If-None-Match` requires.
     """
     tags = [tag.strip() for tag in header.split(b",")]
     if weak:
@@ -166,5 +181,5 @@ def _names(header: bytes, sha256: str, *, weak: bool = False) -> bool:
     return b"*" in tags or _etag(sha256)[1] in tags
 
 
-def _caching(ask: Model) -> tuple[bytes, bytes]:
-    return _FOR_EVER if isinstance(ask, GetBlob) else _ASK_AGAIN
+def _caching(params: Model) -> tuple[bytes, bytes]:
+    return _IMMUTABLE if isinstance(params, GetBlob) else _REVALIDATE

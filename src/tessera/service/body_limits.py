@@ -1,5 +1,7 @@
-"""How many lists and objects a body holds, told from its brackets before any is made of it. Each costs a
-microsecond or more of the loop, a thousand times what a byte of text costs; over MCP several.
+"""A limit on the number of arrays and objects in a JSON body, checked before decoding.
+
+Decoding one costs at least a microsecond on the event loop, a thousand times more than a byte of text, and
+several microseconds over MCP.
 
 Why: docs/decisions/json.md#a-body-holds-200000-lists-and-objects
 """
@@ -11,24 +13,31 @@ from typing import Final
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import PARTS_PER_BODY_MAX
 
-_ELSE: Final = bytes(set(range(256)) - set(b'"[{'))
+_OTHER_BYTES: Final = bytes(set(range(256)) - set(b'"[{'))
 
 
-def refuse_many_parts(body: bytes) -> None:
-    """Refuse JSON of more lists and objects than a body may hold. Brackets in a string are none."""
-    if _opened(body) > PARTS_PER_BODY_MAX and _opened(_without_strings(body)) > PARTS_PER_BODY_MAX:
+def check_container_count(body: bytes) -> None:
+    """Raise `InvalidRequest` if the body has too many arrays and objects. Brackets in strings do not
+    count.
+    """
+    if (
+        _count_brackets(body) > PARTS_PER_BODY_MAX
+        and _count_brackets(_without_strings(body)) > PARTS_PER_BODY_MAX
+    ):
         raise InvalidRequest(
-            f"the body holds more than {PARTS_PER_BODY_MAX:,} lists and objects: send less at once"
+            f"the body contains more than {PARTS_PER_BODY_MAX:,} lists and objects; split the request"
         )
 
 
-def _opened(body: bytes) -> int:
+def _count_brackets(body: bytes) -> int:
     return body.count(b"[") + body.count(b"{")
 
 
 def _without_strings(body: bytes) -> bytes:
-    """The brackets outside of strings. Of the quotes that are not escaped every second one ends a string: so
-    two that meet, when all else is gone, can go as well, before it is split at those that are left.
+    """Return the opening brackets that are outside strings.
+
+    Once escapes and all other characters are removed, quotes alternately open and close strings. Adjacent
+    pairs of quotes can be dropped, which leaves fewer to split on.
     """
-    bare = body.replace(rb"\\", b"").replace(rb"\"", b"").translate(None, _ELSE).replace(b'""', b"")
+    bare = body.replace(rb"\\", b"").replace(rb"\"", b"").translate(None, _OTHER_BYTES).replace(b'""', b"")
     return b"".join(bare.split(b'"')[::2])

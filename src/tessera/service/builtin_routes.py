@@ -1,5 +1,6 @@
-"""What the service answers that is no verb and no page: its own documents, and its door for MCP. Its
-description tells of these beside the surface, so whatever is new here is described.
+"""Routes that are neither operations nor web UI pages: the health check, documents, metrics and MCP.
+
+The OpenAPI document includes every route listed here.
 """
 
 from __future__ import annotations
@@ -25,11 +26,11 @@ GUIDE: Final = "/guide"
 METRICS: Final = "/metrics"
 MCP: Final = "/mcp"
 MCP_SHORT: Final = "/mcp/short"
-OPEN_PATHS: Final = frozenset({HEALTHZ, "/v1/health"})  # answered without the edge secret
+OPEN_PATHS: Final = frozenset({HEALTHZ, "/v1/health"})  # served without the edge secret
 
 
-class BuiltinAnswer(Struct, frozen=True):
-    """What one status means, and what comes with it; without a schema nothing comes."""
+class BuiltinBody(Struct, frozen=True):
+    """The OpenAPI description of a request or response body. Without a schema, the body is empty."""
 
     text: str
     schema: dict[str, Any] | None = None
@@ -37,19 +38,19 @@ class BuiltinAnswer(Struct, frozen=True):
     media_type: str = "application/json"
 
 
-class BuiltinRoutes(Struct, frozen=True):
-    """A path of the service's own, as its description tells of it."""
+class BuiltinRoute(Struct, frozen=True):
+    """The OpenAPI description of a built-in route."""
 
     path: str
     name: str
     title: str
     text: str
     tag: str
-    answers: dict[int, BuiltinAnswer]
-    refusals: tuple[type[TesseraError], ...] = ()  # beside those of every path
+    responses: dict[int, BuiltinBody]
+    errors: tuple[type[TesseraError], ...] = ()  # in addition to those common to all routes
     method: str = "GET"
     needs: str = "nothing"
-    body: BuiltinAnswer | None = None
+    body: BuiltinBody | None = None
 
 
 _ID: Final = {"type": ["string", "integer", "null"]}
@@ -62,64 +63,85 @@ _CALL: Final = {"jsonrpc": "2.0", "id": 1, "method": "tools/list"}
 _ERROR: Final = {"jsonrpc": "2.0", "id": None, "error": {"code": -32600, "message": "why"}}
 
 
-def _mcp(path: str, name: str, title: str, text: str) -> BuiltinRoutes:
-    """A path of the Model Context Protocol."""
-    return BuiltinRoutes(
+def _mcp(path: str, name: str, title: str, text: str) -> BuiltinRoute:
+    """Describe a Model Context Protocol endpoint."""
+    return BuiltinRoute(
         path,
         name,
         title,
         text,
         "mcp",
         {
-            200: BuiltinAnswer("The answer to a request.", _RPC, {"jsonrpc": "2.0", "id": 1, "result": {}}),
-            202: BuiltinAnswer("A notification was taken."),
-            400: BuiltinAnswer(
-                "The body is no message of the protocol, or its headers say something else.", _RPC, _ERROR
+            200: BuiltinBody("The JSON-RPC response.", _RPC, {"jsonrpc": "2.0", "id": 1, "result": {}}),
+            202: BuiltinBody("The notification was accepted."),
+            400: BuiltinBody(
+                "The body is not a valid MCP message, or does not match the headers.", _RPC, _ERROR
             ),
-            404: BuiltinAnswer("There is no such method in the protocol's revision.", _RPC, _ERROR),
+            404: BuiltinBody("The method does not exist in this MCP revision.", _RPC, _ERROR),
         },
         (Forbidden, NotFound, UnsupportedMedia, RateLimited, Unavailable),
         method="POST",
         needs="any key",
-        body=BuiltinAnswer("One message.", {"type": "object"}, _CALL),
+        body=BuiltinBody("One JSON-RPC message.", {"type": "object"}, _CALL),
     )
 
 
-OWN: Final = (
-    BuiltinRoutes(
-        HEALTHZ, "healthz", "Ask whether the process answers",
-        "Whether the process answers, and nothing of the store: that is at `/v1/health`.", "service",
-        {200: BuiltinAnswer(
-            "It does.", {"type": "object", "properties": {"ok": {"const": True}}, "required": ["ok"]},
-            {"ok": True})},
+BUILTIN_ROUTES: Final = (
+    BuiltinRoute(
+        HEALTHZ,
+        "healthz",
+        "Check that the process is running",
+        "A liveness probe that does not query the store. For store health, use `/v1/health`.",
+        "service",
+        {
+            200: BuiltinBody(
+                "The process is running.",
+                {"type": "object", "properties": {"ok": {"const": True}}, "required": ["ok"]},
+                {"ok": True},
+            )
+        },
     ),
-    BuiltinRoutes(
-        OPENAPI, "openapi", "Read this description",
-        "The description of this interface, in OpenAPI 3.1; `tessera openapi` prints the same.", "service",
-        {200: BuiltinAnswer("The description.", {"type": "object"}, {"openapi": "3.1.0"})},
+    BuiltinRoute(
+        OPENAPI,
+        "openapi",
+        "Get this OpenAPI document",
+        "Returns the OpenAPI 3.1 description of this API. `tessera openapi` prints the same document.",
+        "service",
+        {200: BuiltinBody("The OpenAPI document.", {"type": "object"}, {"openapi": "3.1.0"})},
         (Forbidden,),
     ),
-    BuiltinRoutes(
-        GUIDE, "guide", "Read the guide for workers",
-        "What a worker has to know, on one page for people and agents: how to claim, to keep a lease and to "
-        "end it, and what to do after a refusal. `tessera guide` prints the same.", "service",
-        {200: BuiltinAnswer("The guide.", {"type": "string"}, "# Working for Tessera\n", MEDIA_TYPE)},
+    BuiltinRoute(
+        GUIDE,
+        "guide",
+        "Get the worker guide",
+        "A one-page guide for people and agents: how to claim a task, keep the lease alive, end it, and "
+        "handle errors. `tessera guide` prints the same text.",
+        "service",
+        {200: BuiltinBody("The guide.", {"type": "string"}, "# Working for Tessera\n", MEDIA_TYPE)},
         (Forbidden,),
     ),
-    BuiltinRoutes(
-        METRICS, "metrics", "Read the figures",
-        "The service's figures in Prometheus's text form. `TESSERA_METRICS_PORT` opens a port of the "
-        "service's own machine that needs no key for them.", "service",
-        {200: BuiltinAnswer("The figures.", {"type": "string"}, "tessera_claims_limit 24.0\n", "text/plain")},
-        (Forbidden, ScopeDenied, RateLimited, Unavailable), needs="admin",
+    BuiltinRoute(
+        METRICS,
+        "metrics",
+        "Get Prometheus metrics",
+        "Returns metrics in the Prometheus text format. Set `TESSERA_METRICS_PORT` to also serve them "
+        "on a loopback port that needs no API key.",
+        "service",
+        {200: BuiltinBody("The metrics.", {"type": "string"}, "tessera_claims_limit 24.0\n", "text/plain")},
+        (Forbidden, ScopeDenied, RateLimited, Unavailable),
+        needs="admin",
     ),
     _mcp(
-        MCP, "mcp", "Call a tool over MCP",
-        "The Model Context Protocol over Streamable HTTP, stateless: one JSON-RPC request or notification "
-        "in, one answer out. Clients of that protocol find the tools with `tools/list`.",
+        MCP,
+        "mcp",
+        "Call a tool over MCP",
+        "A stateless Model Context Protocol endpoint (Streamable HTTP). Each POST carries one JSON-RPC "
+        "request or notification and gets one response. Use `tools/list` to discover the tools.",
     ),
     _mcp(
-        MCP_SHORT, "mcp_short", "Call a tool over MCP, in the short form",
-        "The same with tools that cost a model less: `tessera mcp install` enters this one.",
+        MCP_SHORT,
+        "mcp_short",
+        "Call a compact tool over MCP",
+        "Like `/mcp`, but the tools use fewer tokens. `tessera mcp install` configures this endpoint.",
     ),
-)  # fmt: skip
+)

@@ -1,48 +1,53 @@
-"""Which pages of other origins may read answers: those on the operator's list, letter for letter. An origin
-is never a right; a key is.
+"""CORS headers for the configured origins, which must match exactly.
+
+An allowed origin grants no permissions; requests still need an API key.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from tessera.service.answers import Answer, Pairs, no_content
+from tessera.service.answers import Pairs, Response, no_content
 from tessera.service.request_parsing import Headers
 
-_REQUESTED: Final = (
+_ALLOWED_HEADERS: Final = (
     b"authorization, content-type, idempotency-key, if-match, if-none-match, if-range, last-event-id, "
     b"mcp-method, mcp-name, mcp-protocol-version, mcp-session-id, range, traceparent, tracestate"
 )
-_SHOWN: Final = b"allow, content-range, etag, retry-after, x-created-at, x-request-id, x-version"
-_KEEP_SECONDS: Final = b"600"
+_EXPOSED_HEADERS: Final = b"allow, content-range, etag, retry-after, x-created-at, x-request-id, x-version"
+_MAX_AGE_SECONDS: Final = b"600"
 _VARY: Final = (b"vary", b"Origin")
 
 
 class Cors:
-    """The list, and the headers that it comes to."""
+    """The CORS policy for a list of allowed origins."""
 
     def __init__(self, origins: tuple[str, ...]) -> None:
         self._origins = frozenset(origin.encode() for origin in origins)
         self.is_on = bool(origins)
 
     def headers(self, headers: Headers) -> Pairs:
-        """What every answer carries for the page that asked."""
+        """Return the CORS response headers for a request."""
         if not self._origins:
             return []
         origin = headers.last(b"origin")
         if origin not in self._origins:
             return [_VARY]
         assert origin is not None
-        return [_VARY, (b"access-control-allow-origin", origin), (b"access-control-expose-headers", _SHOWN)]
+        return [
+            _VARY,
+            (b"access-control-allow-origin", origin),
+            (b"access-control-expose-headers", _EXPOSED_HEADERS),
+        ]
 
-    def preflight(self, allow: str) -> Answer:
-        """The answer to OPTIONS: the methods of the path; where there is a list, what a page may send."""
+    def preflight(self, allow: str) -> Response:
+        """Build the response to OPTIONS: the allowed methods, plus preflight headers if CORS is enabled."""
         methods = allow.encode()
-        named: Pairs = [(b"allow", methods)]
+        headers: Pairs = [(b"allow", methods)]
         if self._origins:
-            named += [
+            headers += [
                 (b"access-control-allow-methods", methods),
-                (b"access-control-allow-headers", _REQUESTED),
-                (b"access-control-max-age", _KEEP_SECONDS),
+                (b"access-control-allow-headers", _ALLOWED_HEADERS),
+                (b"access-control-max-age", _MAX_AGE_SECONDS),
             ]
-        return no_content(named)
+        return no_content(headers)

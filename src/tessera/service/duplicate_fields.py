@@ -1,4 +1,4 @@
-"""Whether a body's own level gives a name twice."""
+"""Detection of duplicate top-level fields in a JSON request body."""
 
 from __future__ import annotations
 
@@ -17,10 +17,12 @@ def _names(model: type[Model]) -> tuple[bytes, ...]:
     return tuple(f'"{name}"'.encode() for name in model.__struct_fields__)
 
 
-def refuse_names_given_twice(document: bytes, model: type[Model]) -> None:
-    """Two parsers may differ in which of two equal names counts: at a request's own level none does. Only a
-    body that may hold such names, as text or behind an escape, is read once more to see, and no further than
-    the first one that is not the model's, which the model's decoder refuses.
+def check_duplicate_fields(document: bytes, model: type[Model]) -> None:
+    """Raise `InvalidRequest` if a top-level field appears twice.
+
+    Parsers disagree on which duplicate wins, so neither is accepted. The body is only parsed here if it
+    repeats a field name or contains an escape that could hide one. Parsing stops at the first unknown field,
+    which the model's decoder rejects anyway.
     """
     for name in _names(model):
         if document.count(name) > 1:
@@ -30,21 +32,22 @@ def refuse_names_given_twice(document: bytes, model: type[Model]) -> None:
             return
     seen: set[str] = set()
 
-    def note(_: type, name: str) -> _Name:
+    def record_name(_: type, name: str) -> _Name:
         if name in seen:
-            raise InvalidRequest("the body gives a name twice")
+            raise InvalidRequest("the body contains the same field twice")
         if name not in model.__struct_fields__:
-            raise _Foreign
+            raise _UnknownField
         seen.add(name)
         return _Name()
 
-    with suppress(msgspec.MsgspecError, UnicodeDecodeError, RecursionError, _Foreign):  # said elsewhere
-        msgspec.json.decode(document, type=dict[_Name, Raw], dec_hook=note)
+    # the model's decoder reports these
+    with suppress(msgspec.MsgspecError, UnicodeDecodeError, RecursionError, _UnknownField):
+        msgspec.json.decode(document, type=dict[_Name, Raw], dec_hook=record_name)
 
 
 class _Name:
-    """An object's name as it was given; no two are equal, so each is told of."""
+    """A JSON object key that never equals another, so the decode hook sees every occurrence."""
 
 
-class _Foreign(Exception):
-    """A name is not the model's."""
+class _UnknownField(Exception):
+    """Raised to stop parsing at a field that the model does not have."""

@@ -1,4 +1,4 @@
-"""The edge that a service may stand behind: a proxy that proves itself by a secret."""
+"""Authentication of the edge proxy, which identifies itself with a shared secret."""
 
 from __future__ import annotations
 
@@ -9,21 +9,21 @@ from tessera.service.request import Request
 
 
 class Edge:
-    """What is asked of requests when there is one, and what it is believed."""
+    """The edge proxy's secret and the forwarded client address. Without a secret, no proxy is trusted."""
 
     def __init__(self, secret: str | None) -> None:
         self._secret = secret.encode() if secret else None
 
-    def refuse(self, request: Request) -> None:
-        """Refuse, with `forbidden`, a request that did not come by the edge."""
+    def check(self, request: Request) -> None:
+        """Raise `Forbidden` if a secret is configured and the request does not carry it."""
         if self._secret is None:
             return
         given = request.headers.last(b"x-edge-auth") or b""
         if not hmac.compare_digest(given, self._secret):
-            raise Forbidden("this service answers only through its edge")
+            raise Forbidden("this service only accepts requests through its edge proxy")
 
     def address(self, request: Request) -> str:
-        """Where a request comes from. Behind an edge that proves itself, what the edge says."""
+        """Return the client's address, using `X-Forwarded-For` only if an edge secret is configured."""
         forwarded = request.headers.last(b"x-forwarded-for") if self._secret is not None else None
         if forwarded:
             return forwarded.rsplit(b",", 1)[-1].strip().decode("latin-1")

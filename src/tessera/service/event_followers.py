@@ -1,4 +1,4 @@
-"""Those who follow the log: how many there may be, and each one's stream from its start to its end."""
+"""Management of clients that follow the event log as a stream."""
 
 from __future__ import annotations
 
@@ -10,53 +10,54 @@ from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import STREAMS_MAX
 from tessera.queue.models import ListEvents
 from tessera.service.answers import Pairs
-from tessera.service.event_stream import Stream, start_of
+from tessera.service.event_stream import Stream, apply_last_event_id
 from tessera.service.notifier import LOG, Notifier
 from tessera.service.request import Request
-from tessera.service.request_parsing import Gone
+from tessera.service.request_parsing import ClientDisconnected
 from tessera.service.routes import Target
-from tessera.service.waiting import until_gone
+from tessera.service.waiting import until_disconnect
 from tessera.storage.port import EngineOnLoop
 
 log = logging.getLogger("tessera.service")
 
 
-class Followers:
-    """The followers of one service."""
+class EventStreams:
+    """The open event streams of a service, limited to `STREAMS_MAX`."""
 
     def __init__(self, engine: EngineOnLoop, notifier: Notifier) -> None:
         self._engine = engine
         self._notifier = notifier
         self._stopping = False
-        self.number = 0
+        self.count = 0
 
     def stop(self) -> None:
-        """Take no more, and let those come to their end that are there."""
+        """Reject new streams and let the open ones finish."""
         self._stopping = True
 
     async def follow(
-        self, request: Request, target: Target, caller: Caller, ask: ListEvents, headers: Pairs
+        self, request: Request, target: Target, caller: Caller, params: ListEvents, headers: Pairs
     ) -> None:
-        """Tell the log until the follower hangs up or the service stops. Refuses with `unavailable` when
-        there are too many.
-        """
-        if self.number >= STREAMS_MAX or self._stopping:
-            raise Unavailable("no more followers of the log are taken", definite=True)
+        """Stream events until the client disconnects or the service stops.
 
-        async def look(page: ListEvents) -> Any:
+        Raises `Unavailable` if too many streams are open.
+        """
+        if self.count >= STREAMS_MAX or self._stopping:
+            raise Unavailable("cannot open another event stream now; try again later", definite=True)
+
+        async def read_page(page: ListEvents) -> Any:
             return await self._engine.read(target.run, caller, page)
 
-        ask = start_of(ask, request.headers)
-        stream = Stream(request.send, look, ask, lambda: self._stopping)
-        self.number += 1
+        params = apply_last_event_id(params, request.headers)
+        stream = Stream(request.send, read_page, params, lambda: self._stopping)
+        self.count += 1
         try:
             with self._notifier.listening(LOG) as changed:
-                first = await look(ask)
+                first = await read_page(params)
                 await stream.start(headers, first)
                 try:
-                    await until_gone(stream.follow(changed), request.receive)
-                except (TesseraError, Gone, TimeoutError) as error:
-                    log.info("a stream of the log ended: %s", type(error).__name__)
+                    await until_disconnect(stream.follow(changed), request.receive)
+                except (TesseraError, ClientDisconnected, TimeoutError) as error:
+                    log.info("event stream ended: %s", type(error).__name__)
                 await stream.end()
         finally:
-            self.number -= 1
+            self.count -= 1

@@ -1,4 +1,4 @@
-"""The log as server-sent events: told as it grows, each line once, durable before it is told."""
+"""The event log as server-sent events. Each event is sent once, and only after it is durable."""
 
 from __future__ import annotations
 
@@ -25,46 +25,49 @@ from tessera.service.request_parsing import Headers
 
 STREAM: Final = (b"content-type", b"text/event-stream")
 _SEQ: Final = re.compile(rb"[0-9]{1,16}")
-_SIGN_OF_LIFE: Final = b": still here\n\n"
+_KEEPALIVE: Final = b": still here\n\n"
 
-Look = Callable[[ListEvents], Awaitable[Events]]
+ReadPage = Callable[[ListEvents], Awaitable[Events]]
 
 
-def start_of(ask: ListEvents, headers: Headers) -> ListEvents:
-    """Where a stream begins: after the line that a client saw last, which counts more than `after`."""
+def apply_last_event_id(params: ListEvents, headers: Headers) -> ListEvents:
+    """Apply the `Last-Event-ID` header, which overrides the `after` parameter."""
     last = headers.get(b"last-event-id")
     if last is None:
-        return ask
+        return params
     if not _SEQ.fullmatch(last) or int(last) > INTEGER_MAX:
-        raise InvalidRequest("the header last-event-id is no number of a line")
-    return structs.replace(ask, after=int(last))
+        raise InvalidRequest("the Last-Event-ID header is not an event sequence number")
+    return structs.replace(params, after=int(last))
 
 
 class Stream:
-    """One follower."""
+    """One client's stream of server-sent events."""
 
-    def __init__(self, send: Send, look: Look, ask: ListEvents, stopping: Callable[[], bool]) -> None:
+    def __init__(
+        self, send: Send, read_page: ReadPage, params: ListEvents, stopping: Callable[[], bool]
+    ) -> None:
         self._send = send
-        self._look = look
-        self._ask = structs.replace(ask, limit=STREAM_PAGE)
+        self._read_page = read_page
+        self._params = structs.replace(params, limit=STREAM_PAGE)
         self._stopping = stopping
 
-    async def start(self, more: Pairs, first: Events) -> None:
-        """Send the headers and the first page, which also showed that the key counts."""
-        headers = [STREAM, NO_STORE, NOSNIFF, *more]
+    async def start(self, extra_headers: Pairs, first: Events) -> None:
+        """Send the response headers and the first page, which the caller read to verify the API key."""
+        headers = [STREAM, NO_STORE, NOSNIFF, *extra_headers]
         await self._send({"type": "http.response.start", "status": 200, "headers": headers})
-        await self._write(_SIGN_OF_LIFE)
-        await self._tell(first)
+        await self._write(_KEEPALIVE)
+        await self._send_page(first)
 
     async def follow(self, changed: asyncio.Event) -> None:
-        """Tell what comes until the service stops; the client's end is told by cancelling this. Every look
-        checks the key anew, so a revoked one ends its stream: the refusal is raised.
+        """Send new events until the service stops or this task is cancelled.
+
+        Every read checks the API key again, so revoking the key ends the stream with an error.
         """
         silent = 0.0
         while not self._stopping():
-            before = self._ask.after
-            await self._tell(await self._look(self._ask))
-            if self._ask.after != before:
+            before = self._params.after
+            await self._send_page(await self._read_page(self._params))
+            if self._params.after != before:
                 silent = 0.0
                 await asyncio.sleep(STREAM_REST_SECONDS)
                 continue
@@ -72,22 +75,22 @@ class Stream:
             silent += 1.0
             if silent >= STREAM_SIGN_SECONDS:
                 silent = 0.0
-                await self._write(_SIGN_OF_LIFE)
+                await self._write(_KEEPALIVE)
 
     async def end(self) -> None:
-        """Close the stream in order; a client comes back with the last line that it saw."""
+        """End the response cleanly. The client can reconnect with the last event id it received."""
         await self._send({"type": "http.response.body", "body": b""})
 
-    async def _tell(self, page: Events) -> None:
+    async def _send_page(self, page: Events) -> None:
         if page.events:
-            await self._write(b"".join(_text(event) for event in page.events))
-            self._ask = structs.replace(self._ask, after=page.events[-1].seq)
+            await self._write(b"".join(_encode_event(event) for event in page.events))
+            self._params = structs.replace(self._params, after=page.events[-1].seq)
 
     async def _write(self, text: bytes) -> None:
         async with asyncio.timeout(WRITE_SECONDS_MAX):
             await self._send({"type": "http.response.body", "body": text, "more_body": True})
 
 
-def _text(event: Event) -> bytes:
+def _encode_event(event: Event) -> bytes:
     head = f"id: {event.seq}\nevent: {event.type}\ndata: ".encode()
     return head + msgspec.json.encode(event) + b"\n\n"

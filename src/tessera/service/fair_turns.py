@@ -1,5 +1,6 @@
-"""Whose turn it is: a line in which every key moves on at the same speed, however many stand in it under one.
-Pure. Of one key's, those go first that came first.
+"""A fair queue in which every key advances at the same rate, however many items it has.
+
+Items with the same key leave in arrival order.
 """
 
 from __future__ import annotations
@@ -11,51 +12,58 @@ from typing import Generic, TypeVar
 T = TypeVar("T")
 
 
-class Turns(Generic[T]):
-    """Start-time fair queueing: each turn costs its key so much, and the key that has had the least is next.
-    A key that was away has saved nothing up.
+class FairQueue(Generic[T]):
+    """A start-time fair queue: the key that has been charged the least goes next.
+
+    Each item charges its cost to its key. An idle key accumulates no credit.
     """
 
     def __init__(self) -> None:
-        self._lines: dict[str, deque[tuple[T, int]]] = {}
-        self._order: list[tuple[int, int, str]] = []  # a heap: what a key has had, its arrival, the key
-        self._had: dict[str, int] = {}
-        self._now = 0  # what the key whose turn was last had had before it
+        self._queues: dict[str, deque[tuple[T, int]]] = {}
+        self._order: list[tuple[int, int, str]] = []  # heap of (total charged, arrival number, key)
+        self._charged: dict[str, int] = {}
+        self._now = 0  # virtual time: the total charged to the last key served, before that item
         self._arrivals = 0
 
     def __len__(self) -> int:
-        return sum(map(len, self._lines.values()))
+        return sum(map(len, self._queues.values()))
 
-    def add(self, key: str, one: T, cost: int) -> None:
-        """Stand in line."""
-        if key in self._lines:
-            self._lines[key].append((one, cost))
+    def add(self, key: str, item: T, cost: int) -> None:
+        """Add an item under `key`."""
+        if key in self._queues:
+            self._queues[key].append((item, cost))
             return
-        self._lines[key] = deque([(one, cost)])
-        self._had[key] = max(self._had.get(key, 0), self._now)
-        self._queue(key)
+        self._queues[key] = deque([(item, cost)])
+        self._charged[key] = max(self._charged.get(key, 0), self._now)
+        self._schedule(key)
 
     def next(self) -> T | None:
-        """Whoever goes first, taken out of the line; None when nobody stands in it."""
+        """Remove and return the next item, or None if the queue is empty."""
         if not self._order:
-            self._had.clear()
+            self._charged.clear()
             return None
         self._now, _, key = heappop(self._order)
-        line = self._lines[key]
-        one, cost = line.popleft()
-        self._had[key] = self._now + cost
-        if line:
-            self._queue(key)
+        queue = self._queues[key]
+        item, cost = queue.popleft()
+        self._charged[key] = self._now + cost
+        if queue:
+            self._schedule(key)
         else:
-            del self._lines[key]
-            self._forget()
-        return one
+            del self._queues[key]
+            self._prune()
+        return item
 
-    def _queue(self, key: str) -> None:
+    def _schedule(self, key: str) -> None:
         self._arrivals += 1
-        heappush(self._order, (self._had[key], self._arrivals, key))
+        heappush(self._order, (self._charged[key], self._arrivals, key))
 
-    def _forget(self) -> None:
-        """Keys that are no further than the line need no note, once such notes outnumber those in line."""
-        if len(self._had) > 2 * len(self._lines) + 100:
-            self._had = {key: had for key, had in self._had.items() if key in self._lines or had > self._now}
+    def _prune(self) -> None:
+        """Drop the totals of idle keys that are not ahead of virtual time, once they outnumber active
+        keys.
+        """
+        if len(self._charged) > 2 * len(self._queues) + 100:
+            self._charged = {
+                key: charged
+                for key, charged in self._charged.items()
+                if key in self._queues or charged > self._now
+            }

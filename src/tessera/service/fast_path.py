@@ -1,9 +1,10 @@
-"""The fast path: a request that has arrived whole, for a verb that is one transaction, goes from its bytes
-to the bytes of its answer by calls alone. Most of what a swarm asks is of that kind, claims, heartbeats and
-submits, and a task of the loop, its futures and the scope of ASGI cost more than such a verb.
+"""The fast path, which serves small single-transaction requests with plain callbacks.
 
-Whatever is not as it should be, a wrong key, a body that is none, a claim that waits, takes the ordinary way
-(`service.py`) from its beginning, which says what is wrong.
+Most traffic is claims, heartbeats and submits. For these, an asyncio task, its futures and the ASGI scope
+cost more than the operation itself.
+
+Anything unusual, such as an unknown API key, an invalid body or a claim that waits, restarts on the ASGI path
+(`service.py`), which reports any error.
 
 Why: docs/decisions/service.md#small-requests-take-a-fast-path
 """
@@ -20,40 +21,40 @@ from tessera.core.models import Model
 from tessera.queue.models import Claim, ClaimBatch, Empty
 from tessera.queue.task_traces import of_tasks
 from tessera.service import answers, tracing
-from tessera.service.admission import Turn
-from tessera.service.answers import FastWords, Pairs
+from tessera.service.admission import Permit
+from tessera.service.answers import FastResponseWriter, Pairs
 from tessera.service.edge_secret import Edge
-from tessera.service.key_cache import Keys, secret_of
+from tessera.service.key_cache import KeyCache, bearer_token
 from tessera.service.metrics import GONE, Metrics
 from tessera.service.request import Request
-from tessera.service.request_parsing import Headers, ask_of_body, refuse_own_key, refuse_unread
-from tessera.service.response_headers import ResponseHeaders
-from tessera.service.responses import plain_head
+from tessera.service.request_parsing import Headers, ask_of_body, check_body_headers, check_no_key_in_body
+from tessera.service.request_tracker import RequestTracker
+from tessera.service.response_writers import plain_head
 from tessera.service.routes import BATCHES, Routes, Target
-from tessera.service.waiting import Waits
+from tessera.service.waiting import LongPolling
 from tessera.storage.port import EngineOnLoop
 
-EXPRESS_BODY_BYTES_MAX: Final = 65_536
+FAST_PATH_BODY_BYTES_MAX: Final = 65_536
 
 
 class FastPath:
-    """The fast path of one service."""
+    """The routes and shared components used by fast-path requests."""
 
     def __init__(
         self,
         engine: EngineOnLoop,
         routes: Routes,
-        keys: Keys,
+        keys: KeyCache,
         edge: Edge,
-        waits: Waits,
-        replies: ResponseHeaders,
+        polling: LongPolling,
+        tracker: RequestTracker,
         metrics: Metrics,
         runtime: Runtime,
     ) -> None:
         self.call = engine.call
-        self.soon = asyncio.get_running_loop().call_soon
-        self.waits = waits
-        self.replies = replies
+        self.call_soon = asyncio.get_running_loop().call_soon
+        self.polling = polling
+        self.tracker = tracker
         self.metrics = metrics
         self.elapsed_us = runtime.elapsed_us
         self.keys = keys
@@ -68,20 +69,20 @@ class FastPath:
 
     @property
     def paths(self) -> Iterable[bytes]:
-        """Where requests may come that can go this way."""
+        """The URL paths that are eligible for the fast path."""
         return self._targets.keys()
 
-    def passage(self, path: bytes, pairs: Pairs, client: Any) -> FastRequest | None:
-        """How a POST goes this way, by its headers; None if it does not."""
+    def try_request(self, path: bytes, pairs: Pairs, client: Any) -> FastRequest | None:
+        """Return a `FastRequest` if the headers of a POST qualify for the fast path, otherwise None."""
         request = FastRequest(self, self._targets[path], Headers(pairs), client)
         headers = request.headers
         try:
-            self._edge.refuse(request)
-            request.caller = self.keys.known(secret_of(headers))
-            refuse_unread(headers, EXPRESS_BODY_BYTES_MAX)
+            self._edge.check(request)
+            request.caller = self.keys.known(bearer_token(headers))
+            check_body_headers(headers, FAST_PATH_BODY_BYTES_MAX)
         except TesseraError:
             return None
-        if request.caller is None or headers.last(b"content-length") is None:  # whose body is in chunks
+        if request.caller is None or headers.last(b"content-length") is None:  # unknown key, or chunked body
             return None
         return request
 
@@ -98,12 +99,12 @@ def _is_one_transaction(target: Target) -> bool:
 
 
 class FastRequest(Request):
-    """One request on its way."""
+    """A request being served on the fast path."""
 
-    __slots__ = ("_fast_path", "_turn", "ask", "target")
+    __slots__ = ("_fast_path", "_permit", "params", "target")
 
-    ask: Model
-    words: FastWords
+    params: Model
+    writer: FastResponseWriter
 
     def __init__(self, fast_path: FastPath, target: Target, headers: Headers, client: Any) -> None:
         self._fast_path = fast_path
@@ -114,83 +115,87 @@ class FastRequest(Request):
         self.path = self.route = target.template
         self.verb = target.name
 
-    def heard(self, body: bytes) -> bool:
-        """Whether the request goes this way, now that its body is there."""
+    def accept_body(self, body: bytes) -> bool:
+        """Parse the body, and return True if the request can stay on the fast path."""
         headers = self.headers
         try:
-            refuse_own_key(headers, body)
-            ask = ask_of_body(self.target.row, {}, {}, headers, body)
+            check_no_key_in_body(headers, body)
+            params = ask_of_body(self.target.row, {}, {}, headers, body)
         except TesseraError:
             return False
-        self.ask = of_tasks(ask, tracing.traceparent_of(headers))
-        return not (isinstance(ask, Claim) and ask.wait_seconds)
+        self.params = of_tasks(params, tracing.traceparent_of(headers))
+        return not (isinstance(params, Claim) and params.wait_seconds)
 
-    def go(self, words: FastWords) -> None:
-        """Take it; the answer goes out by the words."""
+    def start(self, writer: FastResponseWriter) -> None:
+        """Run the operation and send its response through `writer`."""
         fast_path = self._fast_path
-        self.words = words
-        fast_path.replies.begin(self)
-        if isinstance(self.ask, Claim):
-            self._to_the_gate(self.ask)
+        self.writer = writer
+        fast_path.tracker.begin(self)
+        if isinstance(self.params, Claim):
+            self._request_admission(self.params)
         else:
-            fast_path.call(self._ran, self.target.run, self.caller, self.ask)
+            fast_path.call(self._on_result, self.target.run, self.caller, self.params)
 
-    def _ran(self, outcome: Any) -> None:
+    def _on_result(self, outcome: Any) -> None:
         fast_path = self._fast_path
-        fast_path.metrics.took(self.target.name, fast_path.elapsed_us() - self.started_us)
+        fast_path.metrics.record_latency(self.target.name, fast_path.elapsed_us() - self.started_us)
         self._reply(outcome)
 
-    def _to_the_gate(self, ask: Claim) -> None:
+    def _request_admission(self, params: Claim) -> None:
         assert self.caller is not None
-        gate, key_id = self._fast_path.waits.gate, self.caller.key_id
+        admission, key_id = self._fast_path.polling.admission, self.caller.key_id
         try:
-            gate.count(key_id)
-        except TesseraError as refusal:
-            self._reply(refusal)
+            admission.check_rate_limit(key_id)
+        except TesseraError as error:
+            self._reply(error)
         else:
-            gate.ask(self._enter, key_id, ask.limit if isinstance(ask, ClaimBatch) else 1)
+            admission.request_permit(
+                self._on_admission, key_id, params.limit if isinstance(params, ClaimBatch) else 1
+            )
 
-    def _enter(self, turn: Turn | TesseraError) -> None:
-        if isinstance(turn, TesseraError):
-            self._reply(turn)
+    def _on_admission(self, permit: Permit | TesseraError) -> None:
+        if isinstance(permit, TesseraError):
+            self._reply(permit)
             return
-        if self.words.is_closing():
-            self._fast_path.waits.gate.leave(turn, got=False)
-            self._gone()
+        if self.writer.is_closing():
+            self._fast_path.polling.admission.release(permit, leased=False)
+            self._record_disconnect()
             return
-        self._turn = turn
-        self._fast_path.call(self._claimed, self.target.run, self.caller, self.ask)
+        self._permit = permit
+        self._fast_path.call(self._on_claim_result, self.target.run, self.caller, self.params)
 
-    def _claimed(self, outcome: Any) -> None:
+    def _on_claim_result(self, outcome: Any) -> None:
         fast_path = self._fast_path
-        took_us = fast_path.waits.gate.leave(self._turn, got=not isinstance(outcome, Empty | Exception))
-        fast_path.metrics.took(self.target.name, took_us)
-        fast_path.soon(self._hand_over, outcome)  # until then the loop hears who has hung up
+        took_us = fast_path.polling.admission.release(
+            self._permit, leased=not isinstance(outcome, Empty | Exception)
+        )
+        fast_path.metrics.record_latency(self.target.name, took_us)
+        fast_path.call_soon(self._deliver_claim, outcome)  # lets the event loop notice a disconnect first
 
-    def _hand_over(self, outcome: Any) -> None:
-        if self.words.is_closing():
+    def _deliver_claim(self, outcome: Any) -> None:
+        if self.writer.is_closing():
             assert self.caller is not None
-            assert isinstance(self.ask, Claim)
-            self._fast_path.waits.give_back(self.caller, self.ask, outcome)
-            self._gone()
+            assert isinstance(self.params, Claim)
+            self._fast_path.polling.release_unseen(self.caller, self.params, outcome)
+            self._record_disconnect()
         else:
             self._reply(outcome)
 
     def _reply(self, outcome: Any) -> None:
-        replies = self._fast_path.replies
+        tracker = self._fast_path.tracker
         try:
             if isinstance(outcome, BaseException):
-                answer = replies.failed(self, outcome)
+                response = tracker.failed(self, outcome)
             else:
-                answer = answers.answered(self.target.row, outcome)
-        except Exception as error:  # nobody stands above to say so
-            answer = replies.failed(self, error)
-        if answer.headers is answers.PLAIN and replies.are_plain:
-            head = plain_head(answer.status) % (self.id.encode(), replies.today(), len(answer.body))
-            self.words.send(head + answer.body)
+                response = answers.answered(self.target.row, outcome)
+        except Exception as error:  # this is a callback, so no caller would handle it
+            response = tracker.failed(self, error)
+        if response.headers is answers.PLAIN and tracker.has_only_standard_headers:
+            head = plain_head(response.status) % (self.id.encode(), tracker.http_date(), len(response.body))
+            self.writer.send(head + response.body)
         else:
-            answer.reply(replies.headers(self), self.words)
-        replies.note(self, answer)
+            response.reply(tracker.headers(self), self.writer)
+        tracker.record(self, response)
 
-    def _gone(self) -> None:
-        self._fast_path.replies.note(self, None, GONE)
+    def _record_disconnect(self) -> None:
+        self._fast_path.tracker.record(self, None, GONE)

@@ -1,5 +1,7 @@
-"""Who holds a key. A key is looked up once and then remembered by its hash; that it still counts is checked
-in every transaction that acts for it, so a revoked or expired one counts no more at that instant.
+"""Authentication of API keys, with a cache indexed by the key's hash.
+
+Every transaction checks again that its key is valid, so revocation and expiry take effect immediately despite
+the cache.
 
 Why: docs/decisions/keys.md#a-revoked-key-counts-no-more
 """
@@ -16,23 +18,26 @@ from tessera.service.request_parsing import Headers
 from tessera.service.token_buckets import Buckets
 from tessera.storage.port import EngineOnLoop
 
-NOBODY = Caller(queues=frozenset(), kinds=frozenset(), effects=frozenset())  # asks what needs no key
+# for operations that need no API key
+ANONYMOUS = Caller(queues=frozenset(), kinds=frozenset(), effects=frozenset())
 _PREFIX_CHARS = 16
 
 
-class Keys:
-    """Keys at the door. Wrong ones are throttled, for each address and each beginning of a key; right ones
-    never are, for a key is looked up before anything is held against it.
+class KeyCache:
+    """A cache of valid API keys that also rate-limits invalid ones.
+
+    Failures are limited per client address and per key prefix. A valid key is never throttled, because the
+    lookup comes first.
     """
 
     def __init__(self, engine: EngineOnLoop, runtime: Runtime) -> None:
         self._engine = engine
         self._now_us = runtime.elapsed_us
         self._callers: dict[str, Caller] = {}
-        self._wrong = Buckets(WRONG_KEYS_AT_ONCE, WRONG_KEYS_SECONDS)
+        self._failures = Buckets(WRONG_KEYS_AT_ONCE, WRONG_KEYS_SECONDS)
 
     async def caller(self, secret: str, address: str) -> Caller:
-        """Who a secret stands for, or `unauthorized`, or `rate_limited` after many wrong ones."""
+        """Return the caller for an API key. Raise `Unauthorized`, or `RateLimited` after many failures."""
         if (known := self.known(secret)) is not None:
             return known
         sha256 = digest(secret)
@@ -47,33 +52,33 @@ class Keys:
         return caller
 
     def known(self, secret: str) -> Caller | None:
-        """Who a secret stands for, if it has been looked up before."""
+        """Return the cached caller for an API key, or None."""
         return self._callers.get(digest(secret))
 
     def of_hash(self, sha256: str) -> Caller | None:
-        """The same by the secret's hash."""
+        """Return the cached caller for an API key's hash, or None."""
         return self._callers.get(sha256)
 
     def forget(self) -> None:
-        """Look every key up anew: somebody else has written to the store."""
+        """Empty the cache, after a revocation or a write by another process."""
         self._callers.clear()
 
     def _throttle(self, secret: str, address: str) -> None:
         now = self._now_us()
         prefix = digest(secret[:_PREFIX_CHARS])
         for name in (f"address {address}", f"prefix {prefix}"):
-            if (seconds := self._wrong.take(name, now)) is not None:
-                raise RateLimited("too many wrong keys", retry_after_seconds=seconds)
+            if (seconds := self._failures.take(name, now)) is not None:
+                raise RateLimited("too many requests with invalid API keys", retry_after_seconds=seconds)
 
 
-def secret_of(headers: Headers) -> str:
-    """The secret of a request's `Authorization` header, or `unauthorized`."""
+def bearer_token(headers: Headers) -> str:
+    """Return the bearer token from the `Authorization` header, or raise `Unauthorized`."""
     if headers.is_twice(b"authorization"):
-        raise Unauthorized("the header authorization was sent twice: which key counts?")
+        raise Unauthorized("the Authorization header was sent twice")
     authorization = headers.last(b"authorization")
     if authorization is None:
-        raise Unauthorized("no key: send Authorization: Bearer KEY")
+        raise Unauthorized("missing API key; send the header Authorization: Bearer KEY")
     scheme, _, secret = authorization.partition(b" ")
     if scheme.lower() != b"bearer" or not secret:
-        raise Unauthorized("no key: send Authorization: Bearer KEY")
+        raise Unauthorized("missing API key; send the header Authorization: Bearer KEY")
     return secret.strip().decode("latin-1")

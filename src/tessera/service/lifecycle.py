@@ -1,4 +1,4 @@
-"""A service from its start to its end: the socket, the store, the reaper, the signals."""
+"""Startup and shutdown of the service: sockets, the store, background tasks and signals."""
 
 from __future__ import annotations
 
@@ -35,11 +35,11 @@ from tessera.core.store_urls import is_d1
 from tessera.lite.local_log import LOCAL
 from tessera.lite.ordered_log import OrderedLog
 from tessera.service.connection import Connection
-from tessera.service.prometheus import Beside, LocalFigures
+from tessera.service.prometheus import GaugeSource, LocalMetricsApp
 from tessera.service.request_log import RequestLog, set_up
 from tessera.service.service import Service
-from tessera.service.slot_timer import REST_SECONDS, REST_SECONDS_D1, settle_slots
-from tessera.service.tracing import spans_of
+from tessera.service.slot_timer import REST_SECONDS, REST_SECONDS_D1, run_slot_timer
+from tessera.service.tracing import create_spans
 from tessera.storage.operations_on_loop import carry_out_on_loop
 from tessera.storage.port import EngineOnLoop, NotThereYet
 from tessera.surface import SURFACE
@@ -52,16 +52,16 @@ BACKLOG: Final = 2_048
 LOOPBACK: Final = ("localhost", "127.", "::1")
 LOOPBACK_ADDRESS: Final = "127.0.0.1"
 SWEEP_SECONDS: Final = 1.0
-# The loop takes one new connection of a listener in each of its turns. A crowd that comes at once, as after a
-# restart, would stand at the door for as many turns: so the door is watched as often.
+# The event loop accepts one connection per listener per iteration, which is slow when many clients reconnect
+# after a restart. So the listening socket is duplicated this many times.
 ACCEPTS_PER_TURN: Final = 16
-# Python looks for garbage among so many new objects at once. A command takes more, and would hold every
-# request up for 15 ms.
+# The garbage collector's threshold for young objects. The CLI sets a higher one, at which a collection would
+# pause all requests for 15 ms.
 YOUNG_OBJECTS_MAX: Final = 2_000
 
 
 class Tls(Struct, frozen=True):
-    """The files of a certificate and its key."""
+    """The paths of a TLS certificate and its private key."""
 
     certificate: str
     key: str
@@ -74,47 +74,50 @@ def serve(
     started: Callable[[str], None],
     tls: Tls | None = None,
     insecure: bool = False,
-    beside: Iterable[Beside] = (),
+    beside: Iterable[GaugeSource] = (),
     log: OrderedLog = LOCAL,
     notifier: Notifier | None = None,
 ) -> None:
-    """Serve until SIGTERM or SIGINT; `started` is called with the URL once it answers. Refuses, before it
-    opens anything, an address that others can reach when nothing protects it. `beside` gives figures of what
-    runs beside the service, for its `/metrics`. The `notifier` tells people what needs them.
+    """Serve until SIGTERM or SIGINT, calling `started` with the URL once requests are accepted.
+
+    `beside` supplies extra gauges for `/metrics`, and `notifier` sends alerts. Raises `InvalidRequest`,
+    before opening anything, if the address is reachable from other machines and has no protection.
     """
-    _refuse_unprotected(settings, tls, insecure)
-    _refuse_one_port(settings)
+    _check_protection(settings, tls, insecure)
+    _check_metrics_port(settings)
     set_up(sys.stderr, runtime, settings.log == "json")
-    spans = spans_of(settings)
-    uvloop.run(_Serving(open_engine, settings, runtime, started, tls, beside, spans, log, notifier).run())
+    spans = create_spans(settings)
+    uvloop.run(
+        _ServiceRunner(open_engine, settings, runtime, started, tls, beside, spans, log, notifier).run()
+    )
 
 
-def _refuse_unprotected(settings: Settings, tls: Tls | None, insecure: bool) -> None:
+def _check_protection(settings: Settings, tls: Tls | None, insecure: bool) -> None:
     local = settings.host.startswith(LOOPBACK)
     if not (local or tls is not None or settings.edge_secret or insecure):
         raise InvalidRequest(
-            f"{settings.host} is an address that others can reach: give --tls-cert and --tls-key, set "
-            "TESSERA_EDGE_SECRET, or say --insecure"
+            f"{settings.host} is reachable from other machines; pass --tls-cert and --tls-key, set "
+            "TESSERA_EDGE_SECRET, or pass --insecure"
         )
 
 
-def _refuse_one_port(settings: Settings) -> None:
+def _check_metrics_port(settings: Settings) -> None:
     if settings.metrics_port and settings.metrics_port == settings.port:
         raise InvalidRequest(
-            f"TESSERA_METRICS_PORT: {settings.port} is the port of the service: take another"
+            f"TESSERA_METRICS_PORT: {settings.port} is the service's own port; choose a different one"
         )
 
 
 class _Server(uvicorn.Server):
-    """The HTTP server without its own signals and its own idea of an end; both are below."""
+    """A uvicorn server that leaves signal handling to `_ServiceRunner`."""
 
     @contextmanager
     def capture_signals(self) -> Iterator[None]:
         yield
 
 
-class _Serving:
-    """One run."""
+class _ServiceRunner:
+    """One run of the service, from startup to shutdown."""
 
     def __init__(
         self,
@@ -123,15 +126,15 @@ class _Serving:
         runtime: Runtime,
         started: Callable[[str], None],
         tls: Tls | None,
-        beside: Iterable[Beside],
+        gauge_sources: Iterable[GaugeSource],
         spans: Any,
-        ordered: OrderedLog,
+        ordered_log: OrderedLog,
         notifier: Notifier | None,
     ) -> None:
         self._notifier = notifier
-        self._beside = beside
+        self._gauge_sources = gauge_sources
         self._spans = spans
-        self._ordered = ordered
+        self._ordered_log = ordered_log
         self._open_engine = open_engine
         self._settings = settings
         self._runtime = runtime
@@ -140,7 +143,7 @@ class _Serving:
         self._stop = asyncio.Event()
 
     async def run(self) -> None:
-        """Serve until told to stop; then refuse new claims, finish what is in flight, close the store."""
+        """Serve until signalled, then reject new claims, finish requests in flight and close the store."""
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stop.set)
@@ -149,31 +152,37 @@ class _Serving:
             listeners.append(
                 _listener(LOOPBACK_ADDRESS, self._settings.metrics_port, "TESSERA_METRICS_PORT: ")
             )
-        engine = await self._opened(loop)
+        engine = await self._open_store(loop)
         if engine is None:
             return
         requests = RequestLog(sys.stderr, self._runtime, self._settings.log == "json", loop)
         service = Service(
-            engine, self._settings, self._runtime, requests, self._beside, self._spans, self._ordered
+            engine,
+            self._settings,
+            self._runtime,
+            requests,
+            self._gauge_sources,
+            self._spans,
+            self._ordered_log,
         )
         server = _Server(self._config(service))
         rest_seconds = REST_SECONDS_D1 if is_d1(self._settings.store) else REST_SECONDS
-        acts = [
-            settle_slots(engine, self._runtime, service.listening, rest_seconds),
+        coroutines = [
+            run_slot_timer(engine, self._runtime, service.listening, rest_seconds),
             self._reap(engine),
             self._recover(engine),
             self._sweep(server),
             self._sample(service),
         ]
-        acts += [self._figures(service, listener) for listener in listeners[1:]]
+        coroutines += [self._serve_metrics(service, listener) for listener in listeners[1:]]
         if self._notifier is not None:
-            acts.append(self._notifier.run(engine, service.listening))
-        beside = [loop.create_task(act) for act in acts]
-        doors = [listeners[0], *(listeners[0].dup() for _ in range(ACCEPTS_PER_TURN - 1))]
-        serving = loop.create_task(server.serve(sockets=doors))
+            coroutines.append(self._notifier.run(engine, service.listening))
+        background = [loop.create_task(coroutine) for coroutine in coroutines]
+        sockets = [listeners[0], *(listeners[0].dup() for _ in range(ACCEPTS_PER_TURN - 1))]
+        serving = loop.create_task(server.serve(sockets=sockets))
         try:
             await self._until_started(server, serving)
-            gc.freeze()  # a search for garbage among all that is loaded would hold every request up
+            gc.freeze()  # scanning all loaded objects for garbage would pause every request
             gc.set_threshold(YOUNG_OBJECTS_MAX)
             self._started(self._url(listeners[0]))
             await asyncio.wait(
@@ -183,30 +192,28 @@ class _Serving:
             server.should_exit = True
             await serving
         finally:
-            for task in beside:
+            for task in background:
                 task.cancel()
-            await asyncio.gather(*beside, return_exceptions=True)
+            await asyncio.gather(*background, return_exceptions=True)
             engine.close()
-            self._ordered.close()
+            self._ordered_log.close()
             if self._spans is not None:
                 await asyncio.to_thread(self._spans.close)
-            await asyncio.sleep(0)  # the last answers of the store are on their way
+            await asyncio.sleep(0)  # let the store's last results be delivered
             requests.flush()
 
-    async def _opened(self, loop: asyncio.AbstractEventLoop) -> EngineOnLoop | None:
-        """The store, once it can be opened: a database that starts with the service is waited for. None if
-        the service was told to stop meanwhile.
-        """
-        until_us, told = self._runtime.elapsed_us() + START_SECONDS_MAX * SECOND_US, False
+    async def _open_store(self, loop: asyncio.AbstractEventLoop) -> EngineOnLoop | None:
+        """Open the store, waiting for a database that is still starting. Return None if stopped meanwhile."""
+        until_us, logged = self._runtime.elapsed_us() + START_SECONDS_MAX * SECOND_US, False
         while not self._stop.is_set():
             try:
                 return self._open_engine(loop)
-            except NotThereYet as refusal:
+            except NotThereYet as error:
                 if self._runtime.elapsed_us() >= until_us:
                     raise
-                if not told:
-                    told = True
-                    log.warning("waiting up to %d s for the store: %s", START_SECONDS_MAX, refusal)
+                if not logged:
+                    logged = True
+                    log.warning("waiting up to %d s for the store: %s", START_SECONDS_MAX, error)
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._stop.wait(), START_LOOK_SECONDS)
         return None
@@ -246,8 +253,9 @@ class _Serving:
         return f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"
 
     async def _drain(self, service: Service, server: uvicorn.Server) -> None:
-        """For a moment open connections are still answered, each for the last time: a client that was about
-        to send learns that from an answer rather than from a reset.
+        """Stop listening, and briefly keep serving open connections, closing each after its next response.
+
+        A client that was about to send then gets a response instead of a connection reset.
         """
         service.stop()
         for listener in server.servers:
@@ -258,18 +266,18 @@ class _Serving:
                     await asyncio.sleep(0.02)
 
     async def _reap(self, engine: EngineOnLoop) -> None:
-        """Settle what has fallen due, again and again; what goes wrong once may go right the next time."""
+        """Periodically expire leases and process other overdue work."""
         run = SURFACE["reap"].run()
         await self._every(self._settings.reap_seconds, lambda: engine.submit(run, OWNER, Nothing()))
 
     async def _recover(self, engine: EngineOnLoop) -> None:
-        """Finish the claims of processes that died between two steps."""
+        """Periodically finish lite claims that were interrupted by a crash."""
         recover = SURFACE["recover_claims"].verb
 
-        async def again() -> None:
-            await carry_out_on_loop(recover(Nothing(), self._ordered), engine, OWNER)
+        async def recover_once() -> None:
+            await carry_out_on_loop(recover(Nothing(), self._ordered_log), engine, OWNER)
 
-        await self._every(self._settings.reap_seconds, again)
+        await self._every(self._settings.reap_seconds, recover_once)
 
     async def _sweep(self, server: uvicorn.Server) -> None:
         async def sweep() -> None:
@@ -280,36 +288,38 @@ class _Serving:
 
         await self._every(SWEEP_SECONDS, sweep)
 
-    async def _figures(self, service: Service, listener: socket.socket) -> None:
-        """Serve the figures without a key, on this machine alone."""
-        log.info("figures at http://%s:%d/metrics", *listener.getsockname()[:2])
-        server = _Server(self._config(LocalFigures(service.exposition), tls=False))
+    async def _serve_metrics(self, service: Service, listener: socket.socket) -> None:
+        """Serve metrics on a loopback port that needs no API key."""
+        log.info("serving metrics at http://%s:%d/metrics", *listener.getsockname()[:2])
+        server = _Server(self._config(LocalMetricsApp(service.exporter), tls=False))
         try:
             await server.serve(sockets=[listener])
         finally:
             listener.close()
 
     async def _sample(self, service: Service) -> None:
-        """Remember for the board how busy the queues are."""
-        await self._every(SAMPLE_SECONDS, service.sample, at_once=True)
+        """Periodically sample queue activity for the status board."""
+        await self._every(SAMPLE_SECONDS, service.sample, immediately=True)
 
     async def _every(
-        self, seconds: float, act: Callable[[], Awaitable[Any]], *, at_once: bool = False
+        self, seconds: float, action: Callable[[], Awaitable[Any]], *, immediately: bool = False
     ) -> None:
-        await asyncio.sleep(0 if at_once else seconds)
+        await asyncio.sleep(0 if immediately else seconds)
         while True:
             try:
-                await act()
-            except TesseraError as refusal:
-                log.warning("not this time: %s: %s", refusal.code, refusal)
+                await action()
+            except TesseraError as error:
+                log.warning("background task failed and will be retried: %s: %s", error.code, error)
             except Exception:
-                log.exception("not this time")
+                log.exception("background task failed and will be retried")
             await asyncio.sleep(seconds)
 
 
-def _listener(host: str, port: int, whose: str = "") -> socket.socket:
-    """A socket on the address, not yet answering. Refuses one that cannot be had with
-    `invalid_request`, beginning with `whose` it is."""
+def _listener(host: str, port: int, prefix: str = "") -> socket.socket:
+    """Return a socket that is bound but not yet listening.
+
+    Raises `InvalidRequest`, with `prefix` before the message, if the address cannot be bound.
+    """
     try:
         family, kind, proto, _, address = socket.getaddrinfo(
             host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
@@ -323,5 +333,5 @@ def _listener(host: str, port: int, whose: str = "") -> socket.socket:
             raise
     except OSError as error:
         reason = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
-        raise InvalidRequest(f"{whose}{host}:{port} cannot be served: {reason}") from error
+        raise InvalidRequest(f"{prefix}cannot listen on {host}:{port}: {reason}") from error
     return listener

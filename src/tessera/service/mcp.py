@@ -1,5 +1,7 @@
-"""`/mcp`: the tools over Streamable HTTP. Each POST holds one message and stands alone; its answer is one
-JSON document. Keys and limits are those of the whole service.
+"""The `/mcp` endpoint, which serves MCP tools over Streamable HTTP.
+
+Each POST is independent, carries one message and gets one JSON response. API keys and limits are the same as
+for the rest of the service.
 """
 
 from __future__ import annotations
@@ -15,26 +17,27 @@ from tessera.core.settings import Settings
 from tessera.mcp import protocol, tool_server
 from tessera.mcp.protocol import Fault, Message, Result
 from tessera.service import mcp_headers
-from tessera.service.answers import JSON, NO_STORE, NOSNIFF, Answer
+from tessera.service.answers import JSON, NO_STORE, NOSNIFF, Response
 from tessera.service.builtin_routes import MCP, MCP_SHORT
-from tessera.service.mcp_calls import Calls, CarryOut, Refused
-from tessera.service.request_parsing import Headers, refuse_key_in_query, refuse_other_types
+from tessera.service.mcp_calls import AuthenticationFailed, Calls, RunOperation
+from tessera.service.request_parsing import Headers, check_content_type, check_no_key_in_query
 from tessera.service.routes import Routes
 
 if TYPE_CHECKING:
-    from tessera.mcp.tool_catalog import Tool  # loaded when a tool is first called
+    from tessera.mcp.tool_catalog import Tool  # imported lazily, on the first tool call
 
-PATHS: Final = {MCP: MCP, f"{MCP}/": MCP, MCP_SHORT: MCP_SHORT}  # and the route that each belongs to
+PATHS: Final = {MCP: MCP, f"{MCP}/": MCP, MCP_SHORT: MCP_SHORT}  # request path -> route
 ALLOW: Final = "POST, OPTIONS"
 
 _LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
-_EVERY_ADDRESS: Final = frozenset({"0.0.0.0", "::"})  # noqa: S104 - compared with, not bound to
+_WILDCARD_ADDRESSES: Final = frozenset({"0.0.0.0", "::"})  # noqa: S104 - only compared, never bound
 _ACCEPT: Final = ("*/*", "application/*", "application/json")
 
 
-class Strangers:
-    """Which hosts and origins are let in. A page of elsewhere that has its own name point to this machine
-    comes with that name as its host, and with its own origin.
+class HostPolicy:
+    """The `Host` and `Origin` checks that protect the MCP endpoint against DNS rebinding.
+
+    A page that points its own domain at this machine still sends that domain in both headers.
     """
 
     def __init__(self, settings: Settings) -> None:
@@ -44,19 +47,19 @@ class Strangers:
         self._origins = frozenset(settings.cors_origins)
         self._has_edge = settings.edge_secret is not None
 
-    def refuse(self, headers: Headers) -> None:
-        """Refuse a request that is meant for another host, or comes from a page of another origin."""
+    def check(self, headers: Headers) -> None:
+        """Raise `Forbidden` if the request's host or origin is not allowed."""
         host = _host((headers.last(b"host") or b"").decode("latin-1"))
-        if not (self._has_edge or self._knows(host)):
-            raise Forbidden("this service is not called that: TESSERA_MCP_HOSTS lists its names")
+        if not (self._has_edge or self._allows_host(host)):
+            raise Forbidden("this host name is not allowed; add it to TESSERA_MCP_HOSTS")
         origin = headers.get(b"origin")
-        if origin is not None and not self._lets_in(origin.decode("latin-1")):
-            raise Forbidden("pages of this origin are not let in: TESSERA_CORS_ORIGINS lists those that are")
+        if origin is not None and not self._allows_origin(origin.decode("latin-1")):
+            raise Forbidden("this origin is not allowed; add it to TESSERA_CORS_ORIGINS")
 
-    def _knows(self, host: str) -> bool:
-        return host in self._names or (self._bound in _EVERY_ADDRESS and _is_address(host))
+    def _allows_host(self, host: str) -> bool:
+        return host in self._names or (self._bound in _WILDCARD_ADDRESSES and _is_address(host))
 
-    def _lets_in(self, origin: str) -> bool:
+    def _allows_origin(self, origin: str) -> bool:
         scheme, _, host = origin.partition("://")
         return origin in self._origins or (
             self._is_local and scheme in ("http", "https") and _host(host) in _LOOPBACK
@@ -64,89 +67,91 @@ class Strangers:
 
 
 class Mcp:
-    """The endpoint."""
+    """The HTTP handler for the MCP endpoints."""
 
     def __init__(
         self,
         routes: Routes,
         settings: Settings,
-        holder: Callable[[Any], Awaitable[Caller]],
+        authenticate: Callable[[Any], Awaitable[Caller]],
         body: Callable[[Any], Awaitable[bytes]],
-        carry_out: CarryOut,
-        came: Callable[[str, str], None],
+        run_operation: RunOperation,
+        record_outcome: Callable[[str, str], None],
         spans: Any = None,
     ) -> None:
-        self._calls = Calls(routes, carry_out, came, spans)
-        self._holder = holder
+        self._calls = Calls(routes, run_operation, record_outcome, spans)
+        self._authenticate = authenticate
         self._body = body
         wide = settings.mcp_tools == "all"
         self._forms = {path: tool_server.form(wide=wide, short=path == MCP_SHORT) for path in PATHS.values()}
-        self._strangers = Strangers(settings)
+        self._host_policy = HostPolicy(settings)
 
-    async def post(self, request: Any) -> Answer:
-        """What a request of the service is answered. Raises `Gone` when the client hung up meanwhile."""
+    async def post(self, request: Any) -> Response:
+        """Handle one POST. Raise `ClientDisconnected` if the client disconnects."""
         if request.method != "POST":
             raise MethodNotAllowed(allow=ALLOW)
-        refuse_key_in_query(request.query)
+        check_no_key_in_query(request.query)
         headers: Headers = request.headers
-        request.caller = await self._holder(request)
-        self._strangers.refuse(headers)
-        refuse_other_types(headers.get(b"content-type"))
-        _refuse_takers_of_else(headers.get(b"accept"))
+        request.caller = await self._authenticate(request)
+        self._host_policy.check(headers)
+        check_content_type(headers.get(b"content-type"))
+        _check_accept(headers.get(b"accept"))
         body = await self._body(request)
         try:
             message = protocol.read(body)
         except Fault as fault:
-            return _answer(HTTPStatus.BAD_REQUEST, protocol.error(fault), InvalidRequest.code)
+            return _json_response(HTTPStatus.BAD_REQUEST, protocol.error(fault), InvalidRequest.code)
         stateless = mcp_headers.is_stateless(headers)
         try:
             mcp_headers.check(message, headers)
             if message.is_request:
-                return await self._answered(message, request, stateless=stateless)
+                return await self._handle_request(message, request, stateless=stateless)
             if (cancelled := message.cancels) is not None:
                 self._calls.cancel(request.caller, cancelled)
-            return _answer(HTTPStatus.ACCEPTED, b"")
+            return _json_response(HTTPStatus.ACCEPTED, b"")
         except Fault as fault:
             status = mcp_headers.status_of(fault, message, stateless=stateless)
             code = NotFound.code if status == HTTPStatus.NOT_FOUND else InvalidRequest.code
-            return _answer(status, protocol.error(fault, message.id), code)
-        except Refused as refused:
-            raise refused.refusal from None
+            return _json_response(status, protocol.error(fault, message.id), code)
+        except AuthenticationFailed as failure:
+            raise failure.error from None
 
-    async def _answered(self, message: Message, request: Any, *, stateless: bool) -> Answer:
-        """The answer to a request."""
+    async def _handle_request(self, message: Message, request: Any, *, stateless: bool) -> Response:
+        """Run a JSON-RPC request and return the response."""
         form = self._forms[request.route]
-        codes: list[str] = []  # of refusals, for the log
+        codes: list[str] = []  # error codes, for the request log
 
-        async def carry(tool: Tool, arguments: dict[str, Any]) -> Any:
+        async def run_tool(tool: Tool, arguments: dict[str, Any]) -> Any:
             try:
-                return await self._calls.carry(tool, arguments, message, request)
-            except TesseraError as refusal:
-                codes.append(refusal.code)
+                return await self._calls.run_tool(tool, arguments, message, request)
+            except TesseraError as error:
+                codes.append(error.code)
                 raise
 
         async def call(name: str, arguments: dict[str, Any]) -> Result:
-            return await tool_server.call(form, name, arguments, carry)
+            return await tool_server.call(form, name, arguments, run_tool)
 
         document = await tool_server.server(form).answer(message, call, stateless=stateless)
-        return _answer(HTTPStatus.OK, document, codes[0] if codes else None)
+        return _json_response(HTTPStatus.OK, document, codes[0] if codes else None)
 
 
-def _answer(status: int, document: bytes, code: str | None = None) -> Answer:
-    return Answer(status, [JSON, NO_STORE, NOSNIFF], document, code)
+def _json_response(status: int, document: bytes, code: str | None = None) -> Response:
+    return Response(status, [JSON, NO_STORE, NOSNIFF], document, code)
 
 
-def _refuse_takers_of_else(accept: bytes | None) -> None:
-    """Refuse a client that takes no JSON."""
+def _check_accept(accept: bytes | None) -> None:
+    """Raise `InvalidRequest` if the `Accept` header excludes JSON."""
     if accept is None:
         return
-    kinds = (one.partition(";")[0].strip().lower() for one in accept.decode("latin-1").split(","))
+    kinds = (item.partition(";")[0].strip().lower() for item in accept.decode("latin-1").split(","))
     if not any(kind in _ACCEPT for kind in kinds):
-        raise InvalidRequest("answers are JSON: send accept: application/json, text/event-stream")
+        raise InvalidRequest(
+            "responses are JSON; send the header Accept: application/json, text/event-stream"
+        )
 
 
 def _host(value: str) -> str:
-    """The name in a `Host` header or an origin, without its port."""
+    """Return the host name from a `Host` header or an origin, without the port."""
     name = value[1:].partition("]")[0] if value.startswith("[") else value.partition(":")[0]
     return name.lower().removesuffix(".")
 

@@ -1,4 +1,4 @@
-"""Tools that are called over `/mcp`. Their verbs are carried out as for any other request of the service."""
+"""Execution of MCP tool calls, through the same dispatcher as other HTTP requests."""
 
 from __future__ import annotations
 
@@ -17,108 +17,116 @@ from tessera.queue.models import Claim, Empty
 from tessera.queue.task_traces import of_tasks
 from tessera.service import tracing
 from tessera.service.metrics import GONE, outcome_of
-from tessera.service.request_parsing import Gone, Receive
+from tessera.service.request_parsing import ClientDisconnected, Receive
 from tessera.service.routes import Routes, Target
 
 if TYPE_CHECKING:
-    from tessera.mcp.tool_catalog import Tool  # loaded when a tool is first called
+    from tessera.mcp.tool_catalog import Tool  # imported lazily, on the first tool call
 
 log = logging.getLogger("tessera.service")
 
-CarryOut = Callable[[Target, Caller, Model, Receive, Callable[[], bool]], Awaitable[Any]]
+RunOperation = Callable[[Target, Caller, Model, Receive, Callable[[], bool]], Awaitable[Any]]
 
 
-class Refused(Exception):
-    """A refusal that the client is told over HTTP, and not its model: the key counts no more."""
+class AuthenticationFailed(Exception):
+    """An authentication failure to report as an HTTP error instead of as a tool result."""
 
-    def __init__(self, refusal: Unauthorized) -> None:
+    def __init__(self, error: Unauthorized) -> None:
         super().__init__()
-        self.refusal = refusal
+        self.error = error
 
 
 class Calls:
-    """Carries tools out, and knows which claims are under way, so that their clients can cancel them."""
+    """A runner for tool calls that tracks claims in progress so that clients can cancel them."""
 
     def __init__(
-        self, routes: Routes, carry_out: CarryOut, came: Callable[[str, str], None], spans: Any = None
+        self,
+        routes: Routes,
+        run_operation: RunOperation,
+        record_outcome: Callable[[str, str], None],
+        spans: Any = None,
     ) -> None:
         self._targets = routes.by_verb()
-        self._carry_out = carry_out
-        self._came = came
+        self._run_operation = run_operation
+        self._record_outcome = record_outcome
         self._spans = spans
         self._claims: defaultdict[tuple[str | None, object], list[asyncio.Event]] = defaultdict(list)
 
     def cancel(self, caller: Caller, request_id: int | str) -> None:
-        """End the claims that a key has under way in requests with this id. Clients that share a key number
-        their requests alike. One whose claim is ended for another learns that there is nothing now, which is
-        no more than it must expect.
+        """Cancel the claims in progress for this API key and JSON-RPC request id.
+
+        Clients that share a key may use the same ids. A claim cancelled by mistake returns an empty result,
+        which its client must handle anyway.
         """
         for cancelled in self._claims.get((caller.key_id, request_id), ()):
             cancelled.set()
 
-    async def carry(self, tool: Tool, arguments: dict[str, Any], message: Message, request: Any) -> Any:
-        """The answer of a tool's verb, for whoever sent the request."""
+    async def run_tool(self, tool: Tool, arguments: dict[str, Any], message: Message, request: Any) -> Any:
+        """Run a tool's operation for the request's caller and return the result."""
         trace = message.meta().traceparent
         trace = well_formed(trace if isinstance(trace, str) else None)
         trace = trace or tracing.traceparent_of(request.headers)
         if self._spans is None:
-            return await self._carried(tool, arguments, message, request, trace)
+            return await self._run_and_record(tool, arguments, message, request, trace)
         with self._spans.request(trace):
-            return await self._carried(tool, arguments, message, request, self._spans.here())
+            return await self._run_and_record(tool, arguments, message, request, self._spans.here())
 
-    async def _carried(
+    async def _run_and_record(
         self, tool: Tool, arguments: dict[str, Any], message: Message, request: Any, trace: str | None
     ) -> Any:
         verb, outcome = tool.row.name, TesseraError.code
         try:
-            ask = of_tasks(tool.ask(arguments)[0], trace)
-            if isinstance(ask, Claim):
-                answer = await self._claim(self._targets[verb], ask, message, request)
+            params = of_tasks(tool.ask(arguments)[0], trace)
+            if isinstance(params, Claim):
+                result = await self._claim(self._targets[verb], params, message, request)
             else:
                 target = self._targets[verb]
-                answer = await self._carry_out(target, request.caller, ask, request.receive, request.gone)
-            outcome = outcome_of(answer)
-            return answer
-        except Unauthorized as refusal:
-            outcome = refusal.code
-            raise Refused(refusal) from None
-        except TesseraError as refusal:
-            outcome = refusal.code
+                result = await self._run_operation(
+                    target, request.caller, params, request.receive, request.is_disconnected
+                )
+            outcome = outcome_of(result)
+            return result
+        except Unauthorized as error:
+            outcome = error.code
+            raise AuthenticationFailed(error) from None
+        except TesseraError as error:
+            outcome = error.code
             raise
-        except Gone:
+        except ClientDisconnected:
             outcome = GONE
             raise
         except Exception:
-            log.exception("a tool failed")
+            log.exception("MCP tool call failed")
             raise TesseraError from None
         finally:
-            self._came(verb, outcome)
+            self._record_outcome(verb, outcome)
             if self._spans is not None:
-                self._spans.came(verb, verb, outcome)
+                self._spans.record_outcome(verb, verb, outcome)
 
-    async def _claim(self, target: Target, ask: Claim, message: Message, request: Any) -> Any:
-        """A claim's answer. One that its client cancels ends as if the client had hung up: it leases nothing,
-        or gives back what it has just got.
+    async def _claim(self, target: Target, params: Claim, message: Message, request: Any) -> Any:
+        """Run a claim that the client can cancel.
+
+        Cancellation acts like a disconnect: nothing is leased, or a lease just acquired is released.
         """
         cancelled = asyncio.Event()
-        under_way = self._claims[request.caller.key_id, message.id]
-        under_way.append(cancelled)
+        in_progress = self._claims[request.caller.key_id, message.id]
+        in_progress.append(cancelled)
 
         async def receive() -> MutableMapping[str, Any]:
             return await _first(request.receive(), _disconnected(cancelled))
 
-        def gone() -> bool:
-            return request.gone() or cancelled.is_set()
+        def is_disconnected() -> bool:
+            return request.is_disconnected() or cancelled.is_set()
 
         try:
-            return await self._carry_out(target, request.caller, ask, receive, gone)
-        except Gone:
-            if request.gone() or not cancelled.is_set():
+            return await self._run_operation(target, request.caller, params, receive, is_disconnected)
+        except ClientDisconnected:
+            if request.is_disconnected() or not cancelled.is_set():
                 raise
             return Empty(retry_after_seconds=1)
         finally:
-            under_way.remove(cancelled)
-            if not under_way:
+            in_progress.remove(cancelled)
+            if not in_progress:
                 self._claims.pop((request.caller.key_id, message.id), None)
 
 
@@ -127,9 +135,9 @@ async def _disconnected(cancelled: asyncio.Event) -> MutableMapping[str, Any]:
     return {"type": "http.disconnect"}
 
 
-async def _first(*acts: Awaitable[Any]) -> Any:
-    """What comes first of several; the others are cancelled."""
-    tasks = [asyncio.ensure_future(act) for act in acts]
+async def _first(*awaitables: Awaitable[Any]) -> Any:
+    """Return the result of whichever awaitable finishes first, and cancel the rest."""
+    tasks = [asyncio.ensure_future(awaitable) for awaitable in awaitables]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         return done.pop().result()

@@ -1,5 +1,6 @@
-"""What the headers of a POST to `/mcp` say of its message: the protocol's revision, and since 2026-07-28 the
-method and the tool. What is in the message too must be the same there.
+"""Validation of MCP request headers against the JSON-RPC message.
+
+The headers carry the protocol revision and, since revision 2026-07-28, the method and the tool name.
 """
 
 from __future__ import annotations
@@ -25,24 +26,23 @@ from tessera.service.request_parsing import Headers
 _VERSION: Final = b"mcp-protocol-version"
 _METHOD: Final = b"mcp-method"
 _NAME: Final = b"mcp-name"
-_ENCODED: Final = ("=?base64?", "?=")  # around a name that is no plain ASCII
+_ENCODED: Final = ("=?base64?", "?=")  # wraps a name that is not plain ASCII
 _NAMED: Final = {"tools/call": "name", "prompts/get": "name", "resources/read": "uri"}
 
 
 def is_stateless(headers: Headers) -> bool:
-    """Whether the message is of a revision without a handshake. Without the header it is of one with it."""
+    """Return True if the request uses a revision without a handshake. A missing header means it does not."""
     version = _text(headers, _VERSION)
     return version is not None and version not in HANDSHAKE
 
 
 def check(message: Message, headers: Headers) -> None:
-    """Refuse a message in a revision that is not spoken here, one that its headers belie, and one that asks
-    to be told of changes: each answer is one document.
+    """Raise `Fault` for an unsupported revision, mismatched headers or a subscription request.
+
+    Subscriptions are not supported because every response is a single document.
     """
     if message.method == LISTEN and message.is_request:
-        raise Fault(
-            METHOD_NOT_FOUND, "there are no subscriptions here: the tools change with the version alone"
-        )
+        raise Fault(METHOD_NOT_FOUND, "subscriptions are not supported; tools change only between versions")
     version = _text(headers, _VERSION)
     if not message.is_request:
         if version is not None and version not in (*HANDSHAKE, *STATELESS):
@@ -62,9 +62,7 @@ def check(message: Message, headers: Headers) -> None:
 
 
 def status_of(fault: Fault, message: Message, *, stateless: bool) -> int:
-    """The status that a fault travels with. Where there is a handshake, what a request asks for in vain is an
-    answer like any other.
-    """
+    """Return the HTTP status for a protocol error. Revisions with a handshake report most errors with 200."""
     if not (stateless or fault.code == HEADER_MISMATCH or message.method == LISTEN):
         return HTTPStatus.OK
     return HTTPStatus.NOT_FOUND if fault.code == METHOD_NOT_FOUND else HTTPStatus.BAD_REQUEST
@@ -75,13 +73,13 @@ def _text(headers: Headers, name: bytes) -> str | None:
     return None if value is None else value.decode("latin-1")
 
 
-def _check_same(said: str | None, meant: object, header: bytes) -> None:
-    if said != meant:
-        raise Fault(HEADER_MISMATCH, f"the header {header.decode()} is not what the message says")
+def _check_same(actual: str | None, expected: object, header: bytes) -> None:
+    if actual != expected:
+        raise Fault(HEADER_MISMATCH, f"the {header.decode()} header does not match the message")
 
 
 def _decoded(value: str | None) -> str | None:
-    """A name as it was before it was made fit for a header; None if it is malformed."""
+    """Decode a header value that may be wrapped in Base64. Return None if it is malformed."""
     before, after = _ENCODED
     if value is None or not (value.startswith(before) and value.endswith(after)):
         return value

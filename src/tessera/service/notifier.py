@@ -1,4 +1,4 @@
-"""Tells those who wait for something that a commit may have brought it; then they look."""
+"""In-process notifications that wake waiting requests after a commit."""
 
 from __future__ import annotations
 
@@ -12,24 +12,27 @@ from tessera.storage.port import News
 
 LOG: Final = "log"
 FEEDS: Final = "feeds"
-# How often a waiter looks though nobody told it: another process may have written.
-_FOREIGN_SECONDS: Final = 1.0
+# Waiters poll this often even without a notification, because another process may have written.
+_POLL_SECONDS: Final = 1.0
 
 
 def task_channel(task_id: str) -> str:
-    """What is told when a task may have ended."""
+    """Return the name of the channel that is notified when a task may have finished."""
     return f"task {task_id}"
 
 
 class Notifier:
-    """Who waits for what: the log, any feed, or the end of one task."""
+    """A registry of listeners by channel: the event log, all feeds, or one task."""
 
     def __init__(self) -> None:
         self._waiting: dict[str, set[asyncio.Event]] = {}
 
     @contextmanager
     def listening(self, name: str) -> Iterator[asyncio.Event]:
-        """An event that is set whenever this is told; begin to listen, then look, then wait."""
+        """Yield an event that is set whenever the channel is notified.
+
+        To avoid missing a change, start listening before reading the store.
+        """
         changed = asyncio.Event()
         self._waiting.setdefault(name, set()).add(changed)
         try:
@@ -40,35 +43,35 @@ class Notifier:
             if not listeners:
                 del self._waiting[name]
 
-    def tell(self, news: News) -> None:
-        """Ring what a commit is about."""
+    def on_commit(self, news: News) -> None:
+        """Notify the channels affected by a commit."""
         if not self._waiting:
             return
         if news.foreign:
-            self.ring_all()
+            self.notify_all()
             return
         if news.events:
-            self._ring(LOG)
+            self._notify(LOG)
         for type_, task_id in news.events:
             if type_ in ENDING_EVENTS and task_id is not None:
-                self._ring(task_channel(task_id))
+                self._notify(task_channel(task_id))
             elif type_ == "feed_published":
-                self._ring(FEEDS)
+                self._notify(FEEDS)
 
-    def ring_all(self) -> None:
-        """Let everybody look."""
+    def notify_all(self) -> None:
+        """Notify every channel."""
         for name in self._waiting:
-            self._ring(name)
+            self._notify(name)
 
-    def _ring(self, name: str) -> None:
+    def _notify(self, name: str) -> None:
         for changed in self._waiting.get(name, ()):
             changed.set()
 
 
 async def until_changed(changed: asyncio.Event, seconds: float) -> None:
-    """Return once something was told, at latest after so many seconds or when it is time to look anyway."""
+    """Wait for a notification, for at most `seconds` or the polling interval, whichever is shorter."""
     try:
-        async with asyncio.timeout(max(0, min(seconds, _FOREIGN_SECONDS))):
+        async with asyncio.timeout(max(0, min(seconds, _POLL_SECONDS))):
             await changed.wait()
     except TimeoutError:
         return

@@ -1,5 +1,7 @@
-"""A service's verbs as spans of OpenTelemetry (extra `otel`). Loaded by a service that was told to trace, and
-by no other. No span holds a key, a brief, an input, an output, an error or a reason.
+"""OpenTelemetry spans for the service's operations (requires the `otel` extra).
+
+This module is only imported if tracing is enabled. Spans never contain API keys, briefs, inputs, outputs,
+error messages or reasons.
 
 Why: docs/decisions/service.md#figures-and-traces
 """
@@ -23,23 +25,23 @@ from tessera.core.trace_context import of_span
 from tessera.queue.models import Lease, Leases
 
 _W3C: Final = TraceContextTextMapPropagator()
-_FAILED: Final = ("internal", "unavailable")  # outcomes that are the service's own failures
+_FAILED: Final = ("internal", "unavailable")  # outcomes that count as server errors
 
 
 class Spans:
-    """The tracer of one service."""
+    """The service's OpenTelemetry tracer."""
 
     def __init__(self) -> None:
-        """Where spans go is said by OpenTelemetry's own variables, unless the program has set it up."""
-        self._own = None
+        """Use the application's tracer provider, or create one from the `OTEL_*` environment variables."""
+        self._own_provider = None
         if isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider):
-            self._own = _exporting()
-            trace.set_tracer_provider(self._own)
+            self._own_provider = _create_provider()
+            trace.set_tracer_provider(self._own_provider)
         self._tracer = trace.get_tracer("tessera", VERSION)
 
     @contextmanager
     def request(self, traceparent: str | None) -> Iterator[Span]:
-        """A request, or a tool's call, from its start to its end; a child of what it says it belongs to."""
+        """Open a server span for a request or tool call, as a child of `traceparent` if given."""
         carrier = {} if traceparent is None else {"traceparent": traceparent}
         with self._tracer.start_as_current_span(
             "request", context=_W3C.extract(carrier), kind=SpanKind.SERVER
@@ -47,22 +49,22 @@ class Spans:
             yield span
 
     def here(self) -> str | None:
-        """The context of the current span."""
+        """Return the `traceparent` of the current span."""
         return of_span(trace.get_current_span())
 
     @staticmethod
-    def traces_in(answer: Any) -> list[str]:
-        """The traces of the tasks that an answer gives leases of."""
+    def traces_in(result: Any) -> list[str]:
+        """Return the `traceparent` of each task leased in a result."""
         leases = (
-            answer.leases if isinstance(answer, Leases) else [answer] if isinstance(answer, Lease) else []
+            result.leases if isinstance(result, Leases) else [result] if isinstance(result, Lease) else []
         )
         return [lease.traceparent for lease in leases if lease.traceparent is not None]
 
-    def about(self, ask: Model, answer: Any, task_traces: list[str]) -> None:
-        """Say of the current span what its verb was about, and link it to the traces of its tasks."""
+    def about(self, params: Model, result: Any, task_traces: list[str]) -> None:
+        """Add the queue and task id to the current span, and link it to the tasks' traces."""
         span = trace.get_current_span()
         for name in ("queue", "task_id"):
-            value = getattr(ask, name, None) or getattr(answer, name, None)
+            value = getattr(params, name, None) or getattr(result, name, None)
             if isinstance(value, str):
                 span.set_attribute(f"tessera.{name}", value)
         for traceparent in task_traces:
@@ -70,12 +72,12 @@ class Spans:
             if link.is_valid:
                 span.add_link(link)
 
-    def came(self, verb: str | None, name: str, outcome: str, status: int | None = None) -> None:
-        """Name the current span after its verb, or else as given, and say what it came to."""
+    def record_outcome(self, verb: str | None, name: str, outcome: str, status: int | None = None) -> None:
+        """Record the outcome on the current span, and name the span after its operation or else `name`."""
         span = trace.get_current_span()
         span.update_name(name if verb is None else f"tessera.{verb}")
         if verb is not None:
-            span.set_attribute("tessera.verb", verb)  # of one that was refused nothing else was told
+            span.set_attribute("tessera.verb", verb)  # a rejected request has no other attributes
         span.set_attribute("tessera.outcome", outcome)
         if status is not None:
             span.set_attribute("http.response.status_code", status)
@@ -83,28 +85,30 @@ class Spans:
             span.set_status(StatusCode.ERROR)
 
     def close(self) -> None:
-        """Send what is left, as far as whoever receives it takes it within LAST_SPANS_SECONDS.
+        """Flush the remaining spans, waiting at most `LAST_SPANS_SECONDS`.
 
-        OpenTelemetry's own end takes up to half a minute with one that does not answer, and has no bound to
-        set.
+        OpenTelemetry's shutdown has no timeout option and takes up to 30 seconds if the collector does not
+        respond.
         """
-        if self._own is not None:
-            ending = threading.Thread(target=self._own.shutdown, name="tessera-last-spans", daemon=True)
-            ending.start()
-            ending.join(LAST_SPANS_SECONDS)
+        if self._own_provider is not None:
+            shutdown_thread = threading.Thread(
+                target=self._own_provider.shutdown, name="tessera-last-spans", daemon=True
+            )
+            shutdown_thread.start()
+            shutdown_thread.join(LAST_SPANS_SECONDS)
 
 
-def _exporting() -> Any:
-    """A provider that exports over OTLP, as its variables say."""
+def _create_provider() -> Any:
+    """Create a tracer provider that exports over OTLP, configured by the `OTEL_*` variables."""
     from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
     from opentelemetry.sdk.resources import SERVICE_NAME, Resource
     from opentelemetry.sdk.trace import TracerProvider
     from opentelemetry.sdk.trace.export import BatchSpanProcessor
 
-    named = "OTEL_SERVICE_NAME" in os.environ or SERVICE_NAME in os.environ.get(
+    path_params = "OTEL_SERVICE_NAME" in os.environ or SERVICE_NAME in os.environ.get(
         "OTEL_RESOURCE_ATTRIBUTES", ""
     )
-    resource = Resource.create({} if named else {SERVICE_NAME: "tessera"})
-    provider = TracerProvider(resource=resource, shutdown_on_exit=False)  # `close` ends it, in bounded time
+    resource = Resource.create({} if path_params else {SERVICE_NAME: "tessera"})
+    provider = TracerProvider(resource=resource, shutdown_on_exit=False)  # `close` does this, with a timeout
     provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
     return provider

@@ -1,7 +1,9 @@
-"""Heads that a client has sent before. From one request to the next most clients change three headers alone:
-the body's length, the idempotency key and the trace. What was found out about the rest holds for the same
-bytes again, so neither the HTTP parser nor the checks of headers see them twice. A worker's claims have the
-same body, too, which is then decoded once.
+"""A per-connection cache of request heads (the request line and headers) that skips HTTP parsing.
+
+Most clients change only three headers between requests: `Content-Length`, `Idempotency-Key` and
+`traceparent`. If all other bytes match a head that was already validated, the parser and the header checks
+are skipped. A repeated short body, such as a worker's claim, is also decoded only once. `python -m
+benchmarks.repeated_heads` measures the gain.
 
 Why: docs/decisions/service.md#small-requests-take-a-fast-path
 """
@@ -21,12 +23,12 @@ from tessera.core.models import Model
 from tessera.core.trace_context import well_formed
 from tessera.queue.models import Claim
 from tessera.queue.task_traces import of_tasks
-from tessera.service.fast_path import EXPRESS_BODY_BYTES_MAX, FastPath, FastRequest
-from tessera.service.key_cache import secret_of
+from tessera.service.fast_path import FAST_PATH_BODY_BYTES_MAX, FastPath, FastRequest
+from tessera.service.key_cache import bearer_token
 from tessera.service.request_parsing import Headers
 from tessera.service.routes import Target
 
-# Whatever is written in another way stays among the bytes that have to be the same.
+# A header in any other format is treated as part of the fixed bytes, which must match exactly.
 _VALUE: Final = re.compile(rb"[!-~]{1,255}")
 _CHANGING: Final = re.compile(
     rb"\r\n(content-length|idempotency-key|traceparent): (%b)(?=\r\n[^ \t])" % _VALUE.pattern, re.IGNORECASE
@@ -35,65 +37,69 @@ _LENGTH: Final = b"content-length"
 _KEY: Final = b"idempotency-key"
 _KEY_FIELD: Final = "idempotency_key"
 _TRACE: Final = b"traceparent"
-_HEADS_MAX: Final = 16  # of one connection: a client has a few paths, and proxies may add what always differs
+_HEADS_MAX: Final = 16  # per connection; clients use few paths, but a proxy may make every head unique
 _KEPT_BODY_BYTES_MAX: Final = 256
 _END: Final = b"\r\n\r\n"
 _DECODING_ERRORS: Final = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
 
 
-class SeenHead:
-    """A request's line and headers, with gaps for the values that change, and what is known of them."""
+class CachedHead:
+    """A validated request head, stored as a template with gaps for the header values that vary."""
 
     __slots__ = (
-        "_ask", "_beginning", "_body", "_decode", "_gaps", "_names", "_secret", "_takes_key", "headers",
+        "_body", "_decode", "_gaps", "_names", "_params", "_prefix", "_secret", "_takes_key", "headers",
         "key_sha256", "target",
     )  # fmt: skip
 
-    def __init__(self, head: bytes, gaps: list[re.Match[bytes]], target: Target, lasting: Headers) -> None:
+    def __init__(
+        self, head: bytes, gaps: list[re.Match[bytes]], target: Target, fixed_headers: Headers
+    ) -> None:
         starts = [*(gap.start(2) for gap in gaps), len(head)]
-        self._beginning = head[: starts[0]]
-        # Each gap's header, and the bytes from there to the next gap.
+        self._prefix = head[: starts[0]]
+        # For each gap, the header's name and the fixed bytes up to the next gap.
         self._gaps = [
             (gap[1].lower(), head[gap.end() : end]) for gap, end in zip(gaps, starts[1:], strict=True)
         ]
-        self.target, self.headers = target, lasting
-        secret = secret_of(lasting)
+        self.target, self.headers = target, fixed_headers
+        secret = bearer_token(fixed_headers)
         self._secret, self.key_sha256 = secret.encode("latin-1"), digest(secret)
         self._decode, self._names = _decoder(target.row.ask).decode, _names(target.row.ask).findall
         self._takes_key = target.row.header is not None
-        self._body: bytes | None = None  # the last one, if it was short,
-        self._ask: Model | None = None  # and what it asks
+        self._body: bytes | None = None  # the latest short body
+        self._params: Model | None = None  # the decoded form of `_body`
 
-    def ask_in(self, data: bytes) -> Model | None:
-        """What these bytes ask, if they are one whole request with this head and nothing in it is unusual."""
-        if not data.startswith(self._beginning):
+    def match(self, data: bytes) -> Model | None:
+        """Return the decoded parameters if `data` is exactly one ordinary request with this head, else
+        None.
+        """
+        if not data.startswith(self._prefix):
             return None
-        given, start = {}, len(self._beginning)
+        values, start = {}, len(self._prefix)
         for name, following in self._gaps:
             end = data.find(b"\r", start)
             if not data.startswith(following, end):
                 return None
-            given[name], start = data[start:end], end + len(following)
+            values[name], start = data[start:end], end + len(following)
         body = data[start:]
-        if given[_LENGTH] != b"%d" % len(body):
+        if values[_LENGTH] != b"%d" % len(body):
             return None
-        ask = self._ask if body == self._body else self._decoded(body)
-        if ask is None:
+        params = self._params if body == self._body else self._decoded(body)
+        if params is None:
             return None
-        if (key := given.get(_KEY)) is not None:
+        if (key := values.get(_KEY)) is not None:
             if not _VALUE.fullmatch(key) or key.find(self._secret) >= 0:
                 return None
             if self._takes_key:
-                ask = structs.replace(ask, **{_KEY_FIELD: key.decode()})
-        if (trace := given.get(_TRACE)) is not None:
-            return of_tasks(ask, well_formed(trace.decode())) if _VALUE.fullmatch(trace) else None
-        return ask
+                params = structs.replace(params, **{_KEY_FIELD: key.decode()})
+        if (trace := values.get(_TRACE)) is not None:
+            return of_tasks(params, well_formed(trace.decode())) if _VALUE.fullmatch(trace) else None
+        return params
 
     def _decoded(self, body: bytes) -> Model | None:
-        """What a usual body asks, by the rules of `request_parsing`; None of any other."""
-        find = body.find  # `in` first tries to take bytes for a number, which costs more than the search
+        """Decode a body, or return None if it needs the full checks in `request_parsing`."""
+        find = body.find  # faster than `in`, which first tries to convert its operand to an integer
         if (
-            len(body) > EXPRESS_BODY_BYTES_MAX
+            len(body) > FAST_PATH_BODY_BYTES_MAX
             or find(self._secret) >= 0
             or find(b"\\u") >= 0
             or find(b"\xef") >= 0
@@ -103,45 +109,46 @@ class SeenHead:
         if len(names) != len(set(names)):
             return None
         try:
-            ask = self._decode(body)
+            params = self._decode(body)
         except _DECODING_ERRORS:
             return None
-        if (self._takes_key and getattr(ask, _KEY_FIELD) is not None) or (
-            isinstance(ask, Claim) and ask.wait_seconds
+        if (self._takes_key and getattr(params, _KEY_FIELD) is not None) or (
+            isinstance(params, Claim) and params.wait_seconds
         ):
             return None
         if len(body) <= _KEPT_BODY_BYTES_MAX:
-            self._body, self._ask = body, ask
-        return ask
+            self._body, self._params = body, params
+        return params
 
 
 class RepeatedHeads:
-    """The heads of one connection's requests that took the fast path."""
+    """The cached heads of one connection's fast-path requests."""
 
-    __slots__ = ("_fast_path", "_seen", "unknown")
+    __slots__ = ("_cached", "_fast_path", "unknown")
 
     def __init__(self, fast_path: FastPath) -> None:
         self._fast_path = fast_path
-        self._seen: deque[SeenHead] = deque(maxlen=_HEADS_MAX)
-        self.unknown: bytes | None = None  # what fitted no head, until the parser has read it
+        self._cached: deque[CachedHead] = deque(maxlen=_HEADS_MAX)
+        self.unknown: bytes | None = None  # the bytes that matched no head, kept until they are parsed
 
     def request(self, data: bytes, client: Any) -> FastRequest | None:
-        """The request that these bytes are, if they are one whole request with a head that was seen before
-        and nothing about it is unusual. Call it between two requests.
+        """Return a request if `data` is exactly one ordinary request with a cached head, else None.
+
+        Call this only between requests.
         """
-        for seen in self._seen:
-            if (ask := seen.ask_in(data)) is not None:
-                if (caller := self._fast_path.keys.of_hash(seen.key_sha256)) is None:
+        for cached in self._cached:
+            if (params := cached.match(data)) is not None:
+                if (caller := self._fast_path.keys.of_hash(cached.key_sha256)) is None:
                     return None
-                request = FastRequest(self._fast_path, seen.target, seen.headers, client)
-                request.caller, request.ask = caller, ask
+                request = FastRequest(self._fast_path, cached.target, cached.headers, client)
+                request.caller, request.params = caller, params
                 return request
         self.unknown = data
         return None
 
     def learn(self, request: FastRequest) -> None:
-        """A request has gone through all checks, and takes the fast path. Its head is kept if the bytes that
-        were unknown are this request and no more.
+        """Cache the head of a validated fast-path request, if the unmatched bytes were exactly that
+        request.
         """
         data, self.unknown = self.unknown, None
         if data is None or request.target.row.header not in (None, _KEY_FIELD):
@@ -149,12 +156,12 @@ class RepeatedHeads:
         head = data[: data.find(_END) + len(_END)]
         gaps = list(_CHANGING.finditer(head))
         names = {gap[1].lower() for gap in gaps}
-        lasting = {name: value for name, value in request.headers.items() if name not in names}
-        is_written_otherwise = not lasting.keys().isdisjoint((_LENGTH, _KEY, _TRACE))
-        if _LENGTH in names and len(names) == len(gaps) and not is_written_otherwise:
-            seen = SeenHead(head, gaps, request.target, Headers.of(lasting))
-            if seen.ask_in(data) == request.ask:
-                self._seen.appendleft(seen)
+        fixed_headers = {name: value for name, value in request.headers.items() if name not in names}
+        has_unusual_format = not fixed_headers.keys().isdisjoint((_LENGTH, _KEY, _TRACE))
+        if _LENGTH in names and len(names) == len(gaps) and not has_unusual_format:
+            cached = CachedHead(head, gaps, request.target, Headers.of(fixed_headers))
+            if cached.match(data) == request.params:
+                self._cached.appendleft(cached)
 
 
 @cache
@@ -164,5 +171,5 @@ def _decoder(model: type[Model]) -> msgspec.json.Decoder[Model]:
 
 @cache
 def _names(model: type[Model]) -> re.Pattern[bytes]:
-    """The fields' names in a body, wherever they stand in it."""
+    """Return a pattern that matches the model's field names at any depth in a body."""
     return re.compile(b'"(?:%b)"' % "|".join(model.__struct_fields__).encode())

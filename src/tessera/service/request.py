@@ -1,32 +1,34 @@
-"""One request on its way through the service."""
+"""The state of an HTTP request as it passes through the service."""
 
 from __future__ import annotations
 
 from typing import Any
 
 from tessera.access.grants import Caller
-from tessera.service.answers import Send, Words
+from tessera.service.answers import ResponseWriter, Send
 from tessera.service.request_parsing import Headers, Receive, Scope
 
 
 class Request:
-    """What was asked, and what has become known of it."""
+    """An HTTP request, with its route, operation and caller once they are known."""
 
-    __slots__ = ("caller", "client", "gone", "headers", "id", "method", "path", "query", "receive", "route",
-                 "scope", "send", "started_us", "verb", "words")  # fmt: skip
+    __slots__ = ("caller", "client", "headers", "id", "is_disconnected", "method", "path", "query",
+                 "receive", "route", "scope", "send", "started_us", "verb", "writer")  # fmt: skip
 
-    scope: Scope  # what ASGI tells, of a request that goes the ordinary way
+    scope: Scope  # not set on the fast path
     receive: Receive
     send: Send
 
-    def __init__(self, method: str, path: str, headers: Headers, client: Any, words: Words | None) -> None:
+    def __init__(
+        self, method: str, path: str, headers: Headers, client: Any, writer: ResponseWriter | None
+    ) -> None:
         self.method = method
         self.path = path  # still percent-encoded
         self.query = b""
         self.headers = headers
-        self.client: tuple[str, int] | None = client  # the address that the connection comes from
-        self.words = words
-        self.gone = _never if words is None else words.is_closing
+        self.client: tuple[str, int] | None = client  # the peer's address
+        self.writer = writer
+        self.is_disconnected = _never if writer is None else writer.is_closing
         self.id = ""
         self.started_us = 0
         self.route = "-"
@@ -35,10 +37,10 @@ class Request:
 
     @classmethod
     def of(cls, scope: Scope, receive: Receive, send: Send) -> Request:
-        """A request as ASGI tells it."""
+        """Create a request from an ASGI scope."""
         path = scope.get("raw_path", b"").decode("latin-1") or scope["path"]
-        words = scope.get("tessera.words")
-        request = cls(scope["method"], path, Headers(scope["headers"]), scope.get("client"), words)
+        writer = scope.get("tessera.writer")
+        request = cls(scope["method"], path, Headers(scope["headers"]), scope.get("client"), writer)
         request.query = scope["query_string"]
         request.scope, request.receive, request.send = scope, receive, send
         return request

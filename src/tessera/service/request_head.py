@@ -1,5 +1,6 @@
-"""A request's line and headers: how long they may be, and what HTTP/1.1 wants of them before anybody looks
-at what they ask. (RFC 9112 §3; RFC 6585 §5.)
+"""Size limits and HTTP/1.1 validation for the request line and headers.
+
+See RFC 9112, section 3, and RFC 6585, section 5.
 """
 
 from __future__ import annotations
@@ -18,65 +19,66 @@ log = logging.getLogger("tessera.service")
 
 _HOST: Final = re.compile(rb"(?:[A-Za-z0-9\-._~%!$&'()*+,;=]*|\[[0-9A-Fa-f:.]+\])(?::[0-9]*)?")
 _VERSIONS: Final = ("1.1", "1.0")
-_BARE: Final = re.compile(rb"(https?://[^/?#]*)(?=$|\?)", re.IGNORECASE)  # a whole URL whose path is left out
+_BARE: Final = re.compile(rb"(https?://[^/?#]*)(?=$|\?)", re.IGNORECASE)  # an absolute URL without a path
 
 
-def refuse(method: bytes, version: str, target: bytes, headers: Sequence[tuple[bytes, bytes]]) -> None:
-    """Refuse a head that is there whole and is none of HTTP/1.1 or HTTP/1.0. Nothing of what was sent is in
-    what the refusal says; the headers' names are in small letters.
+def check(method: bytes, version: str, target: bytes, headers: Sequence[tuple[bytes, bytes]]) -> None:
+    """Raise `InvalidRequest` if a complete request head is not valid HTTP/1.1 or HTTP/1.0.
+
+    Header names must be lower case. Error messages never echo the request.
     """
     hosts = [value for name, value in headers if name == b"host"]
     if version not in _VERSIONS:
-        raise InvalidRequest("HTTP/1.1 is spoken here")
+        raise InvalidRequest("unsupported HTTP version; use HTTP/1.1")
     if len(hosts) > 1:
-        raise InvalidRequest("the header host was sent twice")
+        raise InvalidRequest("the Host header was sent twice")
     if not hosts and version == "1.1":
-        raise InvalidRequest("the header host is missing: HTTP/1.1 wants one")
+        raise InvalidRequest("the Host header is missing; HTTP/1.1 requires it")
     if hosts and not _HOST.fullmatch(hosts[0].strip(b" \t")):
-        raise InvalidRequest("the header host is no name of a host")
+        raise InvalidRequest("the Host header is not a valid host name")
     if version == "1.0" and any(name == b"transfer-encoding" for name, _ in headers):
-        raise InvalidRequest("HTTP/1.0 knows no transfer-encoding: send content-length")
+        raise InvalidRequest("HTTP/1.0 does not support Transfer-Encoding; send Content-Length")
     if method == b"CONNECT":
-        raise InvalidRequest("this is no proxy: CONNECT is not answered")
+        raise InvalidRequest("CONNECT is not supported; this service is not a proxy")
     if b"#" in target:
-        raise InvalidRequest("the request's target holds a fragment: that stays with the client")
+        raise InvalidRequest("the request target must not contain a fragment (#)")
 
 
-def refuse_longer(target: bytes, headers: Sequence[tuple[bytes, bytes]]) -> None:
-    """Refuse a head beyond the limit."""
+def check_size(target: bytes, headers: Sequence[tuple[bytes, bytes]]) -> None:
+    """Raise `HeadersTooLarge` if the request line and headers exceed the size limit."""
     if len(target) + sum(len(name) + len(value) + 4 for name, value in headers) > HEAD_BYTES_MAX:
         raise too_large()
 
 
-def refuse_long_target(target: bytes) -> None:
-    """Refuse a target beyond the limit, whole or not."""
+def check_target_size(target: bytes) -> None:
+    """Raise `TargetTooLong` if a complete or partial request target exceeds the size limit."""
     if len(target) > TARGET_BYTES_MAX:
-        raise TargetTooLong(f"the request's target is over the limit of {TARGET_BYTES_MAX} bytes")
+        raise TargetTooLong(f"the request target exceeds the limit of {TARGET_BYTES_MAX} bytes")
 
 
 def too_many() -> HeadersTooLarge:
-    """The refusal of a head with more headers than the limit."""
-    return HeadersTooLarge(f"there are more than {HEADERS_MAX} headers")
+    """Return the error for a request with too many headers."""
+    return HeadersTooLarge(f"the request has more than {HEADERS_MAX} headers")
 
 
 def too_large() -> HeadersTooLarge:
-    """The refusal of a head beyond the limit."""
-    return HeadersTooLarge(f"line and headers are over the limit of {HEAD_BYTES_MAX} bytes")
+    """Return the error for a request head that exceeds the size limit."""
+    return HeadersTooLarge(f"the request line and headers exceed the limit of {HEAD_BYTES_MAX} bytes")
 
 
 def with_path(target: bytes) -> bytes:
-    """A request's target; where it is a whole URL, which may leave it out, with a path."""
+    """Return the request target, adding `/` to an absolute URL that has no path."""
     return target if target.startswith(b"/") else _BARE.sub(rb"\1/", target, count=1)
 
 
-def refusal_of(error: HttpParserError) -> TesseraError:
-    """Why the parser stopped: it was refused, it met what is no HTTP, or something unforeseen happened."""
+def error_for(error: HttpParserError) -> TesseraError:
+    """Convert a parser failure to the error that the client receives, logging unexpected causes."""
     cause = error.__context__ if isinstance(error, HttpParserCallbackError) else error
     if isinstance(cause, TesseraError):
         return cause
     if isinstance(cause, HttpParserInvalidURLError):
-        return InvalidRequest("the request's target is no path and no URL")
+        return InvalidRequest("the request target is not a valid path or URL")
     if isinstance(cause, HttpParserError):
-        return InvalidRequest(f"this is no HTTP request: {str(cause)[:1].lower()}{str(cause)[1:]}")
-    log.error("a request could not be taken", exc_info=cause)
+        return InvalidRequest(f"malformed HTTP request: {str(cause)[:1].lower()}{str(cause)[1:]}")
+    log.error("unexpected error while parsing a request", exc_info=cause)
     return TesseraError()

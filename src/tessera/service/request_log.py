@@ -1,5 +1,7 @@
-"""The service's log on standard error: a line for each request, and what else there is to say. A line names
-the route's template, never a path or a query, and whatever looks like a key is struck out.
+"""Logging to standard error, including one line per request.
+
+Request lines contain the route template, never the actual path or query. Anything that looks like an API key
+is redacted.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ _encode = msgspec.json.Encoder().encode
 
 
 class LogFormatter(logging.Formatter):
-    """Lines of Python's logging, as text or as one JSON object each, without keys."""
+    """A formatter that writes text or JSON and redacts API keys."""
 
     def __init__(self, runtime: Runtime, as_json: bool) -> None:
         super().__init__()
@@ -30,18 +32,18 @@ class LogFormatter(logging.Formatter):
         self._as_json = as_json
 
     def format(self, record: logging.LogRecord) -> str:
-        """One line, or several with a traceback."""
-        said = super().format(record)
-        said = _SECRET.sub(r"\1_[struck out]", said)
+        """Format a record as one line, or as several if a text record has a traceback."""
+        message = super().format(record)
+        message = _SECRET.sub(r"\1_[redacted]", message)
         at = rfc3339(self._now_us())
         if not self._as_json:
-            return f"{at} {record.levelname.lower()} {record.name}: {said}"
-        line = {"at": at, "level": record.levelname.lower(), "logger": record.name, "message": said}
+            return f"{at} {record.levelname.lower()} {record.name}: {message}"
+        line = {"at": at, "level": record.levelname.lower(), "logger": record.name, "message": message}
         return _encode(line).decode(errors="replace")
 
 
 def set_up(stream: TextIO, runtime: Runtime, as_json: bool) -> None:
-    """Send everything that Tessera and its server log to one stream."""
+    """Send all log output from Tessera and uvicorn to `stream`."""
     handler = logging.StreamHandler(stream)
     handler.setFormatter(LogFormatter(runtime, as_json))
     logging.basicConfig(handlers=[handler], level=logging.INFO, force=True)
@@ -50,8 +52,9 @@ def set_up(stream: TextIO, runtime: Runtime, as_json: bool) -> None:
 
 
 class RequestLog:
-    """A line for each request, written in bundles a tenth of a second after the first: a line at a time would
-    cost as much as a verb.
+    """A buffered access log, flushed within 0.1 seconds.
+
+    Writing each line separately would cost as much as an operation.
     """
 
     def __init__(self, stream: TextIO, runtime: Runtime, as_json: bool, loop: AbstractEventLoop) -> None:
@@ -61,7 +64,7 @@ class RequestLog:
         self._loop = loop
         self._lines: list[str] = []
 
-    def note(
+    def record(
         self,
         request_id: str,
         method: str,
@@ -71,7 +74,7 @@ class RequestLog:
         key_id: str | None,
         code: str | None,
     ) -> None:
-        """Log one request: `status` 0 when nobody was there to answer, `ms` until it was answered."""
+        """Log a request that took `ms` milliseconds. `status` is 0 for a disconnect or a stream."""
         at = rfc3339_once(self._runtime.now_us())
         if self._as_json:
             line = {
@@ -95,7 +98,7 @@ class RequestLog:
             self.flush()
 
     def flush(self) -> None:
-        """Write what is due. A stream that nobody reads any more costs lines, not requests."""
+        """Write the buffered lines. If the stream is closed, drop them so that requests are unaffected."""
         lines, self._lines = self._lines, []
         if not lines:
             return

@@ -1,5 +1,6 @@
-"""From what a client sends to what a verb is asked: query, headers, body. Everything has a limit here, and
-nothing that was sent is ever echoed.
+"""Conversion of a request's query, headers and body to an operation's parameters.
+
+Every input has a size limit, and errors never echo the values that were sent.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from tessera.core.limits import BODIES_BYTES_MAX, BODY_SECONDS_MAX, JSON_BODY_BY
 from tessera.core.models import Model
 from tessera.core.names import IDEMPOTENCY_KEY_PATTERN
 from tessera.core.text_decoding import without_mark
-from tessera.service.duplicate_fields import refuse_names_given_twice
+from tessera.service.duplicate_fields import check_duplicate_fields
 from tessera.surface import Row
 
 Scope = MutableMapping[str, Any]
@@ -33,20 +34,22 @@ _KEY_IN_QUERY = re.compile(
 _IDEMPOTENCY_KEY = re.compile(IDEMPOTENCY_KEY_PATTERN)
 _LENGTH = re.compile(rb"[0-9]{1,18}\Z")
 _JSON: Final = (b"application/json", b"text/json")
-_WHITE: Final = b" \t"  # around a header's value it is HTTP's own
+_WHITESPACE: Final = b" \t"  # optional whitespace around header values
 _UTF8: Final = (b"utf-8", b"utf8", b'"utf-8"')
 
 
-class Gone(Exception):
-    """The client hung up before it had said everything: nothing is to be done for it."""
+class ClientDisconnected(Exception):
+    """Raised when the client disconnects, so there is no one to respond to."""
 
 
 _LISTS: Final = frozenset({b"if-match", b"if-none-match"})
 
 
 class Headers:
-    """The headers that the service looks at, each at most once; a name given twice is refused when asked
-    for. The lines of a header that is a list are one list.
+    """Request headers, indexed by lower-case name.
+
+    A repeated header is an error only when it is read with `get`. Repeated list headers, such as `If-Match`,
+    are joined.
     """
 
     __slots__ = ("_values",)
@@ -63,47 +66,47 @@ class Headers:
 
     @classmethod
     def of(cls, values: dict[bytes, bytes | None]) -> Headers:
-        """Headers by their names in small letters; None for one that was sent twice."""
+        """Create headers from a mapping of lower-case names, where None marks a repeated header."""
         headers = cls.__new__(cls)
         headers._values = values
         return headers
 
     def items(self) -> ItemsView[bytes, bytes | None]:
-        """Their names and values, as `of` takes them."""
+        """Return the names and values in the form that `of` accepts."""
         return self._values.items()
 
     def get(self, name: bytes) -> bytes | None:
-        """A header's value, None without one; `invalid_request` when it was sent twice."""
+        """Return a header's value, or None if it is absent. Raise `InvalidRequest` if it was repeated."""
         value = self._values.get(name)
         if value is None and name in self._values:
-            raise InvalidRequest(f"the header {name.decode()} was sent twice")
-        return value and value.strip(_WHITE)
+            raise InvalidRequest(f"the {name.decode()} header was sent twice")
+        return value and value.strip(_WHITESPACE)
 
     def is_twice(self, name: bytes) -> bool:
-        """Whether a header was sent more than once."""
+        """Return True if the header was sent more than once."""
         return self._values.get(name, b"") is None
 
     def last(self, name: bytes) -> bytes | None:
-        """The same, but one sent twice counts as none."""
+        """Return a header's value, or None if it is absent or was repeated."""
         value = self._values.get(name)
-        return value and value.strip(_WHITE)
+        return value and value.strip(_WHITESPACE)
 
 
-def refuse_key_in_query(query: bytes) -> None:
-    """Keys travel in `Authorization` alone: one in a query string would end up in somebody's log."""
+def check_no_key_in_query(query: bytes) -> None:
+    """Raise `Unauthorized` if the query string appears to contain an API key, since URLs get logged."""
     if query and _KEY_IN_QUERY.search(query):
-        raise Unauthorized("a key travels in the Authorization header, never in the query")
+        raise Unauthorized("send the API key in the Authorization header, not in the query string")
 
 
-def refuse_own_key(headers: Headers, body: bytes) -> None:
-    """A key inside a brief, a name or an idempotency key would be kept and shown: it is refused."""
+def check_no_key_in_body(headers: Headers, body: bytes) -> None:
+    """Raise `InvalidRequest` if the request would store its own API key, where others could read it."""
     secret = (headers.last(b"authorization") or b"").rpartition(b" ")[2]
     if secret and (secret in body or secret in (headers.last(b"idempotency-key") or b"")):
-        raise InvalidRequest("the request holds its own key: a key travels in the Authorization header alone")
+        raise InvalidRequest("the request contains its own API key; send it only in the Authorization header")
 
 
 def query_fields(query: bytes) -> dict[str, str]:
-    """The fields of a query string, each given once."""
+    """Parse a query string. Raise `InvalidRequest` if it is malformed or repeats a parameter."""
     if not query:
         return {}
     try:
@@ -118,17 +121,15 @@ def query_fields(query: bytes) -> dict[str, str]:
         raise InvalidRequest("the query string is malformed") from error
     fields = dict(pairs)
     if len(fields) != len(pairs):
-        raise InvalidRequest("the query string gives a name twice")
+        raise InvalidRequest("the query string contains the same parameter twice")
     return fields
 
 
-class Bodies:
-    """Reads bodies: up to their limit and no further, within their time, and all together within the
-    service's memory.
-    """
+class BodyReader:
+    """A reader of request bodies that enforces size limits, timeouts and a shared memory budget."""
 
     def __init__(self) -> None:
-        self._held = 0  # bytes that are on their way in or out
+        self._held = 0  # bytes buffered for all requests and responses in flight
 
     async def read(
         self,
@@ -138,35 +139,36 @@ class Bodies:
         seconds_max: float = BODY_SECONDS_MAX,
         whole: bool = False,
     ) -> bytes:
-        """The whole body, or a refusal; `whole` says that it has arrived. Raises `Gone` if the client hangs
-        up in the middle.
+        """Read the complete body. `whole` is True if it has already arrived.
+
+        Raises `ClientDisconnected` if the client disconnects, or a `TesseraError` if a limit is exceeded.
         """
-        refuse_unread(headers, bytes_max)
-        message = await receive() if whole else await _first(receive, seconds_max)
+        check_body_headers(headers, bytes_max)
+        message = await receive() if whole else await _first_chunk(receive, seconds_max)
         if message["type"] == "http.disconnect":
-            raise Gone
+            raise ClientDisconnected
         if not message.get("more_body"):
             body: bytes = message.get("body", b"")
             if len(body) > bytes_max:
                 raise _too_large(bytes_max)
             return body
-        return await self._rest(message, receive, bytes_max, seconds_max)
+        return await self._read_remaining(message, receive, bytes_max, seconds_max)
 
-    def refuse_beyond(self, size: int) -> None:
-        """Refuse to hold so many bytes more than there is memory for."""
+    def check_budget(self, size: int) -> None:
+        """Raise `Unavailable` if buffering `size` more bytes would exceed the memory budget."""
         if self._held + size > BODIES_BYTES_MAX:
-            raise Unavailable("too many bytes are under way at once; try again", definite=True)
+            raise Unavailable("the service is transferring too much data; try again shortly", definite=True)
 
     @contextmanager
     def holding(self, size: int) -> Iterator[None]:
-        """Count so many bytes that the service holds for one client."""
+        """Count `size` bytes against the memory budget for the duration of the block."""
         self._held += size
         try:
             yield
         finally:
             self._held -= size
 
-    async def _rest(
+    async def _read_remaining(
         self, message: MutableMapping[str, Any], receive: Receive, bytes_max: int, seconds_max: float
     ) -> bytes:
         body = bytearray()
@@ -181,32 +183,32 @@ class Bodies:
                         return bytes(body)
                     self._held += len(body) - counted
                     counted = len(body)
-                    self.refuse_beyond(0)
+                    self.check_budget(0)
                     message = await receive()
                     if message["type"] == "http.disconnect":
-                        raise Gone
+                        raise ClientDisconnected
         except TimeoutError as error:
             raise _too_slow(seconds_max) from error
         finally:
             self._held -= counted
 
 
-def refuse_unread(headers: Headers, bytes_max: int) -> None:
-    """Refuse a body by what its headers say of it: compressed, or too long."""
+def check_body_headers(headers: Headers, bytes_max: int) -> None:
+    """Reject a body whose headers declare an unsupported encoding or an invalid or excessive length."""
     if headers.get(b"content-encoding") not in (None, b"identity", b""):
-        raise UnsupportedMedia("a compressed body is not read: send it plain")
+        raise UnsupportedMedia("compressed bodies are not supported; send the body uncompressed")
     coding = headers.get(b"transfer-encoding")
     if coding is not None and coding.lower() != b"chunked":
-        raise UnsupportedMedia("a body comes plain or in chunks, in no other transfer-encoding")
+        raise UnsupportedMedia("unsupported Transfer-Encoding; only chunked is accepted")
     length = headers.get(b"content-length")
     if length is not None and not _LENGTH.match(length):
-        raise InvalidRequest("the header content-length is no number")
+        raise InvalidRequest("the Content-Length header is not a number")
     if length is not None and int(length) > bytes_max:
         raise _too_large(bytes_max)
 
 
-async def _first(receive: Receive, seconds_max: float) -> MutableMapping[str, Any]:
-    """What has arrived by the time the verb is chosen: nearly always everything."""
+async def _first_chunk(receive: Receive, seconds_max: float) -> MutableMapping[str, Any]:
+    """Wait for the first chunk of the body, which is nearly always all of it."""
     try:
         async with asyncio.timeout(seconds_max):
             message = await receive()
@@ -217,77 +219,75 @@ async def _first(receive: Receive, seconds_max: float) -> MutableMapping[str, An
     return message
 
 
-def ask_of_strings(row: Row, named: dict[str, str], fields: dict[str, str], headers: Headers) -> Model:
-    """What is asked without a JSON body: the names in the path, the query's fields, and the header that the
-    row names.
-    """
-    if twice := named.keys() & fields.keys():
-        raise InvalidRequest(f"{min(twice)}: belongs in the path")
+def params_from_url(row: Row, path_params: dict[str, str], fields: dict[str, str], headers: Headers) -> Model:
+    """Build an operation's parameters from the path, the query string and the operation's header."""
+    if duplicates := path_params.keys() & fields.keys():
+        raise InvalidRequest(f"{min(duplicates)}: set this only in the URL path")
     if row.header is None:
-        return models.convert({**named, **fields}, row.ask)
+        return models.convert({**path_params, **fields}, row.ask)
     if row.header in fields:
-        raise InvalidRequest(f"{row.header}: over HTTP this is a header")
+        raise InvalidRequest(f"{row.header}: send this as an HTTP header")
     value = headers.last(row.header.replace("_", "-").encode())
-    said = {} if value is None else {row.header: value.decode("latin-1")}
-    return models.convert({**named, **fields, **said}, row.ask)
+    from_header = {} if value is None else {row.header: value.decode("latin-1")}
+    return models.convert({**path_params, **fields, **from_header}, row.ask)
 
 
 def ask_of_body(
-    row: Row, named: dict[str, str], fields: dict[str, str], headers: Headers, body: bytes
+    row: Row, path_params: dict[str, str], fields: dict[str, str], headers: Headers, body: bytes
 ) -> Model:
-    """What a writing verb is asked: its body, the names in its path, and the header that its row names."""
+    """Build an operation's parameters from the JSON body, the path and the operation's header."""
     if fields:
-        raise InvalidRequest("this path takes no query string")
+        raise InvalidRequest("this operation does not accept a query string")
     document = without_mark(body) or b"{}"
     if body:
-        refuse_other_types(headers.get(b"content-type"))
-        refuse_names_given_twice(document, row.ask)
-    if named:
-        document = _with_names(document, named)
-    ask = models.decode(document, row.ask, {*named, row.header or ""})
-    return _with_header(ask, row.header, headers) if row.header is not None else ask
+        check_content_type(headers.get(b"content-type"))
+        check_duplicate_fields(document, row.ask)
+    if path_params:
+        document = _with_path_params(document, path_params)
+    params = models.decode(document, row.ask, {*path_params, row.header or ""})
+    return _with_header(params, row.header, headers) if row.header is not None else params
 
 
-def _with_header(ask: Model, field: str, headers: Headers) -> Model:
-    """An idempotency key is a header here, and refused in the body: one place for it, and no doubt."""
+def _with_header(params: Model, field: str, headers: Headers) -> Model:
+    """Set the idempotency key from its header. A key in the body is rejected, to avoid ambiguity."""
     name = field.replace("_", "-")
-    if getattr(ask, field) is not None:
-        raise InvalidRequest(f"{field}: over HTTP this is the header {name}")
+    if getattr(params, field) is not None:
+        raise InvalidRequest(f"{field}: send this as the {name} header, not in the body")
     value = headers.get(name.encode())
     if value is None:
-        return ask
+        return params
     text = value.decode("latin-1")
     if not _IDEMPOTENCY_KEY.match(text):
-        raise InvalidRequest(f"the header {name} is not 1 to 255 visible ASCII characters")
-    return structs.replace(ask, **{field: text})
+        raise InvalidRequest(f"the {name} header must be 1 to 255 visible ASCII characters")
+    return structs.replace(params, **{field: text})
 
 
-def _with_names(document: bytes, named: dict[str, str]) -> bytes:
-    """The body with the names of the path as fields of it."""
+def _with_path_params(document: bytes, path_params: dict[str, str]) -> bytes:
+    """Return the JSON body with the path parameters added as fields."""
     try:
         fields = msgspec.json.decode(document, type=dict[str, Raw])
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise InvalidRequest(lone_surrogate(error, document) or "the body is no JSON object") from error
-    if twice := named.keys() & fields.keys():
-        raise InvalidRequest(f"{min(twice)}: belongs in the path")
-    return msgspec.json.encode({**fields, **named})
+        raise InvalidRequest(lone_surrogate(error, document) or "the body is not a JSON object") from error
+    if duplicates := path_params.keys() & fields.keys():
+        raise InvalidRequest(f"{min(duplicates)}: set this only in the URL path")
+    return msgspec.json.encode({**fields, **path_params})
 
 
-def refuse_other_types(content_type: bytes | None) -> None:
-    """Refuse a body that is announced as something else than JSON in UTF-8."""
+def check_content_type(content_type: bytes | None) -> None:
+    """Raise `UnsupportedMedia` if `Content-Type` is present and is not JSON in UTF-8."""
     if content_type is None:
         return
     kind, *parameters = (part.strip().lower() for part in content_type.split(b";"))
     if kind not in _JSON and not (kind.startswith(b"application/") and kind.endswith(b"+json")):
-        raise UnsupportedMedia("the body is not announced as JSON: send content-type: application/json")
+        raise UnsupportedMedia("the body must be JSON; send the header Content-Type: application/json")
     for parameter in parameters:
         name, _, value = parameter.partition(b"=")
         if name == b"charset" and value not in _UTF8:
-            raise UnsupportedMedia("the body is not announced as UTF-8")
+            raise UnsupportedMedia("the body's charset must be UTF-8")
 
 
 def _too_large(bytes_max: int) -> TesseraError:
-    return InvalidRequest(f"the body is over the limit of {bytes_max} bytes")
+    return InvalidRequest(f"the body exceeds the limit of {bytes_max} bytes")
 
 
 def _too_slow(seconds_max: float) -> TesseraError:

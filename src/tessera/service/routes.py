@@ -1,4 +1,4 @@
-"""Which row of the surface a path means. Made from the table, so that a verb that is there is served."""
+"""Routing from URL paths to operations, derived from the operation table in `tessera.surface`."""
 
 from __future__ import annotations
 
@@ -15,23 +15,25 @@ from tessera.records.models import PutRecords
 from tessera.surface import Row
 
 _HEAD = {"GET": "HEAD"}
-BATCHES: Final = (TaskBatch, SubmitBatch, PutRecords)  # asks so large that few run at once
+BATCHES: Final = (TaskBatch, SubmitBatch, PutRecords)  # large requests, so few run concurrently
 
 
 class Target(Struct, frozen=True):
-    """A row, and the verb behind it, ready to run. One object for each row, so that calls of one verb can be
-    run as one.
+    """An operation that is ready to run.
+
+    There is one instance per operation, so the engine can recognise and batch calls to the same one.
     """
 
     row: Row
     run: Guarded
-    name: str  # the verb's
-    template: str  # the path's
+    name: str  # the operation's name
+    template: str  # the URL path template
 
 
 class Route(Struct, frozen=True):
-    """A path's template and what its methods mean. Of several rows for one method a flag in the query picks
-    one; without a flag it is the row that has none.
+    """A URL path template and its operations by HTTP method.
+
+    If a method has several operations, a query flag selects one, and the one without a flag is the default.
     """
 
     template: str
@@ -39,35 +41,36 @@ class Route(Struct, frozen=True):
 
     @property
     def allow(self) -> str:
-        """The methods that the path answers, as the `Allow` header lists them."""
+        """The route's methods, formatted for the `Allow` header."""
         heads = [_HEAD[method] for method in self.targets if method in _HEAD]
         return ", ".join([*sorted([*self.targets, *heads]), "OPTIONS"])
 
     def target(self, method: str, fields: dict[str, str]) -> Target | None:
-        """What a method means here, or None. HEAD is GET whose body stays behind. A flag that picks a row is
-        taken out of the query's fields.
+        """Return the operation for a method, or None. HEAD is treated as GET.
+
+        Flags that select an operation are removed from `fields`.
         """
         targets = self.targets.get("GET" if method == "HEAD" else method)
         if targets is None:
             return None
         flags = [flag for flag in targets if flag is not None and _is_on(flag, fields)]
         if len(flags) > 1:
-            raise InvalidRequest(f"{' and '.join(sorted(flags))} exclude each other")
+            raise InvalidRequest(f"{' and '.join(sorted(flags))} cannot be used together")
         return targets[flags[0] if flags else None]
 
 
 def _is_on(flag: str, fields: dict[str, str]) -> bool:
-    """Whether a query sets a flag: `?flag`, `?flag=true` or `?flag=1`."""
+    """Remove a flag from `fields` and return True if it was set (`?flag`, `?flag=true` or `?flag=1`)."""
     value = fields.pop(flag, None)
     if value in (None, "false", "0"):
         return False
     if value not in ("", "true", "1"):
-        raise InvalidRequest(f"{flag}: true or false")
+        raise InvalidRequest(f"{flag}: must be true or false")
     return True
 
 
 class Routes:
-    """Every path of the surface. Where a path of fixed words and a template both fit, the words win."""
+    """The routing table. A literal path takes precedence over a template."""
 
     def __init__(self, rows: Iterable[Row]) -> None:
         by_template: dict[str, dict[str, dict[str | None, Target]]] = {}
@@ -77,39 +80,40 @@ class Routes:
                 methods.setdefault(row.method, {})[row.flag] = Target(row, row.run(), row.name, row.path)
         routes = [Route(template, targets) for template, targets in by_template.items()]
         self._fixed = {route.template: route for route in routes if "{" not in route.template}
-        self._open: dict[int, list[tuple[list[str], Route]]] = {}
+        self._templated: dict[int, list[tuple[list[str], Route]]] = {}
         for route in sorted(routes, key=lambda route: route.template.count("{")):
             if "{" in route.template:
                 parts = route.template.split("/")
-                self._open.setdefault(len(parts), []).append((parts, route))
+                self._templated.setdefault(len(parts), []).append((parts, route))
 
     def __iter__(self) -> Iterator[Route]:
         yield from self._fixed.values()
-        for several in self._open.values():
-            for _, route in several:
+        for candidates in self._templated.values():
+            for _, route in candidates:
                 yield route
 
     def by_verb(self) -> dict[str, Target]:
-        """What there is by the verbs' names: the same objects, so that any door's calls run as one."""
+        """Return the targets by operation name, so that MCP calls are batched with HTTP calls."""
         flags = (flag for route in self for flag in route.targets.values())
         return {target.row.name: target for targets in flags for target in targets.values()}
 
     def find(self, raw_path: str) -> tuple[Route, dict[str, str]] | None:
-        """The route of a path that is still percent-encoded, and what stands for its names. Refuses a part
-        that is no UTF-8.
+        """Return the route and path parameters for a percent-encoded path, or None.
+
+        Raises `InvalidRequest` if a parameter is not valid UTF-8.
         """
         if (route := self._fixed.get(raw_path)) is not None:
             return route, {}
         parts = raw_path.split("/")
-        for names, route in self._open.get(len(parts), ()):
-            named = matched(names, parts)
-            if named is not None:
-                return route, named
+        for names, route in self._templated.get(len(parts), ()):
+            path_params = matched(names, parts)
+            if path_params is not None:
+                return route, path_params
         return None
 
 
 def matched(names: list[str], parts: list[str]) -> dict[str, str] | None:
-    """What stands for the names of a template in a path of as many parts, or None if they differ."""
+    """Match path segments against a template of the same length. Return the parameters, or None."""
     found = {}
     for name, part in zip(names, parts, strict=True):
         if name.startswith("{"):
@@ -127,4 +131,4 @@ def _decoded(part: str) -> str:
     try:
         return unquote_to_bytes(part).decode()
     except UnicodeDecodeError as error:
-        raise InvalidRequest("the path is no UTF-8") from error
+        raise InvalidRequest("the path is not valid UTF-8") from error

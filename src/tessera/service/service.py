@@ -1,5 +1,7 @@
-"""The ASGI application: one dispatcher over the surface. In this order: edge secret, path and method, key,
-size and body, verb; the verb checks the rest inside its transaction. (Contract §2, order of checks.)
+"""The ASGI application, which dispatches requests to operations.
+
+Checks run in this order: edge secret, path and method, API key, body size and content. The operation checks
+everything else inside its transaction.
 
 Why: docs/decisions/service.md#one-dispatcher-over-the-table-of-verbs
 """
@@ -25,44 +27,44 @@ from tessera.queue import waitable
 from tessera.queue.models import Claim, ListEvents
 from tessera.queue.task_traces import of_tasks
 from tessera.service import answers, tracing
-from tessera.service.answers import Answer, Send
+from tessera.service.answers import Response, Send
 from tessera.service.blob_routes import BlobRoutes
-from tessera.service.body_limits import refuse_many_parts
+from tessera.service.body_limits import check_container_count
 from tessera.service.builtin_routes import METRICS, OPEN_PATHS
 from tessera.service.cors import Cors
 from tessera.service.edge_secret import Edge
-from tessera.service.event_followers import Followers
+from tessera.service.event_followers import EventStreams
 from tessera.service.fast_path import FastPath
-from tessera.service.key_cache import NOBODY, Keys, secret_of
+from tessera.service.key_cache import ANONYMOUS, KeyCache, bearer_token
 from tessera.service.mcp import ALLOW, PATHS, Mcp
 from tessera.service.metrics import GONE, OK, Metrics
 from tessera.service.notifier import LOG, Notifier
 from tessera.service.pages.routes import Pages
-from tessera.service.prometheus import Beside, PrometheusExporter
-from tessera.service.public_documents import Documents, only_reads
+from tessera.service.prometheus import GaugeSource, PrometheusExporter
+from tessera.service.public_documents import Documents, check_read_method
 from tessera.service.request import Request
 from tessera.service.request_log import RequestLog
 from tessera.service.request_parsing import (
-    Bodies,
-    Gone,
+    BodyReader,
+    ClientDisconnected,
     Receive,
     Scope,
     ask_of_body,
-    ask_of_strings,
+    check_no_key_in_body,
+    check_no_key_in_query,
+    params_from_url,
     query_fields,
-    refuse_key_in_query,
-    refuse_own_key,
 )
-from tessera.service.response_headers import ResponseHeaders
+from tessera.service.request_tracker import RequestTracker
 from tessera.service.routes import BATCHES, Routes, Target
-from tessera.service.waiting import Waits
+from tessera.service.waiting import LongPolling
 from tessera.storage.operations_on_loop import carry_out_on_loop
 from tessera.storage.port import EngineOnLoop, News
 from tessera.surface import SURFACE
 
 
 class Service:
-    """The service on one engine. Call everything from the loop's thread."""
+    """The ASGI application for one engine. Use it only from the event loop's thread."""
 
     def __init__(
         self,
@@ -70,35 +72,41 @@ class Service:
         settings: Settings,
         runtime: Runtime,
         requests: RequestLog,
-        beside: Iterable[Beside] = (),
+        gauge_sources: Iterable[GaugeSource] = (),
         spans: Any = None,
-        ordered: OrderedLog = LOCAL,
+        ordered_log: OrderedLog = LOCAL,
     ) -> None:
         self._spans = spans
-        self._ordered = ordered
+        self._ordered_log = ordered_log
         self._engine = engine
         self._runtime = runtime
         self._edge = Edge(settings.edge_secret)
         self._routes = Routes(SURFACE.values())
-        self._keys = Keys(engine, runtime)
+        self._keys = KeyCache(engine, runtime)
         self._cors = Cors(settings.cors_origins)
         self._documents = Documents(engine, self._cors)
-        self._bodies = Bodies()
-        self._raw = BlobRoutes(engine, self._bodies)
+        self._bodies = BodyReader()
+        self._blobs = BlobRoutes(engine, self._bodies)
         self._pages = Pages(engine, self._keys, self._bodies, settings, runtime)
         self._notifier = Notifier()
-        self._followers = Followers(engine, self._notifier)
+        self._followers = EventStreams(engine, self._notifier)
         self._metrics = Metrics()
-        self._replies = ResponseHeaders(runtime, self._cors, self._metrics, requests, spans)
-        self._waits = Waits(engine, settings, runtime, self._notifier, self._metrics, ordered)
-        self.exposition = PrometheusExporter(
-            engine, self._metrics, self._waits.gate, lambda: self._followers.number, beside
+        self._tracker = RequestTracker(runtime, self._cors, self._metrics, requests, spans)
+        self._polling = LongPolling(engine, settings, runtime, self._notifier, self._metrics, ordered_log)
+        self.exporter = PrometheusExporter(
+            engine, self._metrics, self._polling.admission, lambda: self._followers.count, gauge_sources
         )
         self._mcp = Mcp(
-            self._routes, settings, self._holder, self._body, self._carry_out, self._metrics.came, spans
+            self._routes,
+            settings,
+            self._authenticate,
+            self._body,
+            self._run_operation,
+            self._metrics.record_outcome,
+            spans,
         )
         self._batches = asyncio.Semaphore(BATCHES_AT_ONCE)
-        # A trace is of a task of the loop, so a service that traces has the ordinary way alone.
+        # Trace context belongs to an asyncio task, so tracing disables the fast path.
         self.fast_path = (
             None
             if spans is not None
@@ -107,34 +115,34 @@ class Service:
                 self._routes,
                 self._keys,
                 self._edge,
-                self._waits,
-                self._replies,
+                self._polling,
+                self._tracker,
                 self._metrics,
                 runtime,
             )
         )
-        self.refuse_unheard = self._replies.refuse_unheard
-        engine.watch(self._tell)
+        self.reject_malformed = self._tracker.reject_malformed
+        engine.watch(self._on_commit)
 
     def stop(self) -> None:
-        """Claim nothing any more, and let go of whoever waits. All else is still answered."""
-        self._replies.stopping = True
-        self._waits.stop()
+        """Reject new claims and end all long polls and streams. Other requests are still served."""
+        self._tracker.stopping = True
+        self._polling.stop()
         self._followers.stop()
-        self._notifier.ring_all()
+        self._notifier.notify_all()
 
     def listening(self) -> AbstractContextManager[asyncio.Event]:
-        """An event that is set whenever the log has new lines."""
+        """Return a context manager for an event that is set whenever the event log grows."""
         return self._notifier.listening(LOG)
 
     async def sample(self) -> None:
-        """Note for the board how much has been done by now."""
+        """Sample queue activity for the status board."""
         await self._pages.sample()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one request."""
+        """Handle one request."""
         if scope["type"] != "http":
-            raise ValueError(f"the service speaks HTTP, not {scope['type']}")
+            raise ValueError(f"unsupported ASGI scope type {scope['type']}; expected http")
         request = Request.of(scope, receive, send)
         if self._spans is None or not tracing.is_traced(request.path):
             await self._serve(request)
@@ -143,29 +151,29 @@ class Service:
                 await self._serve(request)
 
     async def _serve(self, request: Request) -> None:
-        self._replies.begin(request)
+        self._tracker.begin(request)
         outcome = OK
         try:
-            answer = await self._answer(request)
-        except Gone:
-            answer, outcome = None, GONE
+            response = await self._route(request)
+        except ClientDisconnected:
+            response, outcome = None, GONE
         except Exception as error:
-            answer = self._replies.failed(request, error)
-        if answer is not None:
-            await answer.send(request.send, self._replies.headers(request), request.words)
-        self._replies.note(request, answer, outcome)
+            response = self._tracker.failed(request, error)
+        if response is not None:
+            await response.send(request.send, self._tracker.headers(request), request.writer)
+        self._tracker.record(request, response, outcome)
 
-    async def _answer(self, request: Request) -> Answer | None:
-        """The answer, or None if it has been sent or there is nobody to send it to."""
+    async def _route(self, request: Request) -> Response | None:
+        """Route a request and return its response, or None if the response was streamed."""
         path = request.path
         if path not in OPEN_PATHS:
-            self._edge.refuse(request)
+            self._edge.check(request)
         if path in self._documents:
             request.route = path
-            return await self._documents.answer(path, request)
+            return await self._documents.handle(path, request)
         if path == METRICS:
             request.route = METRICS
-            return await self._figures(request)
+            return await self._serve_metrics(request)
         if path in PATHS:
             request.route = PATHS[path]
             if request.method == "OPTIONS":
@@ -175,103 +183,115 @@ class Service:
         if found is None:
             if (page := self._pages.find(path)) is not None:
                 request.route = page[0].template
-                return await self._pages.answer(request, *page, self._edge.address(request))
-            refuse_key_in_query(request.query)
-            raise NotFound("there is nothing at this path: /docs lists all that there are")
-        route, named = found
+                return await self._pages.handle(request, *page, self._edge.address(request))
+            check_no_key_in_query(request.query)
+            raise NotFound("this path does not exist; see /docs for the available routes")
+        route, path_params = found
         request.route = route.template
         if request.method == "OPTIONS":
             return self._cors.preflight(route.allow)
         if route.target(request.method, {}) is None:
             raise MethodNotAllowed(allow=route.allow)
-        refuse_key_in_query(request.query)
+        check_no_key_in_query(request.query)
         fields = query_fields(request.query)
         target = route.target(request.method, fields)
         assert target is not None
         request.verb = target.row.name
         caller = request.caller = await self._caller(request, target)
         if target.row.body == "bytes":
-            ask = ask_of_strings(target.row, named, fields, request.headers)
-            return await self._raw.put(target, caller, ask, request.headers, request.receive)
+            params = params_from_url(target.row, path_params, fields, request.headers)
+            return await self._blobs.put(target, caller, params, request.headers, request.receive)
         if target.row.answer_body == "bytes":
-            return await self._raw.get(route, target, caller, (named, fields), request)
-        ask = await self._ask(request, target, named, fields)
-        return await self._run(request, target, caller, ask)
+            return await self._blobs.get(route, target, caller, (path_params, fields), request)
+        params = await self._parse_params(request, target, path_params, fields)
+        return await self._run(request, target, caller, params)
 
-    async def _figures(self, request: Request) -> Answer:
-        """The figures of the service and its store, for an admin's key."""
-        if (answer := only_reads(request, self._cors)) is not None:
-            return answer
-        caller = request.caller = await self._holder(request)
+    async def _serve_metrics(self, request: Request) -> Response:
+        """Serve `/metrics`, which requires an admin key."""
+        if (response := check_read_method(request, self._cors)) is not None:
+            return response
+        caller = request.caller = await self._authenticate(request)
         grants.is_admin(caller)
         accept = (request.headers.last(b"accept") or b"").decode("latin-1")
-        return answers.text(*await self.exposition.page(caller, accept))
+        return answers.text(*await self.exporter.page(caller, accept))
 
     async def _caller(self, request: Request, target: Target) -> Caller:
-        return NOBODY if target.row.needs == "nothing" else await self._holder(request)
+        return ANONYMOUS if target.row.needs == "nothing" else await self._authenticate(request)
 
-    async def _holder(self, request: Request) -> Caller:
-        secret = secret_of(request.headers)
+    async def _authenticate(self, request: Request) -> Caller:
+        secret = bearer_token(request.headers)
         return await self._keys.caller(secret, self._edge.address(request))
 
-    async def _ask(
-        self, request: Request, target: Target, named: dict[str, str], fields: dict[str, str]
+    async def _parse_params(
+        self, request: Request, target: Target, path_params: dict[str, str], fields: dict[str, str]
     ) -> Model:
         row = target.row
         if row.reads:
-            return ask_of_strings(row, named, fields, request.headers)
+            return params_from_url(row, path_params, fields, request.headers)
         body = await self._body(request)
-        return ask_of_body(row, named, fields, request.headers, body)
+        return ask_of_body(row, path_params, fields, request.headers, body)
 
     async def _body(self, request: Request) -> bytes:
-        whole = request.words is not None and not request.words.unread()
+        whole = request.writer is not None and not request.writer.has_unread_body()
         body = await self._bodies.read(request.headers, request.receive, whole=whole)
-        refuse_own_key(request.headers, body)
-        refuse_many_parts(body)
+        check_no_key_in_body(request.headers, body)
+        check_container_count(body)
         return body
 
-    async def _run(self, request: Request, target: Target, caller: Caller, ask: Model) -> Answer | None:
-        if isinstance(ask, ListEvents) and ask.follow and request.method == "GET":
-            await self._followers.follow(request, target, caller, ask, self._replies.headers(request))
+    async def _run(self, request: Request, target: Target, caller: Caller, params: Model) -> Response | None:
+        if isinstance(params, ListEvents) and params.follow and request.method == "GET":
+            await self._followers.follow(request, target, caller, params, self._tracker.headers(request))
             return None
         headers = request.headers
         trace = tracing.traceparent_of(headers) if self._spans is None else self._spans.here()
-        ask = of_tasks(ask, trace)
-        answer = await self._carry_out(target, caller, ask, request.receive, request.gone)
-        return answers.answered(target.row, answer)
+        params = of_tasks(params, trace)
+        result = await self._run_operation(target, caller, params, request.receive, request.is_disconnected)
+        return answers.answered(target.row, result)
 
-    async def _carry_out(
-        self, target: Target, caller: Caller, ask: Model, receive: Receive, gone: Callable[[], bool]
+    async def _run_operation(
+        self,
+        target: Target,
+        caller: Caller,
+        params: Model,
+        receive: Receive,
+        is_disconnected: Callable[[], bool],
     ) -> Any:
-        """A verb's answer, by whichever door it was asked for."""
-        answer = await self._carried_out(target, caller, ask, receive, gone)
+        """Run an operation for HTTP or MCP, annotate the trace, and return the result."""
+        result = await self._dispatch(target, caller, params, receive, is_disconnected)
         if self._spans is not None:
-            await tracing.tell(self._spans, self._engine, target, ask, answer)
-        return answer
+            await tracing.annotate_span(self._spans, self._engine, target, params, result)
+        return result
 
-    async def _carried_out(
-        self, target: Target, caller: Caller, ask: Model, receive: Receive, gone: Callable[[], bool]
+    async def _dispatch(
+        self,
+        target: Target,
+        caller: Caller,
+        params: Model,
+        receive: Receive,
+        is_disconnected: Callable[[], bool],
     ) -> Any:
-        if isinstance(ask, Claim):
-            return await self._waits.claim(target, caller, ask, receive, gone)
-        if isinstance(ask, models.ClaimNext | models.ClaimTask):
-            return await self._waits.win(target, caller, ask, gone)
+        if isinstance(params, Claim):
+            return await self._polling.claim(target, caller, params, receive, is_disconnected)
+        if isinstance(params, models.ClaimNext | models.ClaimTask):
+            return await self._polling.lite_claim(target, caller, params, is_disconnected)
         since_us = self._runtime.elapsed_us()
         try:
             if target.row.takes_steps:
-                return await carry_out_on_loop(target.row.verb(ask, self._ordered), self._engine, caller)
+                return await carry_out_on_loop(
+                    target.row.verb(params, self._ordered_log), self._engine, caller
+                )
             if target.row.reads:
-                return await self._waits.look(target, caller, ask, receive)
-            if isinstance(ask, BATCHES):
+                return await self._polling.read(target, caller, params, receive)
+            if isinstance(params, BATCHES):
                 async with self._batches:
-                    return await self._engine.submit(target.run, caller, ask)
-            return await self._engine.submit(target.run, caller, ask)
+                    return await self._engine.submit(target.run, caller, params)
+            return await self._engine.submit(target.run, caller, params)
         finally:
-            if not waitable.seconds(ask):  # whoever waits for something to come is not kept by the engine
-                self._metrics.took(target.row.name, self._runtime.elapsed_us() - since_us)
+            if not waitable.seconds(params):  # a long poll's duration is not engine latency
+                self._metrics.record_latency(target.row.name, self._runtime.elapsed_us() - since_us)
 
-    def _tell(self, news: News) -> None:
+    def _on_commit(self, news: News) -> None:
         if news.foreign or any(type_ == "key_revoked" for type_, _ in news.events):
             self._keys.forget()
-        self._waits.tell(news)
-        self._notifier.tell(news)
+        self._polling.on_commit(news)
+        self._notifier.on_commit(news)

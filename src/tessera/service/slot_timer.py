@@ -1,6 +1,4 @@
-"""Settles the slots of schedules when the wall clock comes to them. The reaper does it too, but seconds
-later.
-"""
+"""A timer that enqueues scheduled tasks on time. The reaper would also do so, but seconds later."""
 
 from __future__ import annotations
 
@@ -22,15 +20,18 @@ from tessera.surface import SURFACE
 
 log = logging.getLogger("tessera.schedules")
 Listening = Callable[[], AbstractContextManager[asyncio.Event]]
-REST_SECONDS: Final = 1.0  # between two looks at the store
-REST_SECONDS_D1: Final = 30.0  # the same on D1, where looks are paid for, unless something happens there
-CLOCK_SECONDS: Final = 0.5  # between two looks at the wall clock, which may be put forward or back
+REST_SECONDS: Final = 1.0  # interval between polls of the store
+REST_SECONDS_D1: Final = 30.0  # on D1, where reads are billed; new events shorten the wait
+CLOCK_SECONDS: Final = 0.5  # interval between checks of the wall clock, which may jump
 
 
-async def settle_slots(
+async def run_slot_timer(
     engine: EngineOnLoop, runtime: Runtime, listening: Listening, rest_seconds: float = REST_SECONDS
 ) -> None:
-    """Settle slots until cancelled. `listening` gives the event that is set when the log has new lines."""
+    """Process due schedule slots until cancelled.
+
+    `listening` provides an event that is set whenever the event log grows.
+    """
     reap = SURFACE["reap"].run()
     with listening() as changed:
         while True:
@@ -40,24 +41,26 @@ async def settle_slots(
                 clock = await engine.read(slot_clock.next_of_all)
                 if slot_clock.is_due(clock, runtime.now_us()):
                     await engine.submit(reap, OWNER, Nothing())
-                    clock = SlotClock(runtime.now_us(), None)  # look again, for the next slot
-            except TesseraError as refusal:
-                log.warning("not this time: %s: %s", refusal.code, refusal)
+                    clock = SlotClock(runtime.now_us(), None)  # read again right away, to find the next slot
+            except TesseraError as error:
+                log.warning("processing schedules failed and will be retried: %s: %s", error.code, error)
             except Exception:
-                log.exception("not this time")
-            await _rest(clock, runtime, changed, rest_seconds)
+                log.exception("processing schedules failed and will be retried")
+            await _sleep_until_due(clock, runtime, changed, rest_seconds)
 
 
-async def _rest(clock: SlotClock, runtime: Runtime, changed: asyncio.Event, rest_seconds: float) -> None:
-    """Wait for the next slot, or until there may be another one."""
+async def _sleep_until_due(
+    clock: SlotClock, runtime: Runtime, changed: asyncio.Event, rest_seconds: float
+) -> None:
+    """Sleep until the next slot is due or the schedules may have changed."""
     since = runtime.elapsed_us()
     while True:
         left = CLOCK_SECONDS
         if clock.next_at is not None:
             left = min(left, (clock.next_at - runtime.now_us()) / SECOND_US)
         await asyncio.sleep(max(left, 0.01))
-        rested = (runtime.elapsed_us() - since) / SECOND_US
-        if slot_clock.is_due(clock, runtime.now_us()) or rested >= rest_seconds:
+        slept = (runtime.elapsed_us() - since) / SECOND_US
+        if slot_clock.is_due(clock, runtime.now_us()) or slept >= rest_seconds:
             return
-        if changed.is_set() and rested >= REST_SECONDS:
+        if changed.is_set() and slept >= REST_SECONDS:
             return

@@ -1,4 +1,4 @@
-"""Token buckets: so many at once, then one for each so many seconds. Pure; the instant is told."""
+"""Token-bucket rate limiting. Callers pass in the current time."""
 
 from __future__ import annotations
 
@@ -12,15 +12,19 @@ BUCKETS_MAX: Final = 10_000
 
 
 class Buckets:
-    """A bucket for each name. The names that were used least lately are forgotten, which fills them."""
+    """A token bucket per name, holding `size` tokens and gaining one every `seconds_each` seconds.
+
+    The least recently used buckets are evicted, which refills them.
+    """
 
     def __init__(self, size: float, seconds_each: float) -> None:
         self._size = size
         self._each_us = seconds_each * SECOND_US
-        self._buckets: OrderedDict[str, tuple[float, int]] = OrderedDict()  # what was left, and when
+        # tokens left, and the time of that count
+        self._buckets: OrderedDict[str, tuple[float, int]] = OrderedDict()
 
     def take(self, name: str, now_us: int) -> int | None:
-        """Take one. None when there was one; else in how many whole seconds there will be."""
+        """Take a token and return None, or return the whole seconds until one is available."""
         left = self._left(name, now_us)
         if left < 1:
             return max(1, ceil((1 - left) * self._each_us / SECOND_US))

@@ -1,6 +1,4 @@
-"""Whether a service traces, and what its spans are told. OpenTelemetry itself is met in `spans.py`, which
-only a service that traces loads.
-"""
+"""Tracing helpers that do not import OpenTelemetry. `otel_spans` is loaded only if tracing is enabled."""
 
 from __future__ import annotations
 
@@ -22,35 +20,36 @@ from tessera.storage.port import EngineOnLoop
 UNTRACED: Final = (HEALTHZ, METRICS, OPENAPI, GUIDE, "/docs", "/pages/")
 
 
-def spans_of(settings: Settings) -> Any:
-    """The service's `Spans`, or None if it does not trace. Refuses with `invalid_request` to trace without
-    the extra.
+def create_spans(settings: Settings) -> Any:
+    """Return a `Spans` tracer, or None if tracing is off.
+
+    Raises `InvalidRequest` if tracing is on but the `otel` extra is not installed.
     """
     if settings.traces == "off":
         return None
     try:
         return import_module("tessera.service.otel_spans").Spans()
     except ImportError as error:
-        raise InvalidRequest(f"TESSERA_TRACES: OpenTelemetry is missing: {HOW_TO_GET_OTEL}") from error
+        raise InvalidRequest(f"TESSERA_TRACES: OpenTelemetry is not installed: {HOW_TO_GET_OTEL}") from error
 
 
 def is_traced(path: str) -> bool:
-    """Whether a request for this path is a span: not one of a probe, or for what never changes."""
+    """Return True if requests for this path get a span. Probes and static content do not."""
     return not path.startswith(UNTRACED)
 
 
 def traceparent_of(headers: Headers) -> str | None:
-    """The trace that a request says it belongs to."""
+    """Return the request's `traceparent` header if it is well formed, otherwise None."""
     value = headers.last(b"traceparent")
     return None if value is None else well_formed(value.decode("latin-1"))
 
 
-async def tell(spans: Any, engine: EngineOnLoop, target: Target, ask: Model, answer: Any) -> None:
-    """Tell the current span what its verb was about, with links to the traces of the tasks."""
-    found: list[str] = spans.traces_in(answer)
-    task_id = getattr(ask, "task_id", None)
+async def annotate_span(spans: Any, engine: EngineOnLoop, target: Target, params: Model, result: Any) -> None:
+    """Add an operation's queue and task id to the current span, and link it to the tasks' traces."""
+    found: list[str] = spans.traces_in(result)
+    task_id = getattr(params, "task_id", None)
     if not found and task_id is not None and not target.row.reads:
-        with suppress(TesseraError):  # the verb is done: a store that closes now takes a link, not an answer
+        with suppress(TesseraError):  # the operation succeeded, so a failure here must only cost the link
             trace = await engine.read(briefs.trace_of, task_id)
             found = [] if trace is None else [trace]
-    spans.about(ask, answer, found)
+    spans.about(params, result, found)

@@ -1,5 +1,7 @@
-"""What may be waited out: work for a claim, the end of a task, more of a feed. Nobody who waits holds a
-thread or a transaction, and who has hung up is given nothing.
+"""Long polling for claims, task completion and feed items.
+
+A waiting request holds no thread and no transaction. A client that has disconnected is not left holding a
+lease.
 
 Why: docs/decisions/service.md#waiting-claims-hold-no-thread
 """
@@ -27,7 +29,7 @@ from tessera.records.models import PollFeed
 from tessera.service.admission import AdmissionQueue
 from tessera.service.metrics import Metrics
 from tessera.service.notifier import FEEDS, Notifier, task_channel, until_changed
-from tessera.service.request_parsing import Gone, Receive
+from tessera.service.request_parsing import ClientDisconnected, Receive
 from tessera.service.routes import Target
 from tessera.service.waiting_claims import WaitingClaims
 from tessera.storage.operations_on_loop import carry_out_on_loop
@@ -37,8 +39,8 @@ from tessera.surface import SURFACE
 log = logging.getLogger("tessera.service")
 
 
-class Waits:
-    """The claims and looks of the service, waiting or not."""
+class LongPolling:
+    """The runner for claims and reads, which applies admission control and long polling."""
 
     def __init__(
         self,
@@ -47,14 +49,14 @@ class Waits:
         runtime: Runtime,
         notifier: Notifier,
         metrics: Metrics,
-        ordered: OrderedLog,
+        ordered_log: OrderedLog,
     ) -> None:
-        self._ordered = ordered
+        self._ordered_log = ordered_log
         self._engine = engine
         self._metrics = metrics
         self._runtime = runtime
         self._notifier = notifier
-        self.gate = AdmissionQueue(
+        self.admission = AdmissionQueue(
             runtime,
             engine.meter,
             settings.max_pending_claims,
@@ -66,147 +68,160 @@ class Waits:
         # On D1 every poll is a billed request.
         self._tick_seconds = D1_NEWS_SECONDS if is_d1(settings.store) else WAITERS_TICK_SECONDS
         self._release = SURFACE["release"].run()
-        self._waiting_by_queue: dict[str, WaitingClaims] = {}
-        self._returning: set[asyncio.Future[Any]] = set()
+        self._waiters_by_operation: dict[str, WaitingClaims] = {}
+        self._releases: set[asyncio.Future[Any]] = set()
         self._stopping = False
 
     def stop(self) -> None:
-        """Claim nothing any more, and send away who waits."""
+        """Reject new claims and those that are waiting."""
         self._stopping = True
-        self.gate.stop()
-        for room in self._waiting_by_queue.values():
-            room.stop()
+        self.admission.stop()
+        for waiters in self._waiters_by_operation.values():
+            waiters.stop()
 
-    def tell(self, news: News) -> None:
-        """A commit has come."""
-        for room in self._waiting_by_queue.values():
-            room.tell(news)
+    def on_commit(self, news: News) -> None:
+        """Pass a commit's changes on to the waiting claims."""
+        for waiters in self._waiters_by_operation.values():
+            waiters.on_commit(news)
 
     async def claim(
-        self, target: Target, caller: Caller, ask: Claim, receive: Receive, gone: Callable[[], bool]
+        self,
+        target: Target,
+        caller: Caller,
+        params: Claim,
+        receive: Receive,
+        is_disconnected: Callable[[], bool],
     ) -> Any:
-        """A claim's answer, after its turn and as long a wait as it asks for."""
-        self.gate.count(caller.key_id)
-        room = self._room(target)
-        mark = room.mark(ask)
-        answer = await self._try(target, gone, False, caller, ask)
-        if isinstance(answer, Empty):
-            if not ask.wait_seconds:
-                return answer
-            async with self.gate.waiting():
-                answer = await until_gone(room.wait(caller, ask, mark), receive)
-        if gone():
-            self.give_back(caller, ask, answer)
-            raise Gone
-        return answer
+        """Run a claim once it is admitted, waiting up to its `wait_seconds` for a task."""
+        self.admission.check_rate_limit(caller.key_id)
+        waiters = self._waiters_for(target)
+        mark = waiters.mark(params)
+        result = await self._attempt_claim(target, is_disconnected, False, caller, params)
+        if isinstance(result, Empty):
+            if not params.wait_seconds:
+                return result
+            async with self.admission.waiting():
+                result = await until_disconnect(waiters.wait(caller, params, mark), receive)
+        if is_disconnected():
+            self.release_unseen(caller, params, result)
+            raise ClientDisconnected
+        return result
 
-    async def win(
-        self, target: Target, caller: Caller, ask: ClaimNext | ClaimTask, gone: Callable[[], bool]
+    async def lite_claim(
+        self,
+        target: Target,
+        caller: Caller,
+        params: ClaimNext | ClaimTask,
+        is_disconnected: Callable[[], bool],
     ) -> Any:
-        """A lite claim's answer, after its turn. They have turns of their own: a public log keeps each for
-        seconds, which no other claim should feel. Nothing is given back when the client has hung up, for its
-        key will ask again.
+        """Run a lite claim, under a concurrency limit of its own.
+
+        A public log can take seconds per claim, which must not delay ordinary claims. The lease is not
+        released on a disconnect, because the client will retry with the same idempotency key.
         """
         if self._stopping:
-            raise Unavailable("the service is stopping: ask again in a moment", definite=True)
+            raise Unavailable("the service is stopping; try again shortly", definite=True)
         try:
-            self.gate.count(caller.key_id)
+            self.admission.check_rate_limit(caller.key_id)
             async with asyncio.timeout(self._seconds_max):
                 await self._lite.acquire()
-        except RateLimited as refusal:
-            return Rejected("rate_limited", retryable=True, retry_after_seconds=refusal.retry_after or 1)
+        except RateLimited as error:
+            return Rejected("rate_limited", retryable=True, retry_after_seconds=error.retry_after or 1)
         except TimeoutError:
             return Rejected("rate_limited", retryable=True, retry_after_seconds=1)
         try:
-            if gone():
-                raise Gone
-            return await carry_out_on_loop(target.row.verb(ask, self._ordered), self._engine, caller)
+            if is_disconnected():
+                raise ClientDisconnected
+            return await carry_out_on_loop(target.row.verb(params, self._ordered_log), self._engine, caller)
         finally:
             self._lite.release()
 
-    async def look(self, target: Target, caller: Caller, ask: Model, receive: Receive) -> Any:
-        """A look's answer. A task may be waited for until it has ended, a feed until it has more."""
-        if not isinstance(ask, AskTask | PollFeed) or not ask.wait:
-            return await self._engine.read(target.run, caller, ask)
-        async with self.gate.waiting():
-            return await until_gone(self._enough(target, caller, ask), receive)
+    async def read(self, target: Target, caller: Caller, params: Model, receive: Receive) -> Any:
+        """Run a read-only operation, waiting if requested until a task finishes or a feed has new items."""
+        if not isinstance(params, AskTask | PollFeed) or not params.wait:
+            return await self._engine.read(target.run, caller, params)
+        async with self.admission.waiting():
+            return await until_disconnect(self._poll(target, caller, params), receive)
 
-    async def _try(
-        self, target: Target, gone: Callable[[], bool], parked: bool, caller: Caller, ask: Claim
+    async def _attempt_claim(
+        self, target: Target, is_disconnected: Callable[[], bool], parked: bool, caller: Caller, params: Claim
     ) -> Any:
-        """The claim verb's answer, after the claim's turn at the gate."""
-        turn = await self.gate.enter(
-            caller.key_id, ask.limit if isinstance(ask, ClaimBatch) else 1, parked=parked
+        """Wait for admission, then attempt the claim once."""
+        permit = await self.admission.acquire(
+            caller.key_id, params.limit if isinstance(params, ClaimBatch) else 1, parked=parked
         )
-        got = False
+        leased = False
         try:
-            if gone():
-                raise Gone
-            answer = await self._engine.submit(target.run, caller, ask)
-            got = not isinstance(answer, Empty)
-            return answer
+            if is_disconnected():
+                raise ClientDisconnected
+            result = await self._engine.submit(target.run, caller, params)
+            leased = not isinstance(result, Empty)
+            return result
         finally:
-            self._metrics.took(target.row.name, self.gate.leave(turn, got=got))
+            self._metrics.record_latency(target.row.name, self.admission.release(permit, leased=leased))
 
-    async def _enough(self, target: Target, caller: Caller, ask: AskTask | PollFeed) -> Any:
-        until_us = self._runtime.elapsed_us() + int(ask.wait * SECOND_US)
-        channel = task_channel(ask.task_id) if isinstance(ask, AskTask) else FEEDS
+    async def _poll(self, target: Target, caller: Caller, params: AskTask | PollFeed) -> Any:
+        until_us = self._runtime.elapsed_us() + int(params.wait * SECOND_US)
+        channel = task_channel(params.task_id) if isinstance(params, AskTask) else FEEDS
         while True:
             with self._notifier.listening(channel) as changed:
-                answer = await self._engine.read(target.run, caller, ask)
+                result = await self._engine.read(target.run, caller, params)
                 left = (until_us - self._runtime.elapsed_us()) / SECOND_US
-                if waitable.is_enough(answer) or left <= 0 or self._stopping:
-                    return answer
-                if isinstance(ask, AskTask) and channel != task_channel(answer.task_id):
-                    channel = task_channel(answer.task_id)  # the request follows a requeue
+                if waitable.is_enough(result) or left <= 0 or self._stopping:
+                    return result
+                if isinstance(params, AskTask) and channel != task_channel(result.task_id):
+                    channel = task_channel(result.task_id)  # the request follows a requeue
                 else:
                     await until_changed(changed, left)
 
-    def _room(self, target: Target) -> WaitingClaims:
+    def _waiters_for(self, target: Target) -> WaitingClaims:
         name = target.row.name
-        if name not in self._waiting_by_queue:
-            self._waiting_by_queue[name] = WaitingClaims(
-                partial(self._try, target, _here, True), self.give_back, self._tick_seconds
+        if name not in self._waiters_by_operation:
+            self._waiters_by_operation[name] = WaitingClaims(
+                partial(self._attempt_claim, target, _never_disconnected, True),
+                self.release_unseen,
+                self._tick_seconds,
             )
-        return self._waiting_by_queue[name]
+        return self._waiters_by_operation[name]
 
-    def give_back(self, caller: Caller, ask: Claim, answer: Any) -> None:
-        """Whoever claimed has hung up: release what it never saw. Under an idempotency key the lease stays,
-        for the same key will ask for it.
+    def release_unseen(self, caller: Caller, params: Claim, result: Any) -> None:
+        """Release the leases of a claim whose client disconnected before receiving them.
+
+        Leases claimed with an idempotency key are kept, because a retry will return them.
         """
-        if ask.idempotency_key is not None or not isinstance(answer, Lease | Leases):
+        if params.idempotency_key is not None or not isinstance(result, Lease | Leases):
             return
-        for lease in answer.leases if isinstance(answer, Leases) else [answer]:
+        for lease in result.leases if isinstance(result, Leases) else [result]:
             release = Release(task_id=lease.task_id, fencing_token=lease.fencing_token)
-            returning = asyncio.ensure_future(self._engine.submit(self._release, caller, release))
-            self._returning.add(returning)
-            returning.add_done_callback(self._returned)
+            releasing = asyncio.ensure_future(self._engine.submit(self._release, caller, release))
+            self._releases.add(releasing)
+            releasing.add_done_callback(self._on_released)
 
-    def _returned(self, returning: asyncio.Future[Any]) -> None:
-        self._returning.discard(returning)
-        if not returning.cancelled() and isinstance(error := returning.exception(), TesseraError):
-            log.info("a lease that nobody took could not be given back: %s", error.code)
-
-
-def _here() -> bool:
-    return False  # a parked claim that hangs up is cancelled instead
+    def _on_released(self, releasing: asyncio.Future[Any]) -> None:
+        self._releases.discard(releasing)
+        if not releasing.cancelled() and isinstance(error := releasing.exception(), TesseraError):
+            log.info("could not release the lease of a disconnected client: %s", error.code)
 
 
-async def until_gone(act: Coroutine[Any, Any, Any], receive: Receive) -> Any:
-    """What `act` comes to, unless the client hangs up first: then it is cancelled, and this raises `Gone`."""
+def _never_disconnected() -> bool:
+    return False  # a waiting claim is cancelled on disconnect instead
+
+
+async def until_disconnect(coroutine: Coroutine[Any, Any, Any], receive: Receive) -> Any:
+    """Await the coroutine, or cancel it and raise `ClientDisconnected` if the client leaves first."""
     loop = asyncio.get_running_loop()
-    acting, hearing = loop.create_task(act), loop.create_task(_hang_up(receive))
+    work, disconnect = loop.create_task(coroutine), loop.create_task(_wait_for_disconnect(receive))
     try:
-        await asyncio.wait((acting, hearing), return_when=asyncio.FIRST_COMPLETED)
-        if acting.done():
-            return acting.result()
-        raise Gone
+        await asyncio.wait((work, disconnect), return_when=asyncio.FIRST_COMPLETED)
+        if work.done():
+            return work.result()
+        raise ClientDisconnected
     finally:
-        for task in (acting, hearing):
+        for task in (work, disconnect):
             task.cancel()
-        await asyncio.gather(acting, hearing, return_exceptions=True)
+        await asyncio.gather(work, disconnect, return_exceptions=True)
 
 
-async def _hang_up(receive: Receive) -> None:
+async def _wait_for_disconnect(receive: Receive) -> None:
     while (await receive())["type"] != "http.disconnect":
         pass

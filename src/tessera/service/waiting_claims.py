@@ -1,6 +1,7 @@
-"""Claims that wait for work. They are parked in memory, without a thread and without a transaction. After a
-commit that made a task claimable the first of those that look for the same things is offered it, through the
-ordinary claim verb; if that one gets a task, the next is offered one.
+"""Claims that are long polling for a task, held in memory without a thread or a transaction.
+
+Claims with the same queues, kinds and effect classes form a group. When a commit makes a task claimable, the
+first claim of each matching group runs again. If it gets a task, the next one tries too.
 """
 
 from __future__ import annotations
@@ -18,184 +19,187 @@ from tessera.core.limits import LINES_PER_TICK, TRIES_PER_LINE_MAX, WAITERS_TICK
 from tessera.queue.models import Claim, Empty
 from tessera.storage.port import News
 
-Try = Callable[[Caller, Claim], Awaitable[Any]]
-Line = tuple[tuple[str, ...], tuple[object, ...] | None, tuple[object, ...] | None]  # queues, kinds, effects
+AttemptClaim = Callable[[Caller, Claim], Awaitable[Any]]
+Group = tuple[tuple[str, ...], tuple[object, ...] | None, tuple[object, ...] | None]  # queues, kinds, effects
 
 
 class Waiter:
-    """One waiting claim: who asks for what, and where its answer goes."""
+    """A waiting claim and the future that receives its result."""
 
-    __slots__ = ("answer", "ask", "caller", "over", "trying")
+    __slots__ = ("caller", "future", "params", "timed_out", "trying")
 
-    def __init__(self, caller: Caller, ask: Claim, answer: asyncio.Future[Any]) -> None:
+    def __init__(self, caller: Caller, params: Claim, future: asyncio.Future[Any]) -> None:
         self.caller = caller
-        self.ask = ask
-        self.answer = answer
-        self.trying = False  # a claim is under way for it
-        self.over = False  # its time is up: the claim under way is its last
+        self.params = params
+        self.future = future
+        self.trying = False  # an attempt is in progress
+        self.timed_out = False  # the wait has timed out, so the current attempt is the last
 
 
 class WaitingClaims:
-    """The waiting claims, in lines of those that look for the same."""
+    """The waiting claims, grouped by the tasks that they can accept."""
 
     def __init__(
         self,
-        attempt: Try,
-        give_back: Callable[[Caller, Claim, Any], None],
+        attempt: AttemptClaim,
+        release_unseen: Callable[[Caller, Claim, Any], None],
         tick_seconds: float = WAITERS_TICK_SECONDS,
     ) -> None:
         self._tick_seconds = tick_seconds
         self._attempt = attempt
-        self._give_back = give_back
-        self._lines: OrderedDict[Line, deque[Waiter]] = OrderedDict()
-        self._by_queue: dict[str, set[Line]] = {}
-        self._trying: Counter[Line] = Counter()
-        self._owed: set[Line] = set()  # news came while everybody was trying already, perhaps in vain
-        self._rung: Counter[str] = Counter()
-        self._rung_all = 0
+        self._release_unseen = release_unseen
+        self._groups: OrderedDict[Group, deque[Waiter]] = OrderedDict()
+        self._by_queue: dict[str, set[Group]] = {}
+        self._trying: Counter[Group] = Counter()
+        self._needs_retry: set[Group] = set()  # groups notified during an attempt, which must try again
+        self._notifications: Counter[str] = Counter()
+        self._broadcasts = 0
         self._tasks: set[asyncio.Task[None]] = set()
         self._ticking: asyncio.TimerHandle | None = None
 
-    def mark(self, ask: Claim) -> int:
-        """How often news has come for the queues of a claim; to be taken before its first try."""
-        return self._rung_all + sum(self._rung[queue] for queue in _queues(ask))
+    def mark(self, params: Claim) -> int:
+        """Return a counter of notifications for the claim's queues. Read it before the first attempt."""
+        return self._broadcasts + sum(self._notifications[queue] for queue in _queues(params))
 
-    async def wait(self, caller: Caller, ask: Claim, mark: int) -> Any:
-        """Wait for work: the lease, or an empty answer when the claim's seconds are over. Cancel it when the
-        client has hung up: then it claims nothing, and what it was just given is given back.
+    async def wait(self, caller: Caller, params: Claim, mark: int) -> Any:
+        """Wait for a lease, or return an empty result after `wait_seconds`.
+
+        Cancel this call if the client disconnects. Any lease that it has just acquired is then released.
         """
         loop = asyncio.get_running_loop()
-        waiter = Waiter(caller, ask, loop.create_future())
-        line = _line(caller, ask)
-        self._join(line, waiter)
-        deadline = loop.call_later(ask.wait_seconds, self._end, line, waiter)
+        waiter = Waiter(caller, params, loop.create_future())
+        group = _group_of(caller, params)
+        self._join(group, waiter)
+        deadline = loop.call_later(params.wait_seconds, self._on_deadline, group, waiter)
         try:
-            if self.mark(ask) != mark:  # it came between the first try and now
-                self._offer(line)
-            return await waiter.answer
+            if self.mark(params) != mark:  # a notification arrived since the first attempt
+                self._offer(group)
+            return await waiter.future
         except asyncio.CancelledError:
-            if waiter.answer.done() and not waiter.answer.cancelled() and not waiter.answer.exception():
-                self._give_back(caller, ask, waiter.answer.result())
+            if waiter.future.done() and not waiter.future.cancelled() and not waiter.future.exception():
+                self._release_unseen(caller, params, waiter.future.result())
             raise
         finally:
             deadline.cancel()
-            self._leave(line, waiter)
+            self._leave(group, waiter)
 
-    def tell(self, news: News) -> None:
-        """A commit has come. Whoever may find something is offered it."""
+    def on_commit(self, news: News) -> None:
+        """Retry the claims that may find a task after a commit."""
         if news.foreign or any(type_ == "key_revoked" for type_, _ in news.events):
-            self._rung_all += 1
-            self._offer_all(len(self._lines))
+            self._broadcasts += 1
+            self._offer_all(len(self._groups))
             return
         for queue in news.ready:
-            self._rung[queue] += 1
-            for line in tuple(self._by_queue.get(queue, ())):
-                self._offer(line)
+            self._notifications[queue] += 1
+            for group in tuple(self._by_queue.get(queue, ())):
+                self._offer(group)
 
     def stop(self) -> None:
-        """Send everybody away: the service stops."""
+        """Fail every waiting claim with `Unavailable`, because the service is stopping."""
         if self._ticking is not None:
             self._ticking.cancel()
-        for line in self._lines.values():
-            for waiter in line:
-                _settle(waiter, Unavailable("the service is stopping", definite=True))
+        for group in self._groups.values():
+            for waiter in group:
+                _resolve(waiter, Unavailable("the service is stopping", definite=True))
 
-    def _join(self, line: Line, waiter: Waiter) -> None:
-        if line not in self._lines:
-            self._lines[line] = deque()
-            for queue in line[0]:
-                self._by_queue.setdefault(queue, set()).add(line)
-        self._lines[line].append(waiter)
+    def _join(self, group: Group, waiter: Waiter) -> None:
+        if group not in self._groups:
+            self._groups[group] = deque()
+            for queue in group[0]:
+                self._by_queue.setdefault(queue, set()).add(group)
+        self._groups[group].append(waiter)
         if self._ticking is None:
             self._ticking = asyncio.get_running_loop().call_later(self._tick_seconds, self._tick)
 
-    def _leave(self, line: Line, waiter: Waiter) -> None:
-        waiters = self._lines[line]
+    def _leave(self, group: Group, waiter: Waiter) -> None:
+        waiters = self._groups[group]
         waiters.remove(waiter)
         if not waiters:
-            del self._lines[line]
-            self._owed.discard(line)
-            for queue in line[0]:
-                self._by_queue[queue].discard(line)
+            del self._groups[group]
+            self._needs_retry.discard(group)
+            for queue in group[0]:
+                self._by_queue[queue].discard(group)
 
     def _tick(self) -> None:
-        """What no commit of ours announces: a retry that falls due, a lapse, another process's task."""
+        """Poll for changes that no local commit announces: due retries, expired leases and other
+        processes.
+        """
         self._ticking = None
-        if self._lines:
+        if self._groups:
             self._ticking = asyncio.get_running_loop().call_later(self._tick_seconds, self._tick)
             self._offer_all(LINES_PER_TICK)
 
-    def _offer_all(self, lines_max: int) -> None:
-        for line in list(islice(self._lines, lines_max)):
-            self._lines.move_to_end(line)
-            self._offer(line)
+    def _offer_all(self, groups_max: int) -> None:
+        for group in list(islice(self._groups, groups_max)):
+            self._groups.move_to_end(group)
+            self._offer(group)
 
-    def _offer(self, line: Line) -> None:
-        """Let the first of a line try. If nobody can now, or enough of it are trying, one shall afterwards:
-        what they have looked at may be older than the news.
+    def _offer(self, group: Group) -> None:
+        """Start an attempt for the first idle claim in a group.
+
+        If none can start now, another attempt follows the running ones, which may have read the store before
+        the change.
         """
-        if self._trying[line] < TRIES_PER_LINE_MAX:
-            for waiter in self._lines.get(line, ()):
-                if not waiter.trying and not waiter.answer.done():
-                    self._owed.discard(line)
-                    self._start(line, waiter)
+        if self._trying[group] < TRIES_PER_LINE_MAX:
+            for waiter in self._groups.get(group, ()):
+                if not waiter.trying and not waiter.future.done():
+                    self._needs_retry.discard(group)
+                    self._start(group, waiter)
                     return
-        if self._trying[line]:
-            self._owed.add(line)
+        if self._trying[group]:
+            self._needs_retry.add(group)
 
-    def _end(self, line: Line, waiter: Waiter) -> None:
-        """Its time is up. One last try tells whether its key still counts, and whether something was
-        overlooked.
-        """
-        waiter.over = True
-        if not waiter.trying and not waiter.answer.done():
-            self._start(line, waiter)
+    def _on_deadline(self, group: Group, waiter: Waiter) -> None:
+        """Make a final attempt at the deadline, to recheck the API key and catch any missed task."""
+        waiter.timed_out = True
+        if not waiter.trying and not waiter.future.done():
+            self._start(group, waiter)
 
-    def _start(self, line: Line, waiter: Waiter) -> None:
+    def _start(self, group: Group, waiter: Waiter) -> None:
         waiter.trying = True
-        self._trying[line] += 1
-        task = asyncio.get_running_loop().create_task(self._try(line, waiter))
+        self._trying[group] += 1
+        task = asyncio.get_running_loop().create_task(self._run_attempt(group, waiter))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _try(self, line: Line, waiter: Waiter) -> None:
+    async def _run_attempt(self, group: Group, waiter: Waiter) -> None:
         try:
-            answer = await self._attempt(waiter.caller, waiter.ask)
+            result = await self._attempt(waiter.caller, waiter.params)
         except Exception as error:
-            answer = error
+            result = error
         waiter.trying = False
-        self._trying[line] -= 1
-        if not self._trying[line]:
-            del self._trying[line]
-        if isinstance(answer, Empty | RateLimited | Unavailable) and not waiter.over:  # not now
-            if line in self._owed:
-                self._offer(line)
+        self._trying[group] -= 1
+        if not self._trying[group]:
+            del self._trying[group]
+        if isinstance(result, Empty | RateLimited | Unavailable) and not waiter.timed_out:  # keep waiting
+            if group in self._needs_retry:
+                self._offer(group)
             return
-        if waiter.answer.done():
-            self._give_back(waiter.caller, waiter.ask, answer)
+        if waiter.future.done():
+            self._release_unseen(waiter.caller, waiter.params, result)
         else:
-            _settle(waiter, answer)
-        self._offer(line)  # where one found something there may be more
+            _resolve(waiter, result)
+        self._offer(group)  # there may be more tasks
 
 
-def _queues(ask: Claim) -> tuple[str, ...]:
-    return (ask.queue,) if ask.queue is not None else tuple(ask.queues or ())
+def _queues(params: Claim) -> tuple[str, ...]:
+    return (params.queue,) if params.queue is not None else tuple(params.queues or ())
 
 
-def _line(caller: Caller, ask: Claim) -> Line:
-    """What a claim looks for. The claim verb has allowed it already, so this refuses nothing."""
-    kinds, effects = grants.may_claim(caller, ask)
+def _group_of(caller: Caller, params: Claim) -> Group:
+    """Return the claim's group. The claim has already been authorised, so this does not raise."""
+    kinds, effects = grants.may_claim(caller, params)
     return (
-        tuple(sorted(set(_queues(ask)))),
+        tuple(sorted(set(_queues(params)))),
         None if kinds is None else tuple(kinds),
         None if effects is None else tuple(effects),
     )
 
 
-def _settle(waiter: Waiter, answer: Any) -> None:
-    if waiter.answer.done():
+def _resolve(waiter: Waiter, result: Any) -> None:
+    if waiter.future.done():
         return
-    if isinstance(answer, Exception):
-        waiter.answer.set_exception(answer)
+    if isinstance(result, Exception):
+        waiter.future.set_exception(result)
     else:
-        waiter.answer.set_result(answer)
+        waiter.future.set_result(result)

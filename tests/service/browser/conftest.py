@@ -77,7 +77,7 @@ def opened(service: Running, browser: Browser) -> Iterator[Callable[..., Page]]:
 
 def sign_in(page: Page, key: str) -> None:
     """Fill in the form and send it, with the keyboard alone."""
-    page.get_by_label("Key", exact=True).focus()
+    page.get_by_label("API key", exact=True).focus()
     page.keyboard.type(key)
     page.keyboard.press("Enter")
     page.get_by_role("button", name="Sign out").wait_for()

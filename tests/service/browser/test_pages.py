@@ -110,18 +110,18 @@ def test_what_failed_is_understood_and_requeued(service: Running, opened: Opened
     expect(page.get_by_role("main")).to_contain_text("11 tasks")
     expect(page.get_by_role("link", name=re.compile("invoice|request"))).not_to_have_count(0)
     page.get_by_role("link", name="Overview").click()
-    failed = page.get_by_role("region", name=re.compile("Failed"))
+    failed = page.get_by_role("region", name=re.compile("Dead tasks"))
     expect(failed.get_by_role("listitem")).to_have_count(3)
     expect(failed).to_contain_text("No space left on device")
     page.evaluate("() => { window.stays = true; }")
     for number in (11, 7, 3):
-        failed.get_by_role("button", name=f"Requeue {number} that failed").click()
+        failed.get_by_role("button", name=f"Requeue {number} tasks that failed").click()
         expect(page.get_by_role("status").first).to_contain_text(f"{number} tasks requeued.")
     expect(failed).to_have_count(0)
     assert len(clicks) <= 6, clicks
     assert service.get("/v1/failures").json["failures"] == []
     page.get_by_role("button", name="Undo").first.click()
-    expect(page.get_by_role("status").first).to_contain_text("3 tasks taken back.")
+    expect(page.get_by_role("status").first).to_contain_text("3 tasks reverted.")
     expect(failed.get_by_role("listitem")).to_have_count(1)
 
     assert page.evaluate("() => window.stays")
@@ -145,7 +145,7 @@ def test_finds_and_cancels_by_keyboard(service: Running, opened: Opened) -> None
     expect(page.get_by_role("checkbox", name="Select Xyzzy again")).to_be_visible(timeout=WAIT_MS)
     expect(page.get_by_role("checkbox", name="Select Xyzzy 2")).to_be_checked()
     expect(page.get_by_role("checkbox", name="Select Xyzzy 2")).to_be_focused()
-    page.get_by_role("checkbox", name="Select each").focus()
+    page.get_by_role("checkbox", name="Select all").focus()
     page.keyboard.press("Space")
     page.get_by_role("checkbox", name="Select Xyzzy again").uncheck()
     page.get_by_text("Cancel…").focus()
@@ -166,7 +166,7 @@ def test_a_person_answers_a_park(service: Running, opened: Opened) -> None:
     task_id = parked(service, queue, "Shall we?", input_schema=SCHEMA)
     page = opened(f"/work/tasks/{task_id}")
     sign_in(page, service.key(queues=[queue]))
-    expect(page.get_by_label("Why it waits")).to_have_text("Shall we?")
+    expect(page.get_by_label("Question", exact=True)).to_have_text("Shall we?")
     page.get_by_label("Ship it?").select_option("yes")
     page.get_by_label("Level").select_option("high")
     page.get_by_label("docs").check()
@@ -191,7 +191,7 @@ def test_ones_own_park_is_refused(service: Running, opened: Opened) -> None:
     task_id = parked(service, queue, key=key)
     page = opened("/work")
     sign_in(page, key)
-    expect(page.get_by_role("main")).to_contain_text("Nothing waits")
+    expect(page.get_by_role("main")).to_contain_text("no open questions")
     page.goto(f"/work/tasks/{task_id}")
 
     expect(page.get_by_role("alert")).to_contain_text("may not resume it")
@@ -210,10 +210,10 @@ def test_a_refused_schedule_can_be_mended(service: Running, opened: Opened) -> N
         ("Kind", "audit"),
     ):
         page.get_by_label(label, exact=True).fill(text)
-    page.get_by_role("button", name="Define").click()
-    expect(page.get_by_role("alert")).to_contain_text("no such time zone")
+    page.get_by_role("button", name="Save").click()
+    expect(page.get_by_role("alert")).to_contain_text("unknown time zone")
     page.get_by_label("Time zone").fill("Europe/Berlin")
-    page.get_by_role("button", name="Define").click()
+    page.get_by_role("button", name="Save").click()
     expect(page.get_by_role("rowheader", name="weekly")).to_be_visible()
     expect(page.get_by_role("alert")).to_have_count(0)
 
@@ -224,13 +224,13 @@ def test_a_refused_limit_can_be_mended(service: Running, opened: Opened) -> None
     sign_in(page, service.admin)
     page.goto("/admin/queues/infra-build/limits")
     page.get_by_text("New limit…").click()
-    for label, text in (("Kind", "audit"), ("or resource", "account:*"), ("At once", "2")):
+    for label, text in (("Kind", "audit"), ("or resource", "account:*"), ("Concurrent tasks", "2")):
         page.get_by_label(label, exact=True).fill(text)
-    page.get_by_role("button", name="Define").click()
+    page.get_by_role("button", name="Save").click()
     expect(page.get_by_role("alert")).to_contain_text("resource")
     page.get_by_label("Kind", exact=True).fill("")
-    page.get_by_role("button", name="Define").click()
-    expect(page.get_by_role("row", name="account:* 2 any")).to_be_visible()
+    page.get_by_role("button", name="Save").click()
+    expect(page.get_by_role("row", name="account:* 2 unlimited")).to_be_visible()
     expect(page.get_by_role("alert")).to_have_count(0)
 
 
@@ -244,16 +244,16 @@ def test_a_forged_form_is_refused(service: Running, opened: Opened) -> None:
     sign_in(page, service.admin)
     page.goto(f"/work/tasks/{task_id}")
     page.locator('form.card input[name="form"]').evaluate("(input) => { input.value = 'x'; }")
-    page.get_by_label("Input, as text").fill("yes")
+    page.get_by_label("Answer (text)").fill("yes")
     page.get_by_role("button", name="Answer and resume").click()
-    expect(page.get_by_role("alert")).to_contain_text("nothing was done")
+    expect(page.get_by_role("alert")).to_contain_text("the form has expired")
     action = f"http://127.0.0.1:{service.port}/work/tasks/{task_id}"
     page.goto(f"http://localhost:{service.port}/healthz")
     page.evaluate(f"""() => {{
       document.body.innerHTML = '<form method=post action="{action}"><input name=input value=yes></form>';
       document.forms[0].submit();
     }}""")
-    expect(page.get_by_role("alert")).to_contain_text("nothing was done")
+    expect(page.get_by_role("alert")).to_contain_text("another site")
 
     assert service.get(f"/v1/tasks/{task_id}").json["state"] == "waiting"
 
@@ -268,7 +268,7 @@ def test_a_key_that_ends_ends_the_session(service: Running, opened: Opened) -> N
     beside.close()
     page.get_by_role("link", name="Questions").first.click()
 
-    expect(page.get_by_role("alert")).to_contain_text("counts no more")
+    expect(page.get_by_role("alert")).to_contain_text("expired or been revoked")
 
 
 def test_html_is_text(service: Running, opened: Opened) -> None:
@@ -286,7 +286,7 @@ def test_html_is_text(service: Running, opened: Opened) -> None:
         page.goto(path)
         assert page.locator("script:not([src^='/pages/']), img").count() == 0
 
-    expect(page.get_by_label("Why it waits")).to_have_text(evil)
+    expect(page.get_by_label("Question", exact=True)).to_have_text(evil)
     assert [url for url in asked if url.endswith("/x")] == []
 
 
@@ -302,12 +302,12 @@ def test_the_board_is_alive(service: Running, opened: Opened) -> None:
     service.enqueue(queue)
     expect(row.get_by_role("cell").first).to_have_text("1", timeout=WAIT_MS)
     assert page.evaluate("() => document.activeElement.className") == "wide"
-    page.get_by_role("button", name="Hold still").click()
-    expect(page.get_by_role("button", name="Hold still")).to_have_attribute("aria-pressed", "true")
+    page.get_by_role("button", name="Pause updates").click()
+    expect(page.get_by_role("button", name="Pause updates")).to_have_attribute("aria-pressed", "true")
     plain = opened("/board", java_script_enabled=False)
 
     expect(plain.get_by_role("rowheader", name=queue, exact=True)).to_be_visible()
-    expect(plain.get_by_role("link", name="Hold still")).to_be_visible()
+    expect(plain.get_by_role("link", name="Pause updates")).to_be_visible()
 
 
 @pytest.mark.parametrize(("width", "scheme"), [(1_440, "light"), (390, "dark")])
@@ -341,9 +341,11 @@ def test_the_docs_are_read_without_a_script(opened: Opened) -> None:
     expect(page).to_have_url(re.compile("#claim$"))
     claim = page.get_by_role("article", name="POST /v1/tasks/claim", exact=True)
     expect(claim.get_by_text("Idempotency-Key")).to_be_hidden()
-    claim.get_by_text("Request, answers, refusals").click()
+    claim.get_by_text("Request, responses and errors").click()
     expect(claim.get_by_role("region", name="Request of claim")).to_contain_text("Idempotency-Key")
-    claim.get_by_role("region", name="Answers of claim").get_by_role("link", name="Lease", exact=True).click()
+    claim.get_by_role("region", name="Responses of claim").get_by_role(
+        "link", name="Lease", exact=True
+    ).click()
 
     expect(page).to_have_url(re.compile("/docs/models#Lease$"))
     expect(page.get_by_role("article", name="Lease", exact=True)).to_contain_text("hard_expires_at")

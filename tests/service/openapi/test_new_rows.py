@@ -6,18 +6,21 @@ from typing import Annotated, Any
 
 import jsonschema
 import msgspec
+import pytest
 
 from tessera import models
 from tessera.core.errors import InvalidState, NotFound
 from tessera.core.models import Model
+from tessera.service.openapi.operation_errors import OPERATION_ERRORS
 from tessera.service.openapi.operations import Operations
 from tessera.service.openapi.responses import Responses
 from tessera.service.openapi.schemas import Schemas
 from tessera.storage.operations import Operation, TakeBytes
 from tessera.surface import Row
+from tests.service.openapi.error_scan import table_entry
 
 
-def test_a_new_row_is_described_by_itself() -> None:
+def test_a_new_row_is_described_by_itself(monkeypatch: pytest.MonkeyPatch) -> None:
     """A verb that nobody has told the description of is described from its row and its code alone."""
 
     def paint(tx: Any, runtime: Any, caller: Any, ask: Any) -> Any:
@@ -33,16 +36,17 @@ def test_a_new_row_is_described_by_itself() -> None:
 
     paint.__module__ = "tessera.verbs.paint"
     row = Row(paint, Paint, models.Written, "/v1/walls/{wall}", "admin", "paint", status=201)
+    monkeypatch.setitem(OPERATION_ERRORS, row.name, table_entry(row))
     schemas = Schemas()
     described = Operations(schemas, Responses(schemas)).of([row])
 
     assert (described["operationId"], described["summary"]) == ("paint", "Paint it")
     assert {"201", "404", "409"} <= described["responses"].keys()
-    assert schemas.written["PaintBody"]["properties"] == {
+    assert schemas.definitions["PaintBody"]["properties"] == {
         "door": {"type": ["integer", "null"], "minimum": 3},
         "stain": {"type": "string", "contentEncoding": "base64"},
     }
-    assert "RecordVersion" in schemas.written
+    assert "RecordVersion" in schemas.definitions
 
 
 class Won(Model, frozen=True, tag_field="status", tag="won"):
@@ -70,7 +74,9 @@ def test_an_answer_of_several_models_is_described() -> None:
     content = described["responses"]["200"]["content"]["application/json"]
 
     assert content["example"]["status"] == "won"
-    told = jsonschema.Draft202012Validator({**content["schema"], "components": {"schemas": schemas.written}})
+    told = jsonschema.Draft202012Validator(
+        {**content["schema"], "components": {"schemas": schemas.definitions}}
+    )
     told.validate({"status": "lost"})
     told.validate({"status": "won", "prize": 1})
     assert not told.is_valid({"status": "lost", "prize": 1})

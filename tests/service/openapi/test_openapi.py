@@ -19,10 +19,11 @@ import tessera.service
 from tessera import models
 from tessera.core.errors import KINDS, RateLimited, UnsupportedMedia
 from tessera.queue.models import Claim
-from tessera.service.builtin_routes import OWN
+from tessera.service.builtin_routes import BUILTIN_ROUTES
 from tessera.service.openapi.document import document
-from tessera.service.openapi.refusals import of_row, refusals
+from tessera.service.openapi.errors import http_errors
 from tessera.surface import SURFACE
+from tests.service.openapi.error_scan import raised_by
 from tests.service.running import Reply, Running, serving
 from tests.service.stage import ROWS, Stage, ask
 from tests.support.refusals import EVERY_VERB, REFUSALS
@@ -103,7 +104,7 @@ def test_refusals_are_those_that_the_tests_provoke(name: str) -> None:
     """What is read off a verb's code is exactly what the tests of that verb provoke. Of a verb that answers
     with some of its refusals it is at least that: what is caught on the way looks like what is raised.
     """
-    found = {kind.code for kind in of_row(SURFACE[name])}
+    found = {kind.code for kind in raised_by(SURFACE[name])}
     door = EVERY_VERB | {"invalid_request"}  # a request that is no ask, before any verb
     if SURFACE[name].answer.__struct_config__.tag is not None:
         assert REFUSALS[name] - door <= found
@@ -115,11 +116,11 @@ def test_the_door_adds_its_own_refusals() -> None:
     """Beside its verb's a row has those of the door: too many wrong keys where one is needed, a type where
     there is a body; a batch whose answer holds refusals has no others.
     """
-    assert RateLimited in refusals(SURFACE["queues"])
-    assert RateLimited not in refusals(SURFACE["health"])
-    assert UnsupportedMedia in refusals(SURFACE["put_blob"])
-    assert UnsupportedMedia not in refusals(SURFACE["get_blob"])
-    assert {kind.status for kind in refusals(SURFACE["submit_batch"])} == {
+    assert RateLimited in http_errors(SURFACE["queues"])
+    assert RateLimited not in http_errors(SURFACE["health"])
+    assert UnsupportedMedia in http_errors(SURFACE["put_blob"])
+    assert UnsupportedMedia not in http_errors(SURFACE["get_blob"])
+    assert {kind.status for kind in http_errors(SURFACE["submit_batch"])} == {
         400,
         401,
         403,
@@ -274,7 +275,7 @@ def test_operations_are_rows_and_the_services_own() -> None:
     what the service answers itself.
     """
     assert set(OPERATIONS) == {name for name, row in ROWS.items() if row.flag is None} | {
-        own.name for own in OWN
+        own.name for own in BUILTIN_ROUTES
     }
 
 
@@ -286,6 +287,8 @@ def test_every_status_is_told_of() -> None:
     told = {status for _, _, operation in OPERATIONS.values() for status in operation["responses"]}
     for kind in KINDS:
         assert f"| `{kind.code}` | {kind.status} |" in page
-        assert str(kind.status) in told or f"{kind.status} with `Allow`" in document()["info"]["description"]
+        assert (
+            str(kind.status) in told or f"{kind.status} with an `Allow`" in document()["info"]["description"]
+        )
     for _, _, operation in OPERATIONS.values():
         assert {"400", "401", "414", "431", "500"} <= operation["responses"].keys()

@@ -114,7 +114,7 @@ def test_requeues_all_that_failed_alike(service: Running, visit: Visit) -> None:
     [undo] = {form["action"] for form in told.forms if form["action"].endswith("/undo")}
     there = visitor.post(undo, told.forms[[form["action"] for form in told.forms].index(undo)]["fields"])
 
-    assert "3 tasks taken back." in visitor.get(there.headers["location"]).text
+    assert "3 tasks reverted." in visitor.get(there.headers["location"]).text
     assert len(service.get(search).json["tasks"]) == 5
     visitor.post("/admin/changes", {**form, "act": "dismiss-all"})
     assert {task["task_id"] for task in service.get(search).json["tasks"]} == {other, later}
@@ -181,7 +181,7 @@ def test_a_key_sees_its_queues(service: Running, queue: str, visit: Visit) -> No
     page = visitor.get(f"/admin/tasks/{task_id}")
 
     assert secret[-12:] not in page.text
-    assert "as far as this key may see" in page.text
+    assert "your API key cannot access" in page.text
 
 
 def test_one_tasks_whole_story(service: Running, visit: Visit) -> None:
@@ -197,19 +197,27 @@ def test_one_tasks_whole_story(service: Running, visit: Visit) -> None:
     assert service.post("/v1/tasks/resume", {"task_id": task_id, "input": "blue ink"}).status == 200
     lease = service.claim(queue, worker="third").json
     held = visit(service.admin, "/admin").get(f"/admin/tasks/{task_id}").text
-    assert "Held by" in held
-    assert "third, token 3" in held
+    assert "Leased by" in held
+    assert "third, fencing token 3" in held
     submit(service, lease, output={"pages": 7})
     text = visit(service.admin, "/admin").get(f"/admin/tasks/{task_id}").text
 
-    for said in ('"chapter": 1', "out of ink", "blue ink", '"pages": 7', "stopped to ask", "first", "second"):
+    for said in (
+        '"chapter": 1',
+        "out of ink",
+        "blue ink",
+        '"pages": 7',
+        "parked for input",
+        "first",
+        "second",
+    ):
         assert said in text, said
     told = service.get("/v1/events?limit=10000").json["events"]
     for event in (one for one in told if one["task_id"] == task_id):
         assert event["at"] in text
         assert event["type"] in text
     assert text.count("receipt matches") == 2
-    assert "Held by" not in text
+    assert "Leased by" not in text
 
 
 def test_a_receipt_that_does_not_match(service: Running, visit: Visit) -> None:
@@ -328,7 +336,7 @@ def test_pages_of_keys(own: Running) -> None:
     back = visitor.get(sent.headers["location"])
     assert issued[-1] in back.text
     assert issued[0] not in back.text
-    assert "The key counts no more." in back.text
+    assert "API key revoked." in back.text
     visitor.close()
 
 
@@ -363,7 +371,7 @@ def test_limits(service: Running, queue: str, visit: Visit) -> None:
     assert service.claim(queue).status == 200
     assert service.claim(queue).status == 204
     page = visitor.get(path).text
-    assert "2 ready tasks are held back" in page
+    assert "2 ready tasks held back" in page
     visitor.send(path, f"{path}/remove")
     visitor.send(path, f"{path}/pause")
     assert service.claim(queue).status == 204
@@ -402,7 +410,7 @@ def test_a_term_is_tried_and_then_set(service: Running, queue: str, visit: Visit
     service.post("/v1/tasks/cancel", {"task_id": service.enqueue(queue), "reason": "no"})
     visitor = visit(service.admin, "/admin")
     page = f"/admin/retention?what=tasks&name={queue}&days=0"
-    assert f"1 tasks of {queue}" in visitor.get(page).text
+    assert f"1 task in {queue}" in visitor.get(page).text
     visitor.send(page, "/admin/retention/set")
     assert queue in visitor.get("/admin/retention").text
     visitor.send("/admin/retention", "/admin/retention/drop")
@@ -425,7 +433,7 @@ def test_a_queue_has_a_page(service: Running, queue: str, visit: Visit) -> None:
     with tessera.open(str(service.store)) as store:
         store.note("thanks", queue=queue, worker="ann")
     told = visitor.get(page).text
-    assert all(said in told for said in ("Every kind", "Answer in\nEnglish.", "until noon", "paused", "ann"))
+    assert all(said in told for said in ("All kinds", "Answer in\nEnglish.", "until noon", "paused", "ann"))
     sent = visitor.send(page, f"{page}/resume").headers["location"]
     lease = service.claim(queue, handover=True).json
 

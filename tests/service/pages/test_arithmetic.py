@@ -10,7 +10,7 @@ from tessera.queue.models import Event
 from tessera.queue.rows import EdgeRow, Relative
 from tessera.service.pages.activity import MINUTE_US, Activity
 from tessera.service.pages.charts import CHART_HEIGHT, CHART_WIDTH, NODE_HEIGHT, bars, picture
-from tessera.service.pages.lease_history import ToldLease, leases_of
+from tessera.service.pages.lease_history import LeaseRecord, leases_of
 from tessera.service.pages.templates_rendering import document, duration, text
 from tessera.triage.queue_figures import DoneLately
 from tessera.triage.rows import DoneInMinute
@@ -100,7 +100,7 @@ def test_leases_as_a_log_tells_them() -> None:
         ]
     )
 
-    assert told == [ToldLease(1, "w", "k", "1", 1, "4", "lease_lapsed"), ToldLease(2, "x", "k", "7")]
+    assert told == [LeaseRecord(1, "w", "k", "1", 1, "4", "lease_lapsed"), LeaseRecord(2, "x", "k", "7")]
 
 
 def test_text_stays_in_its_place() -> None:
@@ -111,9 +111,9 @@ def test_text_stays_in_its_place() -> None:
 
     assert text("a\x1b[2J\x00b\tc\nd\x9b") == "a\ufffd[2J\ufffdb\tc\nd\ufffd"
     assert text(None) == ""
-    assert text(long).endswith(f"… and {100_000 - 65_536} characters more")
+    assert text(long).endswith(f"… and {100_000 - 65_536:,} more characters")
     assert document('{"a":[1]}') == '{\n  "a": [\n    1\n  ]\n}'
-    assert document("broken") == "(no JSON)"
+    assert document("broken") == "(invalid JSON)"
     assert document(r'"one line"') == '"one line"'
     assert document(r'"Looks fine.\n\u0000Ship it."') == "Looks fine.\n\ufffdShip it."
     assert [duration(s) for s in (0, 59.9, 3_621, 90_061)] == ["0 s", "59 s", "1 h", "1 d 1 h"]

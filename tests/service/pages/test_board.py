@@ -79,8 +79,8 @@ def test_charts_the_last_hour(tmp_path: Path) -> None:
     said = [re.sub(r"<.*?>", "", cell) for cell in cells(page, "busy")]
     assert (said[3:6], said[7]) == (["4", "✕ 1", "1"], "4")
     charts = [given["aria-label"] for given in later.named("svg") if "aria-label" in given]
-    assert [re.sub(r"at most \d", "at most n", one or "") for one in charts] == [
-        "busy: 5 done in the last hour, at most n in one minute"
+    assert [re.sub(r"peak of \d", "peak of n", one or "") for one in charts] == [
+        "busy: 5 done in the last hour, peak of n per minute"
     ]
     assert [given for given in later.named("path") if given.get("class") == "bars" and given.get("d")]
 

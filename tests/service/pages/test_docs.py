@@ -45,7 +45,7 @@ def test_every_operation_is_shown(parts: dict[str, str], name: str) -> None:
     shown = parts[name]
 
     assert f'<span class="method">{method.upper()}</span> <code>{path}</code>' in shown
-    assert f"Needs: {operation['x-needs']}." in shown
+    assert f"Permission required: {operation['x-needs']}." in shown
     for parameter in operation["parameters"]:
         assert f"<code>{parameter['name']}</code>" in shown
     for status in operation["responses"]:

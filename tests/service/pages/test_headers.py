@@ -108,7 +108,7 @@ def test_a_wrong_address_is_told_on_a_page(visit: Visit, path: str) -> None:
     """Whoever follows a wrong link below a page reads so on a page, with a way back; elsewhere it is JSON."""
     answer = visit().http.get(path)
     assert (answer.status_code, answer.headers["content-type"]) == (404, "text/html; charset=utf-8")
-    assert "there is nothing at this path" in answer.text
+    assert "this page does not exist" in answer.text
     assert f'href="/{path.split("/")[1]}"' in answer.text
     assert visit().http.get("/nothing/else").headers["content-type"] == "application/problem+json"
 

@@ -126,7 +126,7 @@ def test_what_is_needed() -> None:
     assert [field.name for field in fields] == ["s", "t", "n"]
     assert [field.name for field in needs] == ["n", "s", "t"]
     assert msgspec.json.decode(input_of(fields, {})) == {"s": "", "t": []}
-    with pytest.raises(InvalidRequest, match="n: needs a value"):
+    with pytest.raises(InvalidRequest, match="n: a value is required"):
         input_of(needs, {})
 
 

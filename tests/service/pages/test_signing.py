@@ -37,7 +37,7 @@ def test_no_act_without_a_session(visit: Visit, path: str) -> None:
     """Without a session no form does anything, whatever it says."""
     answer = visit().post(path, {"form": "x", "park": "1"}, status=401)
 
-    assert "nothing was done" in answer.text
+    assert "nothing was changed" in answer.text
 
 
 def test_the_cookie_is_out_of_reach(service: Running, visit: Visit) -> None:
@@ -143,7 +143,7 @@ def test_a_revoked_key_ends_its_sessions(service: Running, queue: str, visit: Vi
         looking, acting = visit(issued.key), visit(issued.key)
         form = acting.get(path).form(path)
         store.revoke_key(issued.grant.key_id)
-    assert "counts no more" in looking.get("/work", status=401).text
+    assert "expired or been revoked" in looking.get("/work", status=401).text
     acting.post(path, {**form, "input": "yes"}, status=401)
 
     assert service.get(f"/v1/tasks/{task_id}").json["state"] == "waiting"

@@ -54,7 +54,7 @@ def test_shows_why_it_waits(service: Running, queue: str, visit: Visit) -> None:
     assert "red or green?" in page.text
     assert '"wall": "north"' in page.text
     assert "1 h 56 min left" in page.text
-    assert "by key the <painter> " in page.text
+    assert "asked with key the <painter> " in page.text
     assert key not in page.text
     visitor.send(path, path, input="a shade of red")
     lease = service.call("POST", "/v1/tasks/claim", {"queue": queue, "worker": "w"}, key=key).json
@@ -83,7 +83,7 @@ def test_an_answer_as_json(service: Running, queue: str, visit: Visit) -> None:
     visitor = visit(service.admin)
     path = f"/work/tasks/{task_id}"
     refused = visitor.send(f"{path}?as=json", path, 400, input='{"a": }')
-    assert "is no JSON" in refused.text
+    assert "is not valid JSON" in refused.text
     assert '{"a": }' in Page(refused.text).text
     visitor.send(f"{path}?as=json", path, input='{"a": [1, null]}')
 
@@ -120,9 +120,9 @@ def test_a_form_from_the_schema(service: Running, queue: str, visit: Visit) -> N
 @pytest.mark.parametrize(
     ("label", "value", "says"),
     [
-        ("approve", "", "Go ahead?: needs a value"),
-        ("branch", '"other"', "branch: not one of the choices"),
-        ("retries", "2.5", "retries: a whole number"),
+        ("approve", "", "Go ahead?: a value is required"),
+        ("branch", '"other"', "branch: must be one of the listed choices"),
+        ("retries", "2.5", "retries: must be a whole number"),
         ("retries", "11", "input.retries"),
     ],
 )
@@ -198,8 +198,8 @@ def test_a_park_is_answered_once(service: Running, queue: str, visit: Visit) -> 
     late = second.get(path).form(path)
     first.send(path, path, input="yes")
     told = second.post(path, {**late, "input": "no"}, status=409).text
-    assert "not parked: its park 1 has an input, and it was resumed already" in told
-    assert "it was resumed already" in second.get(path, status=409).text
+    assert "not parked: it was already resumed from park 1" in told
+    assert "it was already resumed" in second.get(path, status=409).text
     lease = service.claim(queue).json
     again = {"task_id": task_id, "fencing_token": lease["fencing_token"], "reason": "and now?"}
     service.post("/v1/tasks/park", again)

@@ -1,4 +1,4 @@
-"""`tessera openapi`: the HTTP interface as a document for programs."""
+"""The `tessera openapi` command."""
 
 from __future__ import annotations
 
@@ -7,8 +7,9 @@ import click
 
 @click.command()
 def openapi() -> None:
-    """Print the description of the HTTP interface: OpenAPI 3.1, as JSON. A service gives the same at
-    /openapi.json, and for people at /docs.
+    """Print the OpenAPI 3.1 description of the HTTP API as JSON.
+
+    A running service also serves it at /openapi.json, and as a web page at /docs.
 
     \b
     Example:

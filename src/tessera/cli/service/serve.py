@@ -1,4 +1,4 @@
-"""`tessera serve`: the store for everybody with a key."""
+"""The `tessera serve` command."""
 
 from __future__ import annotations
 
@@ -13,37 +13,53 @@ from tessera.core.errors import InvalidRequest
 @click.option(
     "--store",
     metavar="URL",
-    help="A file, or postgresql://… or d1://…  [env var: TESSERA_STORE; default: ./tessera.db]",
+    help="Store to serve: a file, postgresql://… or d1://…  [env var: TESSERA_STORE; default: ./tessera.db]",
 )
-@click.option("--host", metavar="ADDRESS", help="[env var: TESSERA_HOST; default: 127.0.0.1]")
+@click.option(
+    "--host", metavar="ADDRESS", help="Address to listen on.  [env var: TESSERA_HOST; default: 127.0.0.1]"
+)
 @click.option(
     "--port",
     type=click.IntRange(0, 65_535),
     metavar="N",
-    help="0: any free one.  [env var: TESSERA_PORT; default: 8787]",
+    help="Port to listen on; 0 picks a free port.  [env var: TESSERA_PORT; default: 8787]",
 )
-@click.option("--tls-cert", metavar="FILE", help="A certificate (PEM), to serve HTTPS.")
-@click.option("--tls-key", metavar="FILE", help="Its key (PEM).")
+@click.option("--tls-cert", metavar="FILE", help="Serve HTTPS with this certificate (PEM).")
+@click.option("--tls-key", metavar="FILE", help="Private key for --tls-cert (PEM).")
 @click.option(
     "--alerts",
     metavar="FILE",
-    help="Tell people what needs them, by the rules of this file.  [env var: TESSERA_ALERTS]",
+    help="Send alerts according to the rules in this file.  [env var: TESSERA_ALERTS]",
 )
-@click.option("--insecure", is_flag=True, help="Serve an address that others can reach without protection.")
-def serve(tls_cert: str | None, tls_key: str | None, insecure: bool, **given: Any) -> None:
-    """Serve the store over HTTP until SIGTERM. Prints the URL once it answers; the log goes to stderr.
+@click.option("--insecure", is_flag=True, help="Allow a non-loopback address without TLS or an edge secret.")
+def serve(tls_cert: str | None, tls_key: str | None, insecure: bool, **settings: Any) -> None:
+    """Serve the HTTP API, MCP endpoint and web UI.
+
+    Prints the URL once it is ready, logs to stderr, and runs until SIGTERM or Ctrl-C.
 
     \b
     Example:
       tessera serve
       tessera serve --host 0.0.0.0 --tls-cert fullchain.pem --tls-key privkey.pem
 
-    More settings come from the environment; docs/guides/service.md lists them.
+    \b
+    Other settings are read from the environment:
+      TESSERA_EDGE_SECRET             secret that a proxy must send as x-edge-auth
+      TESSERA_CORS_ORIGINS            allowed web origins, comma-separated
+      TESSERA_REAP_SECONDS            interval for expiring leases (5; 30 on D1)
+      TESSERA_MAX_PENDING_CLAIMS      claims that may wait (10000)
+      TESSERA_CLAIM_DEADLINE_SECONDS  longest wait for admission under load (10)
+      TESSERA_CLAIMS_PER_MINUTE       rate limit per API key (off)
+      TESSERA_METRICS_PORT            loopback port for /metrics without a key
+      TESSERA_TRACES                  OpenTelemetry tracing: off or on (off)
+      TESSERA_MCP_TOOLS               MCP tools to offer: core or all (core)
+      TESSERA_MCP_HOSTS               extra host names allowed for /mcp
+      TESSERA_LOG                     log format: text or json (text)
     """
     from tessera import app
-    from tessera.cli.service.wake_metrics import of_wakes
+    from tessera.cli.service.wake_metrics import wake_gauges
 
     if (tls_cert is None) != (tls_key is None):
-        raise InvalidRequest("--tls-cert and --tls-key go together")
+        raise InvalidRequest("--tls-cert and --tls-key must be used together")
     files = None if tls_cert is None or tls_key is None else (tls_cert, tls_key)
-    app.serve(started=click.echo, tls=files, insecure=insecure, beside=[of_wakes], **given)
+    app.serve(started=click.echo, tls=files, insecure=insecure, beside=[wake_gauges], **settings)

@@ -1,4 +1,4 @@
-"""Figures of what runs beside a service, for its `/metrics`: the wakes of this user, where there are some."""
+"""Metrics of the current user's wake service, for the HTTP service's `/metrics`."""
 
 from __future__ import annotations
 
@@ -10,28 +10,30 @@ from tessera.service.metrics import Gauge
 from tessera.wake import Client, WakeError
 from tessera.wake.folders import socket_path
 
-PATIENCE_SECONDS = 0.5  # with a service of wakes that hangs: whoever reads figures waits for it
+TIMEOUT_SECONDS = 0.5  # a hung wake service delays each scrape by this long
 
 
-def of_wakes() -> Iterator[Gauge]:
-    """What the wake service counts: nothing where none has ever run, only that it is down where one has."""
+def wake_gauges() -> Iterator[Gauge]:
+    """Yield the wake service's gauges: none if it has never run, and only `tessera_wake_up` if it is down."""
     path = socket_path()
     if not path.exists():
         return
     stats: dict[str, Any] = {}
     with suppress(WakeError):
-        stats = Client(path, seconds=PATIENCE_SECONDS).call("stats")
-    yield Gauge("tessera_wake_up", "Whether the wake service answers.", [({}, float(bool(stats)))])
+        stats = Client(path, seconds=TIMEOUT_SECONDS).call("stats")
+    yield Gauge("tessera_wake_up", "1 if the wake service responds, otherwise 0.", [({}, float(bool(stats)))])
     if stats:
-        yield _by("tessera_wake_messages", "Wakes by state.", "state", stats["by_state"])
-        yield _by("tessera_wake_endpoints", "Endpoints by state.", "state", stats["endpoints"])
-        yield _by("tessera_wake_deferred", "Wakes that wait, by why.", "reason", stats["deferred"])
-        says = "Attempts of the last hour, by what they came to."
-        yield _by("tessera_wake_attempts_last_hour", says, "outcome", stats["attempts_1h"])
+        yield _labelled_gauge("tessera_wake_messages", "Wakes by state.", "state", stats["by_state"])
+        yield _labelled_gauge("tessera_wake_endpoints", "Endpoints by state.", "state", stats["endpoints"])
+        yield _labelled_gauge(
+            "tessera_wake_deferred", "Deferred wakes by reason.", "reason", stats["deferred"]
+        )
+        help_text = "Delivery attempts in the last hour, by outcome."
+        yield _labelled_gauge("tessera_wake_attempts_last_hour", help_text, "outcome", stats["attempts_1h"])
         oldest = (stats["oldest_pending_ms"] or 0) / 1_000
-        says = "Age of the oldest wake that has not been delivered."
-        yield Gauge("tessera_wake_oldest_pending_seconds", says, [({}, oldest)])
+        help_text = "Age of the oldest wake that has not been delivered."
+        yield Gauge("tessera_wake_oldest_pending_seconds", help_text, [({}, oldest)])
 
 
-def _by(name: str, says: str, label: str, counted: dict[str, int]) -> Gauge:
-    return Gauge(name, says, [({label: value}, number) for value, number in sorted(counted.items())])
+def _labelled_gauge(name: str, help_text: str, label: str, counted: dict[str, int]) -> Gauge:
+    return Gauge(name, help_text, [({label: value}, number) for value, number in sorted(counted.items())])

@@ -1,4 +1,4 @@
-"""The description of the HTTP interface, as OpenAPI 3.1, made from the surface, the models and the errors.
+"""The OpenAPI 3.1 document, generated from the operation table, the models and the error classes.
 
 Why: docs/decisions/service.md#the-description-is-made-from-the-code
 """

@@ -1,4 +1,4 @@
-"""The whole description: every row of the surface that has a path, and what the service answers beside."""
+"""Assembly of the OpenAPI document from the HTTP operations and the built-in routes."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from typing import Any, Final
 import msgspec
 
 from tessera.core.names import VERSION
-from tessera.service.builtin_routes import OWN, BuiltinAnswer, BuiltinRoutes
+from tessera.service.builtin_routes import BUILTIN_ROUTES, BuiltinBody, BuiltinRoute
+from tessera.service.openapi.errors import COMMON_ERRORS
 from tessera.service.openapi.operations import SECURITY, Operations
-from tessera.service.openapi.refusals import OF_EVERY_PATH
 from tessera.service.openapi.responses import Responses, header_components, headers, problem_schema
 from tessera.service.openapi.schemas import PROBLEM, Schemas
 from tessera.service.routes import Route, Routes
@@ -21,12 +21,11 @@ _INFO: Final = {
     "version": VERSION,
     "summary": "The coordination layer for swarms of AI agents.",
     "description": (
-        "Queues of work, leases with fencing tokens, receipts; beside them records, feeds, blobs and "
-        "objects. Bodies are JSON in UTF-8, times are RFC 3339 in UTC, durations are seconds. A request's "
-        "field may be left out where it has a default; an answer shows every field, null where there is "
-        "nothing. Whatever "
-        "answers GET answers HEAD, and every path answers OPTIONS; another method is 405 with `Allow`. A "
-        "refusal is a problem document of RFC 9457, whose `code` is for programs."
+        "Task queues with leases, fencing tokens and receipts, plus records, feeds, blobs and objects. "
+        "Bodies are JSON in UTF-8, times are RFC 3339 in UTC, and durations are in seconds. Request fields "
+        "that have a default are optional. Responses include every field, with null for missing values. "
+        "Every GET route also supports HEAD, and every path supports OPTIONS. Unsupported methods return 405 "
+        "with an `Allow` header. Errors are RFC 9457 problem documents with a machine-readable `code`."
     ),
     "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
 }
@@ -34,36 +33,36 @@ _SECURITY: Final = {
     "key": {
         "type": "http",
         "scheme": "bearer",
-        "description": "A key from `tessera keys issue`. It travels in this header alone.",
+        "description": "An API key from `tessera keys issue`. Send it only in the Authorization header.",
     },
     "edge": {
         "type": "apiKey",
         "in": "header",
         "name": "x-edge-auth",
-        "description": "The edge's secret, where the service has one: then the edge adds it to each request.",
+        "description": "The edge secret, if one is configured. The edge proxy adds it to every request.",
     },
 }
 
 
 @cache
 def document() -> dict[str, Any]:
-    """The description as a value; whoever takes it does not change it."""
+    """Return the OpenAPI document. The result is cached, so do not modify it."""
     schemas = Schemas()
-    schemas.written[PROBLEM] = problem_schema()
+    schemas.definitions[PROBLEM] = problem_schema()
     responses = Responses(schemas)
     operations = Operations(schemas, responses)
     routes = {route.template: route for route in Routes(SURFACE.values())}
     templates = dict.fromkeys(row.path for row in SURFACE.values() if row.path is not None)
     paths: dict[str, Any] = {template: _path(routes[template], operations) for template in templates}
-    for own in OWN:
-        paths.setdefault(own.path, {})[own.method.lower()] = _own(own, responses)
+    for builtin in BUILTIN_ROUTES:
+        paths.setdefault(builtin.path, {})[builtin.method.lower()] = _builtin_operation(builtin, responses)
     return {
         "openapi": "3.1.0",
         "info": _INFO,
-        "servers": [{"url": "/", "description": "The service that gave this description."}],
+        "servers": [{"url": "/", "description": "The service that served this document."}],
         "paths": paths,
         "components": {
-            "schemas": dict(sorted(schemas.written.items())),
+            "schemas": dict(sorted(schemas.definitions.items())),
             "responses": dict(sorted(responses.shared.items())),
             "headers": header_components(),
             "securitySchemes": _SECURITY,
@@ -73,12 +72,12 @@ def document() -> dict[str, Any]:
 
 @cache
 def encoded() -> bytes:
-    """The description as JSON, on one line."""
+    """Return the OpenAPI document as compact JSON."""
     return msgspec.json.encode(document())
 
 
 def text() -> str:
-    """The description as JSON for eyes."""
+    """Return the OpenAPI document as indented JSON."""
     return msgspec.json.format(encoded(), indent=2).decode() + "\n"
 
 
@@ -90,27 +89,28 @@ def _path(route: Route, operations: Operations) -> dict[str, Any]:
     return found
 
 
-def _own(own: BuiltinRoutes, responses: Responses) -> dict[str, Any]:
+def _builtin_operation(builtin: BuiltinRoute, responses: Responses) -> dict[str, Any]:
     operation: dict[str, Any] = {
-        "operationId": own.name,
-        "tags": [own.tag],
-        "summary": own.title,
-        "description": own.text,
-        "x-needs": own.needs,
-        "security": [{}] if own.needs == "nothing" else SECURITY,
+        "operationId": builtin.name,
+        "tags": [builtin.tag],
+        "summary": builtin.title,
+        "description": builtin.text,
+        "x-needs": builtin.needs,
+        "security": [{}] if builtin.needs == "nothing" else SECURITY,
         "parameters": [],
     }
-    if own.body is not None:
-        operation["requestBody"] = {"required": True, "content": _content(own.body)}
-    refused = responses.refused(OF_EVERY_PATH | set(own.refusals))
+    if builtin.body is not None:
+        operation["requestBody"] = {"required": True, "content": _content(builtin.body)}
+    errors = responses.for_errors(COMMON_ERRORS | set(builtin.errors))
     found: dict[str, Any] = {}
-    for status, said in own.answers.items():
-        answer = {"description": said.text, "headers": headers(), "content": _content(said)}
-        if (problem := refused.pop(str(status), None)) is not None:  # both come with this status
-            answer["content"] |= responses.shared[problem["$ref"].rsplit("/", 1)[-1]]["content"]
-        found[str(status)] = answer
-    return {**operation, "responses": {**found, **refused}}
+    for status, body in builtin.responses.items():
+        response = {"description": body.text, "headers": headers(), "content": _content(body)}
+        # this status can have either kind of body
+        if (problem := errors.pop(str(status), None)) is not None:
+            response["content"] |= responses.shared[problem["$ref"].rsplit("/", 1)[-1]]["content"]
+        found[str(status)] = response
+    return {**operation, "responses": {**found, **errors}}
 
 
-def _content(said: BuiltinAnswer) -> dict[str, Any]:
-    return {} if said.schema is None else {said.media_type: {"schema": said.schema, "example": said.example}}
+def _content(body: BuiltinBody) -> dict[str, Any]:
+    return {} if body.schema is None else {body.media_type: {"schema": body.schema, "example": body.example}}

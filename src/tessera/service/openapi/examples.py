@@ -1,4 +1,4 @@
-"""A value for every schema of the description, made from the schema and the words of its fields."""
+"""Example values for the OpenAPI document, derived from schemas and from `field_texts`."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from typing import Any, Final
 
 from msgspec import UNSET, UnsetType
 
-from tessera.service.openapi.field_texts import FIELDS, TELLING
+from tessera.service.openapi.field_texts import FIELDS, INFORMATIVE_FIELDS
 from tessera.service.openapi.schemas import Schema
 
 _NULL: Final[Schema] = {"type": "null"}
-_FORMS: Final = (
+_SAMPLE_STRINGS: Final = (
     "review",
     "ws_house",
     "agt_ann",
@@ -26,95 +26,95 @@ _FORMS: Final = (
 
 
 class Examples:
-    """Examples of schemas that may point at others."""
+    """A generator of example values for schemas, which may contain references."""
 
     def __init__(self, schemas: dict[str, Schema]) -> None:
         self._schemas = schemas
 
-    def asked(self, schema: Schema) -> Any:
-        """What a client could send: what it must, and what tells most."""
-        return self._of(schema, asked=True)
+    def for_request(self, schema: Schema) -> Any:
+        """Return an example request with the required fields and the most informative optional ones."""
+        return self._of(schema, is_request=True)
 
-    def answered(self, schema: Schema) -> Any:
-        """What could come back: every field."""
-        return self._of(schema, asked=False)
+    def for_response(self, schema: Schema) -> Any:
+        """Return an example response with every field."""
+        return self._of(schema, is_request=False)
 
     def field(self, name: str, schema: Schema) -> Any:
-        """A value for a field of that name."""
-        said = self._said(name, schema)
-        return self._of(schema, asked=True) if said is UNSET else said
+        """Return an example value for the named field."""
+        example = self._documented_example(name, schema)
+        return self._of(schema, is_request=True) if example is UNSET else example
 
-    def _said(self, name: str, schema: Schema) -> Any | UnsetType:
-        """What the field's word says, if that fits: one name may mean a text here, a list there."""
-        word = FIELDS.get(name)
-        if word is None or "const" in schema or not self._fits(word.example, schema):
+    def _documented_example(self, name: str, schema: Schema) -> Any | UnsetType:
+        """Return the field's documented example, or UNSET if it has none that fits this schema's type."""
+        doc = FIELDS.get(name)
+        if doc is None or "const" in schema or not self._fits(doc.example, schema):
             return UNSET
-        return word.example
+        return doc.example
 
-    def _of(self, schema: Schema, asked: bool) -> Any:
+    def _of(self, schema: Schema, is_request: bool) -> Any:
         if "$ref" in schema:
-            return self._of(self._schemas[schema["$ref"].rsplit("/", 1)[-1]], asked)
+            return self._of(self._schemas[schema["$ref"].rsplit("/", 1)[-1]], is_request)
         if "anyOf" in schema:
-            return None if _NULL in schema["anyOf"] else self._of(schema["anyOf"][0], asked)
+            return None if _NULL in schema["anyOf"] else self._of(schema["anyOf"][0], is_request)
         if "enum" in schema:
             return schema["enum"][0]
         if "const" in schema:
             return schema["const"]
-        return self._of_type(schema, asked)
+        return self._of_type(schema, is_request)
 
-    def _of_type(self, schema: Schema, asked: bool) -> Any:
+    def _of_type(self, schema: Schema, is_request: bool) -> Any:
         types = _types(schema)
         if "null" in types:
             return None
         match types:
             case ["object"]:
-                return self._object(schema, asked)
+                return self._object(schema, is_request)
             case ["array"]:
-                return [self._of(schema["items"], asked)]
+                return [self._of(schema["items"], is_request)]
             case ["string"]:
                 return _matching(schema)
             case ["integer" | "number"]:
-                return schema.get("minimum", 1 if asked else 0)
+                return schema.get("minimum", 1 if is_request else 0)
             case ["boolean"]:
                 return True
         return {}
 
-    def _object(self, schema: Schema, asked: bool) -> Any:
+    def _object(self, schema: Schema, is_request: bool) -> Any:
         if "properties" not in schema:
             values = schema.get("additionalProperties")
-            return {"review": self._of(values, asked)} if values else {}
-        wanted = set(schema.get("required", ()))
+            return {"review": self._of(values, is_request)} if values else {}
+        required = set(schema.get("required", ()))
         chosen = {
-            name: one
-            for name, one in schema["properties"].items()
-            if name in wanted or name in TELLING or not asked
+            name: subschema
+            for name, subschema in schema["properties"].items()
+            if name in required or name in INFORMATIVE_FIELDS or not is_request
         }
-        made = {}
-        for name, one in chosen.items():
-            said = self._said(name, one)
-            made[name] = self._of(one, asked) if said is UNSET else said
-        return made
+        result = {}
+        for name, subschema in chosen.items():
+            example = self._documented_example(name, subschema)
+            result[name] = self._of(subschema, is_request) if example is UNSET else example
+        return result
 
     def _fits(self, value: Any, schema: Schema) -> bool:
-        """Whether a value is of a schema's type, as far as its outside shows."""
+        """Return True if a value has the schema's type. Object properties are not checked."""
         if "$ref" in schema:
             return False
         if "anyOf" in schema:
-            return any(self._fits(value, one) for one in schema["anyOf"])
+            return any(self._fits(value, subschema) for subschema in schema["anyOf"])
         if "enum" in schema:
             return value in schema["enum"]
         if isinstance(value, list) and "items" in schema:
             enough = len(value) >= schema.get("minItems", 0)
-            return enough and all(self._fits(one, schema["items"]) for one in value)
+            return enough and all(self._fits(item, schema["items"]) for item in value)
         types = _types(schema)
         return not types or _type(value) in types or (_type(value) == "integer" and "number" in types)
 
 
 def _matching(schema: Schema) -> str:
-    """A text that keeps to a pattern: one of the product's own forms, or a test shows the lack of it."""
+    """Return a sample string that matches the schema's pattern, or a placeholder if none does."""
     if "pattern" not in schema:
         return "…"
-    return next((form for form in _FORMS if re.search(schema["pattern"], form)), "…")
+    return next((form for form in _SAMPLE_STRINGS if re.search(schema["pattern"], form)), "…")
 
 
 def _types(schema: Schema) -> list[str]:

@@ -1,4 +1,4 @@
-"""A method of a path as an operation: where each field of its ask travels, and what comes back."""
+"""OpenAPI operation objects: the parameters, request body and responses for each path and method."""
 
 from __future__ import annotations
 
@@ -16,28 +16,28 @@ from tessera.surface import Row
 SECURITY: Final[list[dict[str, list[str]]]] = [{"key": []}, {"key": [], "edge": []}]
 _FLAG: Final[Schema] = {"type": "boolean", "default": False}
 _CONDITIONS: Final = {
-    "If-None-Match": "An `ETag`: whoever has these bytes is told so, with 304.",
-    "If-Range": "An `ETag`: `Range` counts only if the bytes are still these.",
+    "If-None-Match": "An `ETag`. If the content matches it, the response is 304 with no body.",
+    "If-Range": "An `ETag`. `Range` is ignored unless the content still matches it.",
 }
 _LAST_EVENT: Final = (
-    "With `follow`: the last event that the follower saw; it goes on after that, whatever `after` says."
+    "With `follow`, the id of the last event received. The stream resumes after it, ignoring `after`."
 )
 
 
 class Operations:
-    """The operations of rows."""
+    """A builder of OpenAPI operation objects."""
 
     def __init__(self, schemas: Schemas, responses: Responses) -> None:
         self._schemas = schemas
         self._responses = responses
 
     def of(self, rows: list[Row]) -> dict[str, Any]:
-        """What one method of a path means: one row, or several of which a flag of the query picks one."""
+        """Describe one path and method. If there are several rows, query flags select between them."""
         row = rows[0]
         operation: dict[str, Any] = {
             "operationId": row.name,
             "tags": [str(row.path).split("/")[2]],
-            "summary": _first(row),
+            "summary": _summary(row),
             "description": " ".join(map(_text, rows)),
             "x-needs": row.needs,
             "x-command": f"tessera {row.command}",
@@ -51,21 +51,22 @@ class Operations:
     def _parameters(self, rows: list[Row]) -> list[dict[str, Any]]:
         row = rows[0]
         fields = {field.encode_name: field for field in structs.fields(row.ask)}
-        found = [self._parameter(row, "path", fields[name], required=True) for name in _named(row)]
-        told = set(_named(row))
-        for one in rows:
-            if one.flag is not None:
-                text = f"Instead: {_lower(_first(one))}."
-                found.append({"name": one.flag, "in": "query", "description": text, "schema": _FLAG})
-            for field in structs.fields(one.ask) if one.reads or one.body == "bytes" else ():
-                if field.encode_name not in {*told, one.header}:
-                    told.add(field.encode_name)
-                    found.append(self._parameter(one, "query", field, field.required))
+        found = [self._parameter(row, "path", fields[name], required=True) for name in _path_params(row)]
+        described = set(_path_params(row))
+        for variant in rows:
+            if variant.flag is not None:
+                text = f"Instead: {_lower(_summary(variant))}."
+                found.append({"name": variant.flag, "in": "query", "description": text, "schema": _FLAG})
+            for field in structs.fields(variant.ask) if variant.reads or variant.body == "bytes" else ():
+                if field.encode_name not in {*described, variant.header}:
+                    described.add(field.encode_name)
+                    found.append(self._parameter(variant, "query", field, field.required))
         return found + self._headers(row, fields)
 
     def _headers(self, row: Row, fields: dict[str, structs.FieldInfo]) -> list[dict[str, Any]]:
         found = []
-        if row.header is not None and row.body != "bytes":  # whose type is told by the body's own
+        # for raw bytes the header is Content-Type, which the body describes
+        if row.header is not None and row.body != "bytes":
             found.append(self._parameter(row, "header", fields[row.header], row.needs_header))
         if row.answer_body == "bytes":
             found += [_header(name, text) for name, text in _CONDITIONS.items()]
@@ -73,15 +74,15 @@ class Operations:
             found.append(_header("Last-Event-ID", _LAST_EVENT))
         return found
 
-    def _parameter(self, row: Row, place: str, field: structs.FieldInfo, required: bool) -> dict[str, Any]:
+    def _parameter(self, row: Row, location: str, field: structs.FieldInfo, required: bool) -> dict[str, Any]:
         name = field.encode_name
-        if place == "header":
+        if location == "header":
             name = "-".join(part.capitalize() for part in name.split("_"))
-        schema = _not_null(self._schemas.field(row.ask, field, asked=True))
-        example = Examples(self._schemas.written).field(field.encode_name, schema)
+        schema = _not_null(self._schemas.field(row.ask, field, is_request=True))
+        example = Examples(self._schemas.definitions).field(field.encode_name, schema)
         parameter = {
             "name": name,
-            "in": place,
+            "in": location,
             "description": schema.pop("description", ""),
             "required": required,
             "schema": schema,
@@ -92,21 +93,23 @@ class Operations:
         if row.body == "bytes":
             media_type = OCTETS if row.header is None else "*/*"
             return {
-                "description": "The bytes, up to 16 MiB.",
+                "description": "The raw content, up to 16 MiB.",
                 "required": True,
                 "content": {media_type: {"schema": {}}},
             }
-        elsewhere = frozenset(_named(row)) | ({row.header} if row.header is not None else set())
-        schema = self._schemas.asked(row.ask, elsewhere)
-        written = self._schemas.written[schema["$ref"].rsplit("/", 1)[-1]]
+        outside_body = frozenset(_path_params(row)) | ({row.header} if row.header is not None else set())
+        schema = self._schemas.for_request(row.ask, outside_body)
+        definitions = self._schemas.definitions[schema["$ref"].rsplit("/", 1)[-1]]
         return {
-            "required": "required" in written,
-            "content": {JSON: {"schema": schema, "example": Examples(self._schemas.written).asked(schema)}},
+            "required": "required" in definitions,
+            "content": {
+                JSON: {"schema": schema, "example": Examples(self._schemas.definitions).for_request(schema)}
+            },
         }
 
 
-def _named(row: Row) -> list[str]:
-    """The names in a row's path."""
+def _path_params(row: Row) -> list[str]:
+    """Return the names of an operation's path parameters."""
     return [part[1:-1] for part in str(row.path).split("/") if part.startswith("{")]
 
 
@@ -115,25 +118,25 @@ def _header(name: str, text: str) -> dict[str, Any]:
 
 
 def _not_null(schema: Schema) -> Schema:
-    """A schema of what travels as text, where nothing is said by leaving it out."""
+    """Return the schema without null, since a parameter is omitted instead of being set to null."""
     if "anyOf" in schema:
         more = {name: value for name, value in schema.items() if name != "anyOf"}
-        return {**next(one for one in schema["anyOf"] if one.get("type") != "null"), **more}
+        return {**next(option for option in schema["anyOf"] if option.get("type") != "null"), **more}
     if isinstance(schema.get("type"), list):
         return {**schema, "type": schema["type"][0]}
     return dict(schema)
 
 
-def _first(row: Row) -> str:
-    """The first sentence of what a verb says of itself, without its stop."""
-    return _said(row).partition(". ")[0].removesuffix(".")
+def _summary(row: Row) -> str:
+    """Return the first sentence of an operation's docstring, without the final period."""
+    return _docstring(row).partition(". ")[0].removesuffix(".")
 
 
 def _text(row: Row) -> str:
-    return _said(row) if row.flag is None else f"With `{row.flag}`: {_lower(_said(row))}"
+    return _docstring(row) if row.flag is None else f"With `{row.flag}`: {_lower(_docstring(row))}"
 
 
-def _said(row: Row) -> str:
+def _docstring(row: Row) -> str:
     return prose(row.verb)
 
 

@@ -1,4 +1,4 @@
-"""Pages for people: the board, parked work, and the operator's desk.
+"""The web UI: the public status board, the question inbox, the admin pages and the API reference.
 
 Why: docs/decisions/service.md#pages-for-people
 """

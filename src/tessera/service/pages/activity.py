@@ -1,4 +1,4 @@
-"""How busy each queue was in the last hour. Pure: what the log tells in, minutes out."""
+"""Per-minute counts of completed tasks for the last hour, accumulated from the event log."""
 
 from __future__ import annotations
 
@@ -9,36 +9,36 @@ MINUTE_US = 60 * SECOND_US
 
 
 class Activity:
-    """The number of tasks that each queue did in each of the last sixty minutes."""
+    """The number of tasks that each queue completed in each of the last 60 minutes."""
 
     def __init__(self) -> None:
-        self.place: int | None = None  # up to where the log is told
-        self.since: int | None = None  # from when on, if that is not the whole hour
+        self.place: int | None = None  # how far the event log has been read
+        self.since: int | None = None  # start of the data, if it covers less than an hour
         self._now = 0
         self._done: dict[str, dict[int, int]] = {}
 
     def add(self, found: DoneLately) -> None:
-        """Add what the log tells since the place up to which it was told."""
+        """Add the completions read since the previous call, and drop minutes older than an hour."""
         if self.place is None:
             self.since = found.since
         self.place, self._now = found.place, found.now // MINUTE_US
         if self.since is not None and self.since < found.now - SAMPLES_MAX * MINUTE_US:
             self.since = None
-        for one in found.minutes:
-            minutes = self._done.setdefault(one.queue, {})
-            minutes[one.minute] = minutes.get(one.minute, 0) + one.number
-        begin = self._now - SAMPLES_MAX
+        for row in found.minutes:
+            minutes = self._done.setdefault(row.queue, {})
+            minutes[row.minute] = minutes.get(row.minute, 0) + row.number
+        cutoff = self._now - SAMPLES_MAX
         for name, minutes in list(self._done.items()):
-            self._done[name] = {minute: done for minute, done in minutes.items() if minute > begin}
+            self._done[name] = {minute: done for minute, done in minutes.items() if minute > cutoff}
             if not self._done[name]:
                 del self._done[name]
 
     def minutes(self, name: str) -> list[int]:
-        """How many tasks of a queue were done in each minute, the current one last."""
+        """Return a queue's completed tasks per minute, ending with the current minute."""
         done = self._done.get(name, {})
         return [done.get(minute, 0) for minute in range(self._now - SAMPLES_MAX + 1, self._now + 1)]
 
     def busiest(self, number: int) -> list[str]:
-        """The queues that did most, those that did nothing left out."""
+        """Return up to `number` queues, ordered by tasks completed. Idle queues are omitted."""
         sums = {name: sum(minutes.values()) for name, minutes in self._done.items()}
         return sorted(sums, key=lambda name: (-sums[name], name))[:number]

@@ -1,4 +1,7 @@
-"""One task's whole story, pausing queues, and keys. What a page does, it does by the verbs of the API."""
+"""The task detail page, the API keys page, and the actions that pause and resume queues.
+
+Every action runs the same operation as the HTTP API.
+"""
 
 from __future__ import annotations
 
@@ -13,13 +16,13 @@ from tessera.core.timestamps import rfc3339
 from tessera.queue import dashboard_queries
 from tessera.queue.models import Cancel, QueueRef, TaskRef
 from tessera.queue.rows import Relative
-from tessera.service.answers import Answer
+from tessera.service.answers import Response
 from tessera.service.pages.changes import Changes
 from tessera.service.pages.charts import picture
 from tessera.service.pages.lease_history import ENDS, leases_of
+from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.pages.trouble import Watch
-from tessera.service.pages.visit import PageActions, Visit, elsewhere, refuse_fields
 from tessera.triage.about import About, about
 
 _STORY = Guarded(dashboard_queries.story, None)
@@ -27,19 +30,19 @@ _ABOUT = Guarded(about, None)
 
 
 class Admin:
-    """The pages of operators."""
+    """Handlers for task details, API keys and pausing queues."""
 
-    def __init__(self, desk: PageActions, watch: Watch, changes: Changes) -> None:
-        self._desk, self._watch, self._changes = desk, watch, changes
+    def __init__(self, actions: PageActions, attention_cache: Watch, changes: Changes) -> None:
+        self._actions, self._attention, self._changes = actions, attention_cache, changes
 
-    async def task(self, visit: Visit) -> Answer:
-        """One task's whole story."""
-        refuse_fields(visit.fields, "since", "did", "change")
-        ask = dashboard_queries.AskStory(_task_id(visit), _since(visit.fields.get("since")))
-        story: dashboard_queries.Story = await self._desk.look(visit, _STORY, ask)
-        about_it: About = await self._desk.look(visit, _ABOUT, TaskRef(task_id=ask.task_id))
+    async def task(self, request: PageRequest) -> Response:
+        """Show a task with its attempts, results, related tasks and events."""
+        check_query(request.fields, "since", "did", "change")
+        params = dashboard_queries.AskStory(_task_id(request), _since(request.fields.get("since")))
+        story: dashboard_queries.Story = await self._actions.read(request, _STORY, params)
+        details: About = await self._actions.read(request, _ABOUT, TaskRef(task_id=params.task_id))
         task = story.view
-        itself = Relative(
+        this_task = Relative(
             serial=story.family.serial,
             task_id=task.task_id,
             queue=task.queue,
@@ -48,114 +51,122 @@ class Admin:
             parent=_parent(story),
             place=0,
         )
-        family = picture(itself, story.family.relatives, story.family.edges)
-        page = {"task_id": ask.task_id, "limit": str(NOTES_SHOWN_MAX)}
-        notes: models.Notes = await self._desk.look(visit, "notes", models.convert(page, models.ListNotes))
-        asked: models.Questions = await self._desk.look(
-            visit, "questions", models.convert(page, models.ListQuestions)
+        family = picture(this_task, story.family.relatives, story.family.edges)
+        page = {"task_id": params.task_id, "limit": str(NOTES_SHOWN_MAX)}
+        notes: models.Notes = await self._actions.read(
+            request, "notes", models.convert(page, models.ListNotes)
         )
-        errors = {one.result.fencing_token: one.result.error for one in story.results if not one.result.ok}
-        return await self._watch.page(
-            visit,
-            "story.html",
+        questions: models.Questions = await self._actions.read(
+            request, "questions", models.convert(page, models.ListQuestions)
+        )
+        errors = {
+            entry.result.fencing_token: entry.result.error for entry in story.results if not entry.result.ok
+        }
+        return await self._attention.page(
+            request,
+            "task.html",
             story=story,
             task=task,
-            did=visit.fields.get("did"),
+            did=request.fields.get("did"),
             leases=leases_of(story.events),
             picture=family,
-            title=about_it.title,
-            goes_on=about_it.goes_on,
-            costs=about_it.costs,
-            told_progress=about_it.progress,
+            title=details.title,
+            successor_id=details.goes_on,
+            costs=details.costs,
+            task_progress=details.progress,
             ends=ENDS,
             errors=errors,
-            died_downstream=about_it.died_downstream,
+            died_downstream=details.died_downstream,
             notes=notes.notes,
-            questions=asked.questions,
-            since=ask.since,
-            now=rfc3339(self._desk.runtime.now_us()),
-            told=self._changes.told(visit, visit.fields.get("change")),
+            questions=questions.questions,
+            since=params.since,
+            now=rfc3339(self._actions.runtime.now_us()),
+            bulk_change=self._changes.find(request, request.fields.get("change")),
             this=path_of("admin", "tasks", task.task_id),
         )
 
-    async def note(self, visit: Visit) -> Answer:
-        """Leave a note for whoever works on the task next."""
-        ask = models.AddNote(text=visit.told("text").strip() or "?", task_id=_task_id(visit))
-        await self._desk.act(visit, "note", ask)
-        return elsewhere(path_of("admin", "tasks", ask.task_id or ""))
+    async def note(self, request: PageRequest) -> Response:
+        """Add a note for the task's next worker."""
+        params = models.AddNote(text=request.form_value("text").strip() or "?", task_id=_task_id(request))
+        await self._actions.write(request, "note", params)
+        return redirect(path_of("admin", "tasks", params.task_id or ""))
 
-    async def keys(self, visit: Visit) -> Answer:
-        """A page of the keys, without their secrets."""
-        refuse_fields(visit.fields, "did", "after")
-        after = visit.fields.get("after") or ""
-        ask = models.convert({"limit": str(KEYS_SHOWN_MAX), "after": after}, ListNames)
-        found: models.Keys = await self._desk.look(visit, "keys", ask)
-        now: models.Counts = await self._desk.look(visit, "counts", models.AskCounts())
-        following = None if found.next is None else path_of("admin", "keys", after=found.next)
-        return await self._watch.page(
-            visit,
+    async def keys(self, request: PageRequest) -> Response:
+        """Show a page of API keys, without their secrets."""
+        check_query(request.fields, "did", "after")
+        after = request.fields.get("after") or ""
+        params = models.convert({"limit": str(KEYS_SHOWN_MAX), "after": after}, ListNames)
+        found: models.Keys = await self._actions.read(request, "keys", params)
+        now: models.Counts = await self._actions.read(request, "counts", models.AskCounts())
+        next_page = None if found.next is None else path_of("admin", "keys", after=found.next)
+        return await self._attention.page(
+            request,
             "keys.html",
             keys=found.keys,
             now=now.as_of,
-            following=following,
+            next_page=next_page,
             back=path_of(after=after).removeprefix("/"),
-            did=visit.fields.get("did"),
+            did=request.fields.get("did"),
         )
 
-    async def cancel(self, visit: Visit) -> Answer:
-        """End a task and all under it."""
-        ask = Cancel(task_id=_task_id(visit), reason=visit.told("reason").replace("\r\n", "\n"))
-        await self._desk.act(visit, "cancel", ask)
-        return elsewhere(path_of("admin", "tasks", ask.task_id, did="cancelled"))
+    async def cancel(self, request: PageRequest) -> Response:
+        """Cancel a task and its unfinished descendants."""
+        params = Cancel(task_id=_task_id(request), reason=request.form_value("reason").replace("\r\n", "\n"))
+        await self._actions.write(request, "cancel", params)
+        return redirect(path_of("admin", "tasks", params.task_id, did="cancelled"))
 
-    async def requeue(self, visit: Visit) -> Answer:
+    async def requeue(self, request: PageRequest) -> Response:
         """Requeue a dead or cancelled task, optionally with the tasks that died without its result."""
-        task_id, downstream = _task_id(visit), bool(visit.told("downstream"))
-        task: models.TaskView = await self._desk.look(visit, "task", models.AskTask(task_id=task_id))
+        task_id, downstream = _task_id(request), bool(request.form_value("downstream"))
+        task: models.TaskView = await self._actions.read(request, "task", models.AskTask(task_id=task_id))
         if task.state == "cancelled" or downstream:
-            ask = models.RequeueTasks(task_ids=[task_id], downstream=downstream)
-            answer: models.Requeued = await self._desk.act(visit, "requeue_tasks", ask)
-            if not answer.requeued:
-                raise InvalidState(answer.passed_over[task_id])
-            new_id, warnings = next(iter(answer.requeued.values())), answer.warnings
+            params = models.RequeueTasks(task_ids=[task_id], downstream=downstream)
+            result: models.Requeued = await self._actions.write(request, "requeue_tasks", params)
+            if not result.requeued:
+                raise InvalidState(result.passed_over[task_id])
+            new_id, warnings = next(iter(result.requeued.values())), result.warnings
         else:
-            new: models.Successor = await self._desk.act(visit, "requeue", models.Requeue(task_id=task_id))
+            new: models.Successor = await self._actions.write(
+                request, "requeue", models.Requeue(task_id=task_id)
+            )
             new_id, warnings = new.task_id, new.warnings
-        self._watch.forget(visit)
-        return elsewhere(path_of("admin", "tasks", new_id, did="requeued-partly" if warnings else "requeued"))
+        self._attention.invalidate(request)
+        return redirect(path_of("admin", "tasks", new_id, did="requeued-partly" if warnings else "requeued"))
 
-    async def pause(self, visit: Visit) -> Answer:
-        """Give no leases of a queue any more."""
-        await self._desk.act(visit, "pause_queue", _queue(visit))
-        self._watch.forget(visit)
-        return elsewhere(_back(visit))
+    async def pause(self, request: PageRequest) -> Response:
+        """Pause a queue, so that its tasks cannot be claimed."""
+        await self._actions.write(request, "pause_queue", _queue(request))
+        self._attention.invalidate(request)
+        return redirect(_return_path(request))
 
-    async def resume(self, visit: Visit) -> Answer:
-        """Give leases of a paused queue again."""
-        await self._desk.act(visit, "resume_queue", _queue(visit))
-        self._watch.forget(visit)
-        return elsewhere(_back(visit))
+    async def resume(self, request: PageRequest) -> Response:
+        """Resume a paused queue."""
+        await self._actions.write(request, "resume_queue", _queue(request))
+        self._attention.invalidate(request)
+        return redirect(_return_path(request))
 
-    async def revoke(self, visit: Visit) -> Answer:
-        """End a key."""
-        await self._desk.act(visit, "revoke_key", models.convert({"key_id": visit.named["key_id"]}, KeyRef))
-        return elsewhere(path_of("admin", "keys", did="revoked", after=visit.fields.get("after")))
-
-
-def _back(visit: Visit) -> str:
-    """The page of ours that the button stood on."""
-    own = path_of("admin", "queues", visit.named["queue"])
-    return next((path for path in ("/admin", own) if visit.told("next") == path), "/admin/queues")
+    async def revoke(self, request: PageRequest) -> Response:
+        """Revoke an API key."""
+        await self._actions.write(
+            request, "revoke_key", models.convert({"key_id": request.path_params["key_id"]}, KeyRef)
+        )
+        return redirect(path_of("admin", "keys", did="revoked", after=request.fields.get("after")))
 
 
-def _queue(visit: Visit) -> QueueRef:
-    return models.convert({"name": visit.named["queue"]}, QueueRef)
+def _return_path(request: PageRequest) -> str:
+    """Return the page that submitted the form, or the queue list if that page is not an expected one."""
+    own = path_of("admin", "queues", request.path_params["queue"])
+    return next((path for path in ("/admin", own) if request.form_value("next") == path), "/admin/queues")
 
 
-def _task_id(visit: Visit) -> str:
-    task_id = visit.named["task_id"]
+def _queue(request: PageRequest) -> QueueRef:
+    return models.convert({"name": request.path_params["queue"]}, QueueRef)
+
+
+def _task_id(request: PageRequest) -> str:
+    task_id = request.path_params["task_id"]
     if len(task_id) > 128:
-        raise NotFound("no such task")
+        raise NotFound("this task does not exist")
     return task_id
 
 
@@ -163,9 +174,12 @@ def _since(text: str | None) -> int | None:
     if text is None:
         return None
     if not text.isascii() or not text.isdigit() or len(text) > 15:
-        raise InvalidRequest("since: a number of the log")
+        raise InvalidRequest("since: must be an event sequence number")
     return int(text)
 
 
 def _parent(story: dashboard_queries.Story) -> int | None:
-    return next((one.serial for one in story.family.relatives if one.task_id == story.view.parent_id), None)
+    return next(
+        (relative.serial for relative in story.family.relatives if relative.task_id == story.view.parent_id),
+        None,
+    )

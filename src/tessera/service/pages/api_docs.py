@@ -1,4 +1,4 @@
-"""`/docs`: the HTTP interface for people, drawn from its description. No key, nothing to do but read."""
+"""The API reference at `/docs`, rendered from the OpenAPI document. It needs no API key."""
 
 from __future__ import annotations
 
@@ -13,33 +13,41 @@ from urllib.parse import urlencode
 
 from msgspec import Struct
 
-from tessera.service.answers import NO_STORE, Answer
+from tessera.service.answers import NO_STORE, Response
 from tessera.service.openapi.document import document
-from tessera.service.pages.board import packs
+from tessera.service.pages.board import accepts_gzip
+from tessera.service.pages.page_request import (
+    HTML,
+    POLICY,
+    SECURITY_HEADERS,
+    PageActions,
+    PageRequest,
+    check_query,
+)
 from tessera.service.pages.templates_rendering import page
-from tessera.service.pages.visit import GUARD, HTML, POLICY, PageActions, Visit, refuse_fields
 
 _BASE: Final = "$TESSERA_STORE"
-_ONE_OF: Final = {"notes": {"queue": "review"}}  # where one parameter or another is needed
+# example query for operations that need one of several parameters
+_ONE_OF: Final = {"notes": {"queue": "review"}}
 _KEY: Final = "authorization: Bearer $TESSERA_KEY"
-_PLACES: Final = ("path", "query", "header")
+_LOCATIONS: Final = ("path", "query", "header")
 
 Schema = dict[str, Any]
 
 
 class Field(Struct, frozen=True):
-    """A parameter, or a field of a body or a model."""
+    """A parameter, or a field of a request body or model."""
 
     name: str
     place: str
-    kind: str  # in words
-    model: str | None  # which this is, or is a list of
+    kind: str  # a readable description of the type
+    model: str | None  # the model that the type refers to, if any
     required: bool
     text: str
 
 
-class Told(Struct, frozen=True):
-    """One status of an answer: what it means, what comes."""
+class ResponseDoc(Struct, frozen=True):
+    """The documentation of one response status."""
 
     status: str
     text: str
@@ -50,7 +58,7 @@ class Told(Struct, frozen=True):
 
 
 class Operation(Struct, frozen=True):
-    """One method of a path, ready to be shown."""
+    """The documentation of one path and method."""
 
     name: str
     method: str
@@ -60,33 +68,33 @@ class Operation(Struct, frozen=True):
     needs: str
     command: str | None
     fields: list[Field]
-    answers: list[Told]
-    refusals: list[Told]
+    responses: list[ResponseDoc]
+    errors: list[ResponseDoc]
     curl: str
-    example: str  # what a good answer's body looks like
+    example: str  # the body of an example success response
 
 
 class Docs:
-    """The pages. Each is made once, in a thread: it changes only with the program."""
+    """Handlers for the API reference. Each page is rendered once, in a thread, and then cached."""
 
-    def __init__(self, desk: PageActions) -> None:
-        self._desk = desk
+    def __init__(self, actions: PageActions) -> None:
+        self._actions = actions
 
-    async def operations(self, visit: Visit) -> Answer:
-        """Every operation, by what it is about."""
-        return await self._give(visit, _operations)
+    async def operations(self, request: PageRequest) -> Response:
+        """Show every operation, grouped by tag."""
+        return await self._serve(request, _operations)
 
-    async def models(self, visit: Visit) -> Answer:
-        """What is sent and answered."""
-        return await self._give(visit, _models)
+    async def models(self, request: PageRequest) -> Response:
+        """Show the request and response models."""
+        return await self._serve(request, _models)
 
-    async def _give(self, visit: Visit, made: Callable[[], tuple[bytes, bytes]]) -> Answer:
-        refuse_fields(visit.fields)
-        plain, packed = await self._desk.engine.compute(made)
-        headers = [HTML, NO_STORE, POLICY, *GUARD, (b"vary", b"accept-encoding")]
-        if packs(visit):
-            return Answer(HTTPStatus.OK, [*headers, (b"content-encoding", b"gzip")], packed)
-        return Answer(HTTPStatus.OK, headers, plain)
+    async def _serve(self, request: PageRequest, render: Callable[[], tuple[bytes, bytes]]) -> Response:
+        check_query(request.fields)
+        plain, gzipped = await self._actions.engine.compute(render)
+        headers = [HTML, NO_STORE, POLICY, *SECURITY_HEADERS, (b"vary", b"accept-encoding")]
+        if accepts_gzip(request):
+            return Response(HTTPStatus.OK, [*headers, (b"content-encoding", b"gzip")], gzipped)
+        return Response(HTTPStatus.OK, headers, plain)
 
 
 @cache
@@ -96,7 +104,7 @@ def _operations() -> tuple[bytes, bytes]:
     for path, methods in described["paths"].items():
         for method, operation in methods.items():
             sections.setdefault(operation["tags"][0], []).append(_operation(path, method, operation))
-    return _packed(page("docs.html", info=described["info"], sections=sections))
+    return _with_gzip(page("docs.html", info=described["info"], sections=sections))
 
 
 @cache
@@ -105,22 +113,32 @@ def _models() -> tuple[bytes, bytes]:
     models = {
         name: (schema.get("description", ""), list(_fields(schema, ""))) for name, schema in schemas.items()
     }
-    return _packed(page("models.html", models=models))
+    return _with_gzip(page("models.html", models=models))
 
 
-def _packed(plain: bytes) -> tuple[bytes, bytes]:
+def _with_gzip(plain: bytes) -> tuple[bytes, bytes]:
     return plain, gzip.compress(plain, 6, mtime=0)
 
 
 def _operation(path: str, method: str, operation: dict[str, Any]) -> Operation:
     fields = [
-        Field(one["name"], one["in"], *_kind(one["schema"]), one.get("required", False), one["description"])
-        for one in sorted(operation["parameters"], key=lambda one: _PLACES.index(one["in"]))
+        Field(
+            parameter["name"],
+            parameter["in"],
+            *_kind(parameter["schema"]),
+            parameter.get("required", False),
+            parameter["description"],
+        )
+        for parameter in sorted(
+            operation["parameters"], key=lambda parameter: _LOCATIONS.index(parameter["in"])
+        )
     ]
     for media_type, content in operation.get("requestBody", {}).get("content", {}).items():
-        schema = _followed(content["schema"])
+        schema = _resolve(content["schema"])
         fields += _fields(schema, "body") if "properties" in schema else [_bytes(media_type, operation)]
-    told = [_told(status, _followed(answer)) for status, answer in operation["responses"].items()]
+    documented = [
+        _response_doc(status, _resolve(response)) for status, response in operation["responses"].items()
+    ]
     return Operation(
         operation["operationId"],
         method.upper(),
@@ -130,8 +148,8 @@ def _operation(path: str, method: str, operation: dict[str, Any]) -> Operation:
         operation["x-needs"],
         operation.get("x-command"),
         fields,
-        [one for one in told if int(one.status) < HTTPStatus.BAD_REQUEST],
-        [one for one in told if int(one.status) >= HTTPStatus.BAD_REQUEST],
+        [doc for doc in documented if int(doc.status) < HTTPStatus.BAD_REQUEST],
+        [doc for doc in documented if int(doc.status) >= HTTPStatus.BAD_REQUEST],
         curl(path, method, operation),
         _example(operation),
     )
@@ -141,32 +159,32 @@ def _bytes(media_type: str, operation: dict[str, Any]) -> Field:
     body = operation["requestBody"]
     text = body.get("description", "")
     kind = "bytes of any type" if media_type == "*/*" else media_type
-    return Field("(the body)", "body", kind, None, body["required"], text)
+    return Field("(raw body)", "body", kind, None, body["required"], text)
 
 
 def _fields(schema: Schema, place: str) -> Iterator[Field]:
-    wanted = schema.get("required", ())
-    for name, one in schema.get("properties", {}).items():
-        yield Field(name, place, *_kind(one), name in wanted, one.get("description", ""))
+    required_names = schema.get("required", ())
+    for name, subschema in schema.get("properties", {}).items():
+        yield Field(name, place, *_kind(subschema), name in required_names, subschema.get("description", ""))
 
 
-def _told(status: str, answer: dict[str, Any]) -> Told:
-    content = answer.get("content", {})
-    models = [model for one in content.values() if (model := _model(one["schema"])) is not None]
-    return Told(
+def _response_doc(status: str, response: dict[str, Any]) -> ResponseDoc:
+    content = response.get("content", {})
+    models = [model for body in content.values() if (model := _model(body["schema"])) is not None]
+    return ResponseDoc(
         status,
-        answer["description"],
+        response["description"],
         models[0] if models else None,
         list(content),
-        [name for name in answer.get("headers", {}) if name != "X-Request-Id"],
-        sorted({code for one in content.values() for code in one.get("examples", {})}),
+        [name for name in response.get("headers", {}) if name != "X-Request-Id"],
+        sorted({code for body in content.values() for code in body.get("examples", {})}),
     )
 
 
 def _example(operation: dict[str, Any]) -> str:
-    """The body of the first good answer that has one."""
-    for answer in operation["responses"].values():
-        for content in _followed(answer).get("content", {}).values():
+    """Return the first example response body of an operation, or an empty string."""
+    for response in operation["responses"].values():
+        for content in _resolve(response).get("content", {}).values():
             if "example" in content:
                 return _text(content["example"])
     return ""
@@ -176,8 +194,8 @@ def _text(value: Any) -> str:
     return value if isinstance(value, str) else json.dumps(value, indent=2, ensure_ascii=False)
 
 
-def _followed(part: dict[str, Any]) -> dict[str, Any]:
-    """A part of the description, or what it points at."""
+def _resolve(part: dict[str, Any]) -> dict[str, Any]:
+    """Resolve a `$ref` in the OpenAPI document, or return `part` unchanged if it is not one."""
     if "$ref" not in part:
         return part
     _, kind, name = part["$ref"].removeprefix("#/").split("/")
@@ -185,17 +203,17 @@ def _followed(part: dict[str, Any]) -> dict[str, Any]:
 
 
 def _model(schema: Schema) -> str | None:
-    for one in (schema, schema.get("items", {}), *schema.get("anyOf", ()), *schema.get("allOf", ())):
-        if "$ref" in one:
-            return str(one["$ref"].rsplit("/", 1)[-1])
+    for subschema in (schema, schema.get("items", {}), *schema.get("anyOf", ()), *schema.get("allOf", ())):
+        if "$ref" in subschema:
+            return str(subschema["$ref"].rsplit("/", 1)[-1])
     values = schema.get("additionalProperties")
     return _model(values) if isinstance(values, dict) else None
 
 
 def _kind(schema: Schema) -> tuple[str, str | None]:
-    """A schema in words, and the model that it leads to."""
+    """Return a readable description of a schema's type, and the model that it refers to."""
     if "anyOf" in schema:
-        return " or ".join(_kind(one)[0] for one in schema["anyOf"]), _model(schema)
+        return " or ".join(_kind(subschema)[0] for subschema in schema["anyOf"]), _model(schema)
     if "$ref" in schema:
         return str(_model(schema)), _model(schema)
     if "enum" in schema:
@@ -205,7 +223,7 @@ def _kind(schema: Schema) -> tuple[str, str | None]:
     if "items" in schema:
         word = f"list of {_kind(schema['items'])[0]}"
     null = ", or null" if "null" in types else ""
-    default = f", else {json.dumps(schema['default'])}" if "default" in schema else ""
+    default = f", default {json.dumps(schema['default'])}" if "default" in schema else ""
     return f"{word}{_bounds(schema)}{null}{default}", _model(schema)
 
 
@@ -214,36 +232,42 @@ def _bounds(schema: Schema) -> str:
         if high in schema:
             return f" ({schema.get(low, schema.get('exclusiveMinimum', 0)):,} to {schema[high]:,})"
         if low in schema:
-            return f" (from {schema[low]:,})"
+            return f" (at least {schema[low]:,})"
     return ""
 
 
 def curl(path: str, method: str, operation: dict[str, Any]) -> str:
-    """A line for a shell that asks this, where TESSERA_STORE is the service's URL and TESSERA_KEY a key."""
-    said = {one["name"]: str(one["example"]) for one in operation["parameters"] if one.get("required")}
-    address = path
-    for name, value in said.items():
-        address = address.replace(f"{{{name}}}", value)
-    asked = _ONE_OF.get(operation["operationId"], {}) | {
-        one["name"]: said[one["name"]]
-        for one in operation["parameters"]
-        if one["in"] == "query" and one.get("required")
+    """Return an example curl command that uses `$TESSERA_STORE` as the URL and `$TESSERA_KEY` as the key."""
+    examples = {
+        parameter["name"]: str(parameter["example"])
+        for parameter in operation["parameters"]
+        if parameter.get("required")
     }
-    address += f"?{urlencode(asked)}" if asked else ""
-    words = ["curl", "-sS", f'"{_BASE}{address}"']
+    address = path
+    for name, value in examples.items():
+        address = address.replace(f"{{{name}}}", value)
+    query = _ONE_OF.get(operation["operationId"], {}) | {
+        parameter["name"]: examples[parameter["name"]]
+        for parameter in operation["parameters"]
+        if parameter["in"] == "query" and parameter.get("required")
+    }
+    address += f"?{urlencode(query)}" if query else ""
+    argv = ["curl", "-sS", f'"{_BASE}{address}"']
     if operation["x-needs"] != "nothing":
-        words += ["-H", f'"{_KEY}"']
+        argv += ["-H", f'"{_KEY}"']
     headers = [
-        one["name"] for one in operation["parameters"] if one["in"] == "header" and one.get("required")
+        parameter["name"]
+        for parameter in operation["parameters"]
+        if parameter["in"] == "header" and parameter.get("required")
     ]
-    words += [word for name in headers for word in ("-H", shlex.quote(f"{name.lower()}: {said[name]}"))]
+    argv += [word for name in headers for word in ("-H", shlex.quote(f"{name.lower()}: {examples[name]}"))]
     for media_type, content in operation.get("requestBody", {}).get("content", {}).items():
         if "example" in content:
             body = json.dumps(content["example"], ensure_ascii=False)
-            words += ["-H", "'content-type: application/json'", "-d", shlex.quote(body)]
+            argv += ["-H", "'content-type: application/json'", "-d", shlex.quote(body)]
         else:
             kind = "text/plain" if media_type == "*/*" else media_type
-            words += ["-H", f"'content-type: {kind}'", "--data-binary", "'some bytes'"]
+            argv += ["-H", f"'content-type: {kind}'", "--data-binary", "'some bytes'"]
     if method == "post" and "requestBody" not in operation:
-        words += ["-X", "POST"]
-    return " ".join(words)
+        argv += ["-X", "POST"]
+    return " ".join(argv)

@@ -1,4 +1,4 @@
-"""`/board`: how the queues are, for everybody who can reach the service. No key, nothing to do but look."""
+"""The status board at `/board`, a read-only summary of the queues that needs no API key."""
 
 from __future__ import annotations
 
@@ -16,13 +16,20 @@ from tessera.core.limits import BOARD_SECONDS, CHARTS_MAX, SECOND_US
 from tessera.core.models import Nothing
 from tessera.core.timestamps import rfc3339
 from tessera.queue import dashboard_queries
-from tessera.service.answers import NO_STORE, Answer
-from tessera.service.key_cache import NOBODY
+from tessera.service.answers import NO_STORE, Response
+from tessera.service.key_cache import ANONYMOUS
 from tessera.service.pages.activity import Activity
 from tessera.service.pages.charts import CHART_HEIGHT, CHART_WIDTH, bars
+from tessera.service.pages.page_request import (
+    HTML,
+    POLICY_LIVE,
+    SECURITY_HEADERS,
+    PageActions,
+    PageRequest,
+    check_query,
+)
 from tessera.service.pages.templates_rendering import page
-from tessera.service.pages.trouble import SETTLED_DEAD, with_dead_left
-from tessera.service.pages.visit import GUARD, HTML, POLICY_LIVE, PageActions, Visit, refuse_fields
+from tessera.service.pages.trouble import SETTLED_DEAD, without_resolved_dead
 from tessera.surface import SURFACE
 from tessera.triage.queue_figures import done_lately
 
@@ -30,7 +37,7 @@ _DONE = Guarded(done_lately, None)
 
 
 class Chart(Struct, frozen=True):
-    """A queue's last hour."""
+    """A chart of the tasks that a queue completed in the last hour."""
 
     queue: str
     path: str
@@ -39,52 +46,55 @@ class Chart(Struct, frozen=True):
 
 
 class Board:
-    """The page, rendered at most once a second however many look at it, and what its charts are made of."""
+    """The status board and its activity data. The page is rendered at most once a second."""
 
-    def __init__(self, desk: PageActions) -> None:
-        self._desk = desk
+    def __init__(self, actions: PageActions) -> None:
+        self._actions = actions
         self._activity = Activity()
-        self._reading = asyncio.Lock()  # or two would add the same lines
+        self._reading = asyncio.Lock()  # concurrent reads would count events twice
         self._health = SURFACE["health"].run()
         self._queues = Guarded(dashboard_queries.every_queue, None)
         self._rendering = asyncio.Lock()
-        self._rendered: dict[bool, tuple[int, bytes, bytes]] = {}  # by whether it refreshes: when, and what
+        # auto-refresh flag -> (time, HTML, gzipped HTML)
+        self._rendered: dict[bool, tuple[int, bytes, bytes]] = {}
 
     async def sample(self) -> None:
-        """Read in the log what was done since the last time; called every few seconds."""
+        """Read newly completed tasks from the event log. Called every few seconds."""
         async with self._reading:
-            self._activity.add(await self._desk.engine.read(_DONE, NOBODY, self._activity.place))
+            self._activity.add(await self._actions.engine.read(_DONE, ANONYMOUS, self._activity.place))
 
-    async def show(self, visit: Visit) -> Answer:
-        """The board; with `?still` one that stands still."""
-        refuse_fields(visit.fields, "still")
-        plain, packed = await self._body("still" not in visit.fields)
-        headers = [HTML, NO_STORE, POLICY_LIVE, *GUARD, (b"vary", b"accept-encoding")]
-        if packs(visit):
-            return Answer(HTTPStatus.OK, [*headers, (b"content-encoding", b"gzip")], packed)
-        return Answer(HTTPStatus.OK, headers, plain)
+    async def show(self, request: PageRequest) -> Response:
+        """Show the board. The `still` parameter turns off automatic refresh."""
+        check_query(request.fields, "still")
+        plain, gzipped = await self._body("still" not in request.fields)
+        headers = [HTML, NO_STORE, POLICY_LIVE, *SECURITY_HEADERS, (b"vary", b"accept-encoding")]
+        if accepts_gzip(request):
+            return Response(HTTPStatus.OK, [*headers, (b"content-encoding", b"gzip")], gzipped)
+        return Response(HTTPStatus.OK, headers, plain)
 
     async def _body(self, live: bool) -> tuple[bytes, bytes]:
         async with self._rendering:
-            at, plain, packed = self._rendered.get(live, (0, b"", b""))
-            now_us = self._desk.runtime.elapsed_us()
+            at, plain, gzipped = self._rendered.get(live, (0, b"", b""))
+            now_us = self._actions.runtime.elapsed_us()
             if not plain or now_us - at >= BOARD_SECONDS * SECOND_US:
-                words = await self._words()
-                plain, packed = await self._desk.engine.compute(partial(_made, live, words))
-                self._rendered[live] = (now_us, plain, packed)
-            return plain, packed
+                context = await self._context()
+                plain, gzipped = await self._actions.engine.compute(partial(_render, live, context))
+                self._rendered[live] = (now_us, plain, gzipped)
+            return plain, gzipped
 
-    async def _words(self) -> dict[str, Any]:
-        health: models.Health = await self._desk.engine.read(self._health, NOBODY, Nothing())
-        queue_health = with_dead_left(health.queues, await self._desk.engine.read(SETTLED_DEAD, NOBODY, None))
+    async def _context(self) -> dict[str, Any]:
+        health: models.Health = await self._actions.engine.read(self._health, ANONYMOUS, Nothing())
+        queue_health = without_resolved_dead(
+            health.queues, await self._actions.engine.read(SETTLED_DEAD, ANONYMOUS, None)
+        )
         await self.sample()
-        queues: list[models.QueueConfig] = await self._desk.engine.read(self._queues, NOBODY, Nothing())
+        queues: list[models.QueueConfig] = await self._actions.engine.read(self._queues, ANONYMOUS, Nothing())
         busy = [name for name in self._activity.busiest(CHARTS_MAX) if name in queue_health]
-        paused = {one.name for one in queues if one.paused}
+        paused = {queue.name for queue in queues if queue.paused}
         return dict(
             health=health,
             paused=paused,
-            rows=sorted(queue_health.items(), key=lambda one: (-one[1].dead, one[0] not in paused, one[0])),
+            rows=sorted(queue_health.items(), key=lambda row: (-row[1].dead, row[0] not in paused, row[0])),
             sums={state: _sum(queue_health, state) for state in models.QueueCounts.__struct_fields__},
             hour={name: sum(self._activity.minutes(name)) for name in queue_health},
             since=None if self._activity.since is None else rfc3339(self._activity.since)[11:16],
@@ -94,15 +104,15 @@ class Board:
         )
 
 
-def packs(visit: Visit) -> bool:
-    """Whether the browser takes gzip."""
-    accepted = visit.request.headers.last(b"accept-encoding") or b""
+def accepts_gzip(request: PageRequest) -> bool:
+    """Return True if the browser accepts gzip."""
+    accepted = request.http.headers.last(b"accept-encoding") or b""
     parts = [part.strip().split(b";") for part in accepted.lower().split(b",")]
     return any(part[0].strip() == b"gzip" and b"q=0" not in b"".join(part[1:]).split() for part in parts)
 
 
-def _made(live: bool, words: dict[str, Any]) -> tuple[bytes, bytes]:
-    plain = page("board.html", live=live, **words)
+def _render(live: bool, context: dict[str, Any]) -> tuple[bytes, bytes]:
+    plain = page("board.html", live=live, **context)
     return plain, gzip.compress(plain, 6, mtime=0)
 
 

@@ -1,5 +1,6 @@
-"""Changes of many tasks that somebody has started from a page: they go on in the background, batch by batch,
-and every page of that visitor tells how far they are.
+"""Bulk task changes started from the web UI.
+
+A change runs in the background, one batch at a time. Its progress is shown to the API key that started it.
 """
 
 from __future__ import annotations
@@ -15,16 +16,16 @@ from tessera import models
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import TesseraError
 from tessera.core.limits import CHANGES_REMEMBERED_MAX, TASKS_PER_CHANGE_MAX
-from tessera.service.pages.visit import PageActions, Visit
+from tessera.service.pages.page_request import PageActions, PageRequest
 from tessera.triage.bulk_requeue import BulkRequeue
 
 log = logging.getLogger("tessera.service")
-UNFINISHED: Final = ("waiting", "ready", "leased")  # what waits first, or it would start
-PATIENCE_SECONDS: Final = 1.5  # for a change to end before the page that follows is shown without its end
+UNFINISHED: Final = ("waiting", "ready", "leased")  # waiting tasks first, so they cannot start meanwhile
+WAIT_SECONDS: Final = 1.5  # how long to wait for a change before showing it as in progress
 
 
 class Progress(Struct):
-    """A change, and how far it is."""
+    """The progress of a bulk change."""
 
     number: int
     verb: str  # requeue, cancel, dismiss, edit or undo
@@ -33,7 +34,7 @@ class Progress(Struct):
     change_id: str | None = None
     done: int = 0
     passed_over: int = 0
-    why: str | None = None  # the last one was passed over
+    why: str | None = None  # why a task was skipped, from the latest batch with skips
     warnings: list[str] = []
     running: bool = True
     problem: str | None = None
@@ -41,186 +42,217 @@ class Progress(Struct):
 
     @property
     def undoable(self) -> bool:
-        """Whether there is something to undo."""
+        """True if the change has finished, affected some tasks and can still be undone."""
         return not self.running and not self.undone and self.verb != "undo" and self.done > 0
 
 
 class Changes:
-    """The changes that were started at the pages of this process, the latest ones."""
+    """The most recent bulk changes started through this process's web UI."""
 
-    def __init__(self, desk: PageActions) -> None:
-        self._desk = desk
+    def __init__(self, actions: PageActions) -> None:
+        self._actions = actions
         self._progress: dict[int, Progress] = {}
         self._running: set[asyncio.Task[None]] = set()
         self._last = 0
 
-    def told(self, visit: Visit, number: str | None) -> Progress | None:
-        """How far a change of the visitor's key is."""
+    def find(self, request: PageRequest, number: str | None) -> Progress | None:
+        """Return the progress of a change by its number, if the signed-in key started it."""
         found = (
             self._progress.get(int(number)) if number and number.isdecimal() and len(number) < 10 else None
         )
-        return found if found is not None and found.key_id == visit.caller.key_id else None
+        return found if found is not None and found.key_id == request.caller.key_id else None
 
-    def latest(self, visit: Visit) -> list[Progress]:
-        """The visitor's own changes, the latest first."""
-        own = [one for one in self._progress.values() if one.key_id == visit.caller.key_id and one.done]
+    def latest(self, request: PageRequest) -> list[Progress]:
+        """Return the signed-in key's changes that affected any task, newest first."""
+        own = [
+            change
+            for change in self._progress.values()
+            if change.key_id == request.caller.key_id and change.done
+        ]
         return own[::-1]
 
-    async def requeue(self, visit: Visit, which: models.TaskFilter | Sequence[str]) -> Progress:
-        """Requeue tasks that are named, or all dead or cancelled ones that a filter means."""
+    async def requeue(self, request: PageRequest, selection: models.TaskFilter | Sequence[str]) -> Progress:
+        """Requeue the listed tasks, or all dead or cancelled tasks that match a filter."""
 
-        async def act(progress: Progress, some: list[str]) -> None:
-            await self._requeue(visit, progress, some)
+        async def apply_batch(progress: Progress, batch: list[str]) -> None:
+            await self._requeue(request, progress, batch)
 
         async def everything() -> AsyncIterator[list[str]]:
-            yield [one async for some in self._each(visit, which, ("dead",), unresolved=True) for one in some]
+            yield [
+                task_id
+                async for batch in self._selected_batches(request, selection, ("dead",), unresolved=True)
+                for task_id in batch
+            ]
 
-        return await self._start(visit, "requeue", everything(), act)
+        return await self._start(request, "requeue", everything(), apply_batch)
 
-    async def _requeue(self, visit: Visit, progress: Progress, task_ids: list[str]) -> None:
+    async def _requeue(self, request: PageRequest, progress: Progress, task_ids: list[str]) -> None:
         bulk = BulkRequeue(task_ids, progress.change_id)
-        while (request := bulk.next_request()) is not None:
-            ask = models.RequeueTasks(**request)
-            answer: models.Requeued = await self._desk.act(visit, "requeue_tasks", ask)
-            bulk.record(answer)
-            _note(progress, answer.change_id, len(answer.requeued), answer.passed_over)
+        while (fields := bulk.next_request()) is not None:
+            params = models.RequeueTasks(**fields)
+            result: models.Requeued = await self._actions.write(request, "requeue_tasks", params)
+            bulk.record(result)
+            _record_batch(progress, result.change_id, len(result.requeued), result.passed_over)
         progress.warnings += (bulk.result().warnings or {}).values()
 
-    async def cancel(self, visit: Visit, which: models.TaskFilter | Sequence[str], reason: str) -> Progress:
-        """Cancel tasks that are named, or all that a filter means and that have not ended."""
+    async def cancel(
+        self, request: PageRequest, selection: models.TaskFilter | Sequence[str], reason: str
+    ) -> Progress:
+        """Cancel the listed tasks, or all unfinished tasks that match a filter."""
 
-        async def act(progress: Progress, some: list[str]) -> None:
-            ask = models.CancelTasks(task_ids=some, reason=reason, change_id=progress.change_id)
-            answer: models.CancelledTasks = await self._desk.act(visit, "cancel_tasks", ask)
-            _note(progress, answer.change_id, len(answer.cancelled), answer.passed_over)
+        async def apply_batch(progress: Progress, batch: list[str]) -> None:
+            params = models.CancelTasks(task_ids=batch, reason=reason, change_id=progress.change_id)
+            result: models.CancelledTasks = await self._actions.write(request, "cancel_tasks", params)
+            _record_batch(progress, result.change_id, len(result.cancelled), result.passed_over)
 
-        return await self._start(visit, "cancel", self._each(visit, which, UNFINISHED), act)
+        return await self._start(
+            request, "cancel", self._selected_batches(request, selection, UNFINISHED), apply_batch
+        )
 
-    async def dismiss(self, visit: Visit, which: models.TaskFilter | Sequence[str]) -> Progress:
-        """Note of dead tasks that they need nobody."""
+    async def dismiss(self, request: PageRequest, selection: models.TaskFilter | Sequence[str]) -> Progress:
+        """Dismiss the listed or matching dead tasks, so that they no longer need attention."""
 
-        async def act(progress: Progress, some: list[str]) -> None:
-            ask = models.DismissTasks(task_ids=some, change_id=progress.change_id)
-            answer: models.Dismissed = await self._desk.act(visit, "dismiss_tasks", ask)
-            _note(progress, answer.change_id, len(answer.dismissed), answer.passed_over)
+        async def apply_batch(progress: Progress, batch: list[str]) -> None:
+            params = models.DismissTasks(task_ids=batch, change_id=progress.change_id)
+            result: models.Dismissed = await self._actions.write(request, "dismiss_tasks", params)
+            _record_batch(progress, result.change_id, len(result.dismissed), result.passed_over)
 
-        return await self._start(visit, "dismiss", self._each(visit, which, ("dead",), unresolved=True), act)
+        return await self._start(
+            request,
+            "dismiss",
+            self._selected_batches(request, selection, ("dead",), unresolved=True),
+            apply_batch,
+        )
 
     async def edit(
-        self, visit: Visit, which: models.TaskFilter | Sequence[str], terms: Mapping[str, object]
+        self, request: PageRequest, selection: models.TaskFilter | Sequence[str], edits: Mapping[str, object]
     ) -> Progress:
-        """Give tasks other terms that are named, or all that a filter means and that wait for their turn."""
+        """Edit the listed tasks, or all ready and waiting tasks that match a filter."""
 
-        async def act(progress: Progress, some: list[str]) -> None:
-            asked = {"task_ids": some, "change_id": progress.change_id, **terms}
-            ask = models.decode(strict_json(asked), models.EditTasks)
-            answer: models.Edited = await self._desk.act(visit, "edit_tasks", ask)
-            _note(progress, answer.change_id, len(answer.edited), answer.passed_over)
+        async def apply_batch(progress: Progress, batch: list[str]) -> None:
+            body = {"task_ids": batch, "change_id": progress.change_id, **edits}
+            params = models.decode(strict_json(body), models.EditTasks)
+            result: models.Edited = await self._actions.write(request, "edit_tasks", params)
+            _record_batch(progress, result.change_id, len(result.edited), result.passed_over)
 
-        models.decode(strict_json({"task_ids": ["any"], **terms}), models.EditTasks)  # a slip is told at once
-        return await self._start(visit, "edit", self._each(visit, which, ("waiting", "ready")), act)
+        # validate before starting
+        models.decode(strict_json({"task_ids": ["any"], **edits}), models.EditTasks)
+        return await self._start(
+            request, "edit", self._selected_batches(request, selection, ("waiting", "ready")), apply_batch
+        )
 
-    async def undo(self, visit: Visit, change_id: str) -> Progress:
-        """Take back what a change has done, as far as nobody has begun with it."""
+    async def undo(self, request: PageRequest, change_id: str) -> Progress:
+        """Undo a change, except for tasks that a worker has started since."""
 
-        async def act(progress: Progress, some: list[str]) -> None:
-            if some[0] == _CANCELLED:
-                await self._requeue(visit, progress, some[1:])
-            elif some[0] == _DISMISSED:
-                recall = models.DismissTasks(task_ids=some[1:], dismissed=False)
-                recalled: models.Dismissed = await self._desk.act(visit, "dismiss_tasks", recall)
-                _note(progress, recalled.change_id, len(recalled.dismissed), recalled.passed_over)
-            elif some[0] == _EDITED:
-                former = models.EditTasks(task_ids=some[1:], undo=change_id)
-                restored: models.Edited = await self._desk.act(visit, "edit_tasks", former)
-                _note(progress, restored.change_id, len(restored.edited), restored.passed_over)
+        async def apply_batch(progress: Progress, batch: list[str]) -> None:
+            if batch[0] == _CANCELLED:
+                await self._requeue(request, progress, batch[1:])
+            elif batch[0] == _DISMISSED:
+                undismiss = models.DismissTasks(task_ids=batch[1:], dismissed=False)
+                undismissed: models.Dismissed = await self._actions.write(request, "dismiss_tasks", undismiss)
+                _record_batch(
+                    progress, undismissed.change_id, len(undismissed.dismissed), undismissed.passed_over
+                )
+            elif batch[0] == _EDITED:
+                restore = models.EditTasks(task_ids=batch[1:], undo=change_id)
+                restored: models.Edited = await self._actions.write(request, "edit_tasks", restore)
+                _record_batch(progress, restored.change_id, len(restored.edited), restored.passed_over)
             else:
-                back = models.CancelTasks(task_ids=some[1:], reason=f"undone: {change_id}", unstarted=True)
-                taken: models.CancelledTasks = await self._desk.act(visit, "cancel_tasks", back)
-                _note(progress, taken.change_id, len(taken.cancelled), taken.passed_over)
+                cancel_new = models.CancelTasks(
+                    task_ids=batch[1:], reason=f"undone: {change_id}", unstarted=True
+                )
+                cancelled_new: models.CancelledTasks = await self._actions.write(
+                    request, "cancel_tasks", cancel_new
+                )
+                _record_batch(
+                    progress, cancelled_new.change_id, len(cancelled_new.cancelled), cancelled_new.passed_over
+                )
 
-        for one in self._progress.values():
-            one.undone = one.undone or one.change_id == change_id
-        return await self._start(visit, "undo", self._parts(visit, change_id), act)
+        for change in self._progress.values():
+            change.undone = change.undone or change.change_id == change_id
+        return await self._start(request, "undo", self._affected_batches(request, change_id), apply_batch)
 
     async def _start(
         self,
-        visit: Visit,
+        request: PageRequest,
         verb: str,
         batches: AsyncIterator[list[str]],
-        act: Callable[[Progress, list[str]], Coroutine[Any, Any, None]],
+        apply_batch: Callable[[Progress, list[str]], Coroutine[Any, Any, None]],
     ) -> Progress:
         self._last += 1
-        now_us = self._desk.runtime.now_us()
-        progress = Progress(self._last, verb, visit.caller.key_id, now_us)
+        now_us = self._actions.runtime.now_us()
+        progress = Progress(self._last, verb, request.caller.key_id, now_us)
         self._progress[progress.number] = progress
         while len(self._progress) > CHANGES_REMEMBERED_MAX:
             del self._progress[next(iter(self._progress))]
 
         async def run() -> None:
             try:
-                async for some in batches:
-                    await act(progress, some)
-            except TesseraError as refusal:
-                progress.problem = refusal.detail
+                async for batch in batches:
+                    await apply_batch(progress, batch)
+            except TesseraError as error:
+                progress.problem = error.detail
             except Exception:
-                log.exception("a change stopped")
-                progress.problem = "something went wrong: see the service's log"
+                log.exception("bulk change failed")
+                progress.problem = "internal error; see the service log"
             finally:
                 progress.running = False
 
         task = asyncio.get_running_loop().create_task(run())
         self._running.add(task)
         task.add_done_callback(self._running.discard)
-        await asyncio.wait([task], timeout=PATIENCE_SECONDS)
+        await asyncio.wait([task], timeout=WAIT_SECONDS)
         return progress
 
-    async def _each(
+    async def _selected_batches(
         self,
-        visit: Visit,
-        which: models.TaskFilter | Sequence[str],
+        request: PageRequest,
+        selection: models.TaskFilter | Sequence[str],
         states: Sequence[str],
         *,
         unresolved: bool = False,
     ) -> AsyncIterator[list[str]]:
-        """The ids of the tasks that are meant, as many at a time as a transaction takes; `unresolved` leaves
-        out those that a filter means though they need nobody. All are known before the first is changed: its
-        end may start others, which no filter finds then.
+        """Yield the ids of the selected tasks in transaction-sized batches.
+
+        With `unresolved`, a filter skips tasks that were already requeued or dismissed. All ids are collected
+        before the first batch, because changing one task can move others out of the filter.
         """
-        if not isinstance(which, models.TaskFilter):
-            for some in _some(which):
-                yield some
+        if not isinstance(selection, models.TaskFilter):
+            for batch in _split(selection):
+                yield batch
             return
-        fields = {name: getattr(which, name) for name in models.TaskFilter.__struct_fields__}
-        fields["unresolved"] = unresolved or which.unresolved
-        meant: list[str] = []
-        for state in [which.state] if which.state is not None else states:
+        fields = {name: getattr(selection, name) for name in models.TaskFilter.__struct_fields__}
+        fields["unresolved"] = unresolved or selection.unresolved
+        selected_ids: list[str] = []
+        for state in [selection.state] if selection.state is not None else states:
             after: str | None = None
             while True:
-                ask = models.FindTasks(**{**fields, "state": state}, limit=TASKS_PER_CHANGE_MAX, after=after)
-                page: models.FoundTasks = await self._desk.look(visit, "find_tasks", ask)
-                meant += [task.task_id for task in page.tasks]
+                params = models.FindTasks(
+                    **{**fields, "state": state}, limit=TASKS_PER_CHANGE_MAX, after=after
+                )
+                page: models.FoundTasks = await self._actions.read(request, "find_tasks", params)
+                selected_ids += [task.task_id for task in page.tasks]
                 if (after := page.next) is None:
                     break
-        if which.state == "cancelled":
-            meant.reverse()  # oldest first, so that successors keep their order in the queue
-        for some in _some(meant):
-            yield some
+        if selection.state == "cancelled":
+            selected_ids.reverse()  # oldest first, so that successors keep their order in the queue
+        for batch in _split(selected_ids):
+            yield batch
 
-    async def _parts(self, visit: Visit, change_id: str) -> AsyncIterator[list[str]]:
-        """What a change has done: ids behind a word that says whether they were cancelled or are new."""
+    async def _affected_batches(self, request: PageRequest, change_id: str) -> AsyncIterator[list[str]]:
+        """Yield batches of the task ids affected by a change, each preceded by the kind of change."""
         beyond = 0
         while True:
-            ask = models.AskChange(change_id=change_id, beyond=beyond)
-            part: models.Change = await self._desk.look(visit, "change", ask)
-            for some in _some([*part.requeued.values()]):
-                yield [_NEW, *some]
+            params = models.AskChange(change_id=change_id, beyond=beyond)
+            part: models.Change = await self._actions.read(request, "change", params)
+            for batch in _split([*part.requeued.values()]):
+                yield [_NEW, *batch]
             if part.cancelled:
                 yield [_CANCELLED, *part.cancelled]
-            for some in _some(part.dismissed):
-                yield [_DISMISSED, *some]
-            for some in _some(part.edited):
-                yield [_EDITED, *some]
+            for batch in _split(part.dismissed):
+                yield [_DISMISSED, *batch]
+            for batch in _split(part.edited):
+                yield [_EDITED, *batch]
             if part.next is None:
                 return
             beyond = part.next
@@ -229,12 +261,12 @@ class Changes:
 _CANCELLED, _DISMISSED, _EDITED, _NEW = "cancelled", "dismissed", "edited", "new"
 
 
-def _some(task_ids: Sequence[str]) -> list[list[str]]:
+def _split(task_ids: Sequence[str]) -> list[list[str]]:
     size = TASKS_PER_CHANGE_MAX
-    return [list(task_ids[place : place + size]) for place in range(0, len(task_ids), size)]
+    return [list(task_ids[start : start + size]) for start in range(0, len(task_ids), size)]
 
 
-def _note(progress: Progress, change_id: str, done: int, passed_over: dict[str, str]) -> None:
+def _record_batch(progress: Progress, change_id: str, done: int, passed_over: dict[str, str]) -> None:
     progress.change_id = progress.change_id or change_id
     progress.done += done
     progress.passed_over += len(passed_over)

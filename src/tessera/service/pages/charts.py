@@ -1,6 +1,4 @@
-"""The numbers that pictures are made of: bars of a chart, places and lines of a family. Pure; the templates
-draw them.
-"""
+"""Geometry for the web UI's bar charts and task graphs. The templates draw them as SVG."""
 
 from __future__ import annotations
 
@@ -19,13 +17,14 @@ NODE_HEIGHT: Final = 44
 COLUMN: Final = 250
 ROW: Final = 58
 MARGIN: Final = 12
-LOOP: Final = 24  # how far a line between two of one column goes around them
+LOOP: Final = 24  # how far a line between two nodes in one column curves outwards
 _DEPENDENT: Final = 9
 
 
 def bars(minutes: Sequence[int]) -> str:
-    """The path of a bar chart of the last hour: one subpath a minute, the current one at the right edge. A
-    minute that did anything is at least a pixel high.
+    """Return the SVG path of a bar chart with one bar per minute, ending at the right edge.
+
+    A non-zero bar is at least one pixel high.
     """
     highest = max(minutes, default=0)
     step = CHART_WIDTH / SAMPLES_MAX
@@ -40,7 +39,7 @@ def bars(minutes: Sequence[int]) -> str:
 
 
 class Node(Struct, frozen=True):
-    """A task in the picture, `x` and `y` its upper left corner."""
+    """A task in the graph. `x` and `y` are its upper left corner."""
 
     relative: Relative
     x: int
@@ -48,14 +47,14 @@ class Node(Struct, frozen=True):
 
 
 class Line(Struct, frozen=True):
-    """A line from one task to another; what `depends` is drawn broken."""
+    """An edge between two tasks, drawn dashed if it is a dependency."""
 
     path: str
     depends: bool
 
 
 class Picture(Struct, frozen=True):
-    """A family, ready to be drawn."""
+    """The layout of a graph of related tasks."""
 
     nodes: list[Node]
     lines: list[Line]
@@ -63,23 +62,25 @@ class Picture(Struct, frozen=True):
     height: int
 
 
-def picture(itself: Relative, relatives: Sequence[Relative], edges: Iterable[EdgeRow]) -> Picture:
-    """Columns from left to right: parent and dependencies, the task, its descendants by generation with those
-    that depend on it beside the first.
+def picture(task: Relative, relatives: Sequence[Relative], edges: Iterable[EdgeRow]) -> Picture:
+    """Lay out a task and its related tasks in columns.
+
+    From left to right: the parent and dependencies, the task, then descendants by generation. Dependents
+    share the first descendant column.
     """
     columns: dict[int, list[Relative]] = {}
-    for one in [*relatives, itself]:
-        columns.setdefault(_column(one), []).append(one)
+    for member in [*relatives, task]:
+        columns.setdefault(_column(member), []).append(member)
     tallest = max(len(column) for column in columns.values())
     nodes: dict[int, Node] = {}
     for place, number in enumerate(sorted(columns)):
         top = MARGIN + (tallest - len(columns[number])) * ROW // 2
-        for row, one in enumerate(columns[number]):
-            nodes.setdefault(one.serial, Node(one, MARGIN + place * COLUMN, top + row * ROW))
+        for row, member in enumerate(columns[number]):
+            nodes.setdefault(member.serial, Node(member, MARGIN + place * COLUMN, top + row * ROW))
     lines = [
-        _line(nodes[one.parent], nodes[one.serial], depends=False)
-        for one in [*relatives, itself]
-        if one.parent in nodes and one.serial in nodes and one.parent is not None
+        _line(nodes[member.parent], nodes[member.serial], depends=False)
+        for member in [*relatives, task]
+        if member.parent in nodes and member.serial in nodes and member.parent is not None
     ]
     for edge in edges:
         if edge.dependency in nodes and edge.dependent in nodes:
@@ -88,14 +89,14 @@ def picture(itself: Relative, relatives: Sequence[Relative], edges: Iterable[Edg
     return Picture(list(nodes.values()), lines, width, 2 * MARGIN + (tallest - 1) * ROW + NODE_HEIGHT)
 
 
-def _column(one: Relative) -> int:
-    if one.place < 0:
+def _column(member: Relative) -> int:
+    if member.place < 0:
         return -1
-    return 1 if one.place == _DEPENDENT else one.place
+    return 1 if member.place == _DEPENDENT else member.place
 
 
 def _line(start: Node, end: Node, *, depends: bool) -> Line:
-    """From the right edge of one task to the left edge of another; within a column, around it."""
+    """Return a curve from `start`'s right edge to `end`'s left edge, or around the side within a column."""
     y1, y2 = start.y + NODE_HEIGHT // 2, end.y + NODE_HEIGHT // 2
     x1 = start.x + NODE_WIDTH
     if start.x < end.x:

@@ -1,4 +1,4 @@
-"""The leases of a task, as its events tell of them. Pure."""
+"""A task's lease history, reconstructed from its events."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from msgspec.structs import replace
 
 from tessera.queue.models import Event
 
-# What ends a lease, in a person's words. Whatever else its log tells happens while the lease goes on.
+# Labels for the event types that end a lease.
 ENDS: Final = {
-    "submitted": "handed in", "retry_scheduled": "failed", "dead_lettered": "failed for good",
-    "lease_lapsed": "fell silent", "released": "gave it back", "parked": "stopped to ask",
-    "split": "split it", "cancelled": "was cancelled", "renewed": "went on",
+    "submitted": "submitted", "retry_scheduled": "failed", "dead_lettered": "failed",
+    "lease_lapsed": "lease expired", "released": "released", "parked": "parked for input",
+    "split": "split", "cancelled": "cancelled", "renewed": "renewed",
 }  # fmt: skip
 
 
-class ToldLease(Struct, frozen=True):
-    """One lease: who had it, from when, and how it ended; no end while it lives or beyond what was read."""
+class LeaseRecord(Struct, frozen=True):
+    """A lease's holder, start and end. The end is None if the lease is live or that event was not read."""
 
     fencing_token: int
     worker: str | None
@@ -30,18 +30,18 @@ class ToldLease(Struct, frozen=True):
     ended_by: str | None = None
 
 
-def leases_of(events: Sequence[Event]) -> list[ToldLease]:
-    """The leases that a stretch of a task's events tells of, in their order."""
-    leases: dict[int, ToldLease] = {}
+def leases_of(events: Sequence[Event]) -> list[LeaseRecord]:
+    """Return the leases found in a sequence of a task's events, oldest first."""
+    leases: dict[int, LeaseRecord] = {}
     for event in events:
         token = event.fencing_token
         if token is None:
             continue
         if event.type in ("claimed", "renewed"):
-            before = leases.get(token - 1)
-            if event.type == "renewed" and before is not None:
-                leases[token - 1] = replace(before, ended_at=event.at, ended_by=event.type)
-            leases[token] = ToldLease(token, event.worker, event.key_id, event.at)
+            previous = leases.get(token - 1)
+            if event.type == "renewed" and previous is not None:
+                leases[token - 1] = replace(previous, ended_at=event.at, ended_by=event.type)
+            leases[token] = LeaseRecord(token, event.worker, event.key_id, event.at)
         elif (lease := leases.get(token)) is not None and lease.ended_at is None:
             if event.type == "heartbeat":
                 leases[token] = replace(lease, heartbeats=lease.heartbeats + 1)

@@ -1,4 +1,4 @@
-"""`/admin/queues/{queue}/limits`: how many tasks of a queue may start, and what keeps them from it."""
+"""The page for a queue's concurrency and rate limits, at `/admin/queues/{queue}/limits`."""
 
 from __future__ import annotations
 
@@ -8,57 +8,63 @@ from tessera import models
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidRequest
 from tessera.core.typed_times import seconds
-from tessera.service.answers import Answer
+from tessera.service.answers import Response
+from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.pages.trouble import Watch
-from tessera.service.pages.visit import PageActions, Visit, elsewhere, refuse_fields
 
-_ABOUT: Final = ("kind", "resource")
+_SCOPE_FIELDS: Final = ("kind", "resource")
 
 
 class LimitPages:
-    """The limits of a queue, and the buttons beside them."""
+    """Handlers for viewing and changing a queue's limits."""
 
-    def __init__(self, desk: PageActions, watch: Watch) -> None:
-        self._desk, self._watch = desk, watch
+    def __init__(self, actions: PageActions, attention_cache: Watch) -> None:
+        self._actions, self._attention = actions, attention_cache
 
-    async def show(self, visit: Visit) -> Answer:
-        """What is limited, what is in use or paused, and how many tasks wait for that."""
-        refuse_fields(visit.fields, "after")
-        queue, after = visit.named["queue"], visit.fields.get("after")
-        ask = {"queue": queue} if after is None else {"queue": queue, "after": after}
-        found: models.Limits = await self._desk.look(visit, "limits", models.convert(ask, models.AskLimits))
+    async def show(self, request: PageRequest) -> Response:
+        """Show the limits, their current use, any pauses, and the number of tasks held back."""
+        check_query(request.fields, "after")
+        queue, after = request.path_params["queue"], request.fields.get("after")
+        params = {"queue": queue} if after is None else {"queue": queue, "after": after}
+        found: models.Limits = await self._actions.read(
+            request, "limits", models.convert(params, models.AskLimits)
+        )
         path = ("admin", "queues", found.queue, "limits")
-        following = None if found.next is None else path_of(*path, after=found.next)
-        return await self._watch.page(
-            visit, "limits.html", found=found, following=following, this=path_of(*path)
+        next_page = None if found.next is None else path_of(*path, after=found.next)
+        return await self._attention.page(
+            request, "limits.html", found=found, next_page=next_page, this=path_of(*path)
         )
 
-    async def define(self, visit: Visit) -> Answer:
-        """Limit what the form names; without a number, limit it no more."""
-        numbers = {name: _number(visit, name) for name in ("at_once", "per_minute") if visit.told(name)}
-        await self._desk.act(visit, "define_limit", _asked(visit, models.DefineLimit, **numbers))
-        return elsewhere(path_of("admin", "queues", visit.named["queue"], "limits"))
+    async def define(self, request: PageRequest) -> Response:
+        """Set the limit in the form, or remove it if the form has no numbers."""
+        numbers = {
+            name: _number(request, name) for name in ("at_once", "per_minute") if request.form_value(name)
+        }
+        await self._actions.write(
+            request, "define_limit", _params_from_form(request, models.DefineLimit, **numbers)
+        )
+        return redirect(path_of("admin", "queues", request.path_params["queue"], "limits"))
 
-    async def pause(self, visit: Visit) -> Answer:
-        """Let nothing of it start for a while; for 0, let it start again."""
+    async def pause(self, request: PageRequest) -> Response:
+        """Pause the queue, kind or resource for a duration. A duration of 0 resumes it."""
         try:
-            pause = seconds(visit.told("duration"))
+            pause = seconds(request.form_value("duration"))
         except ValueError as error:
             raise InvalidRequest(f"duration: {error}") from error
-        ask = _asked(visit, models.PauseStarts, seconds=pause)
-        await self._desk.act(visit, "pause_starts", ask)
-        return elsewhere(path_of("admin", "queues", visit.named["queue"], "limits"))
+        params = _params_from_form(request, models.PauseStarts, seconds=pause)
+        await self._actions.write(request, "pause_starts", params)
+        return redirect(path_of("admin", "queues", request.path_params["queue"], "limits"))
 
 
-def _asked(visit: Visit, model: Any, **fields: object) -> Any:
-    """A request about the queue, or about the kind or resource that the form names."""
-    about = {name: told for name in _ABOUT if (told := visit.told(name).strip())}
-    return models.decode(strict_json({"queue": visit.named["queue"], **about, **fields}), model)
+def _params_from_form(request: PageRequest, model: Any, **fields: object) -> Any:
+    """Build a request for the queue, or for the kind or resource named in the form."""
+    scope = {name: value for name in _SCOPE_FIELDS if (value := request.form_value(name).strip())}
+    return models.decode(strict_json({"queue": request.path_params["queue"], **scope, **fields}), model)
 
 
-def _number(visit: Visit, name: str) -> int:
-    told = visit.told(name)
-    if not told.isascii() or not told.isdigit() or len(told) > 9:
-        raise InvalidRequest(f"{name}: a whole number")
-    return int(told)
+def _number(request: PageRequest, name: str) -> int:
+    value = request.form_value(name)
+    if not value.isascii() or not value.isdigit() or len(value) > 9:
+        raise InvalidRequest(f"{name}: must be a whole number")
+    return int(value)

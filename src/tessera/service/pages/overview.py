@@ -1,4 +1,4 @@
-"""`/admin`: what needs somebody first, then who works, what stands in the queues, and what it costs."""
+"""The admin overview, and the pages for workers, queues and costs."""
 
 from __future__ import annotations
 
@@ -11,65 +11,70 @@ from tessera.core.models import Nothing
 from tessera.core.states import STATES
 from tessera.core.timestamps import rfc3339
 from tessera.queue import dashboard_queries
-from tessera.service.answers import Answer
+from tessera.service.answers import Response
 from tessera.service.pages.changes import Changes
-from tessera.service.pages.spans import SPANS, since
+from tessera.service.pages.page_request import PageActions, PageRequest, check_query
+from tessera.service.pages.time_ranges import SPANS, since
 from tessera.service.pages.trouble import Watch
-from tessera.service.pages.visit import PageActions, Visit, refuse_fields
 
 _QUEUES: Final = Guarded(dashboard_queries.every_queue, None)
 
 
 class Overview:
-    """The pages that tell how the whole swarm is."""
+    """Handlers for the pages that summarise the whole store."""
 
-    def __init__(self, desk: PageActions, watch: Watch, changes: Changes) -> None:
-        self._desk, self._watch, self._changes = desk, watch, changes
+    def __init__(self, actions: PageActions, attention_cache: Watch, changes: Changes) -> None:
+        self._actions, self._attention, self._changes = actions, attention_cache, changes
 
-    async def show(self, visit: Visit) -> Answer:
-        """What needs somebody, and how much there is of everything."""
-        refuse_fields(visit.fields, "change")
-        trouble = await self._watch.trouble(visit, anew=True)
+    async def show(self, request: PageRequest) -> Response:
+        """Show what needs attention, and task counts by state."""
+        check_query(request.fields, "change")
+        attention = await self._attention.summary(request, refresh=True)
         sums = {
-            state: sum(getattr(queue, state) for queue in trouble.health.queues.values()) for state in STATES
+            state: sum(getattr(queue, state) for queue in attention.health.queues.values())
+            for state in STATES
         }
-        return await self._watch.page(
-            visit,
+        return await self._attention.page(
+            request,
             "overview.html",
             sums=sums,
-            latest=self._changes.latest(visit),
-            told=self._changes.told(visit, visit.fields.get("change")),
-            now=trouble.as_of,
+            latest=self._changes.latest(request),
+            bulk_change=self._changes.find(request, request.fields.get("change")),
+            now=attention.as_of,
         )
 
-    async def workers(self, visit: Visit) -> Answer:
-        """Who works on what."""
-        refuse_fields(visit.fields, "beyond")
-        ask = models.convert(visit.fields, models.AskWorkers)
-        found: models.Workers = await self._desk.look(visit, "workers", ask)
-        return await self._watch.page(
-            visit,
+    async def workers(self, request: PageRequest) -> Response:
+        """Show the workers and the tasks they hold."""
+        check_query(request.fields, "beyond")
+        params = models.convert(request.fields, models.AskWorkers)
+        found: models.Workers = await self._actions.read(request, "workers", params)
+        return await self._attention.page(
+            request,
             "workers.html",
             found=found,
-            now=rfc3339(self._desk.runtime.now_us()),
+            now=rfc3339(self._actions.runtime.now_us()),
             working=[worker for worker in found.workers if worker.tasks],
-            silent=[worker for worker in found.workers if not worker.tasks],
+            lapsed=[worker for worker in found.workers if not worker.tasks],
         )
 
-    async def queues(self, visit: Visit) -> Answer:
-        """Every queue that the key covers, those with failures first."""
-        refuse_fields(visit.fields, "change")
-        trouble = await self._watch.trouble(visit, anew=True)
-        queues: list[models.QueueConfig] = await self._desk.look(visit, _QUEUES, Nothing())
-        known = trouble.health.queues
-        covered = [one for one in queues if grants.sees_queue(visit.caller, one.name) and one.name in known]
-        covered.sort(key=lambda one: (-known[one.name].dead, not one.paused, one.name))
-        return await self._watch.page(visit, "queues.html", queues=covered)
+    async def queues(self, request: PageRequest) -> Response:
+        """Show the queues that the key can access, those with the most dead tasks first."""
+        check_query(request.fields, "change")
+        attention = await self._attention.summary(request, refresh=True)
+        queues: list[models.QueueConfig] = await self._actions.read(request, _QUEUES, Nothing())
+        known = attention.health.queues
+        covered = [
+            config
+            for config in queues
+            if grants.sees_queue(request.caller, config.name) and config.name in known
+        ]
+        covered.sort(key=lambda config: (-known[config.name].dead, not config.paused, config.name))
+        return await self._attention.page(request, "queues.html", queues=covered)
 
-    async def costs(self, visit: Visit) -> Answer:
-        """What model jobs have cost."""
-        refuse_fields(visit.fields, "within")
-        within = visit.fields.get("within") or "7d"
-        ask = models.AskCosts(since=since(within, self._desk.runtime.now_us()))
-        costs: models.Costs = await self._desk.look(visit, "costs", ask)
-        return await self._watch.page(visit, "costs.html", costs=costs, within=within, spans=SPANS)
+    async def costs(self, request: PageRequest) -> Response:
+        """Show the costs of model jobs."""
+        check_query(request.fields, "within")
+        within = request.fields.get("within") or "7d"
+        params = models.AskCosts(since=since(within, self._actions.runtime.now_us()))
+        costs: models.Costs = await self._actions.read(request, "costs", params)
+        return await self._attention.page(request, "costs.html", costs=costs, within=within, spans=SPANS)

@@ -1,4 +1,4 @@
-"""`/work`: what waits for somebody's answer, and the form that takes it."""
+"""The pages under `/work`, where people answer parked tasks and workers' questions."""
 
 from __future__ import annotations
 
@@ -14,147 +14,152 @@ from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.timestamps import rfc3339
 from tessera.queue import dashboard_queries
 from tessera.queue.models import Resume, TaskRef
-from tessera.service.answers import Answer
+from tessera.service.answers import Response
 from tessera.service.pages import schema_form
+from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of, seconds_between
 from tessera.service.pages.trouble import Watch
-from tessera.service.pages.visit import PageActions, Visit, elsewhere, refuse_fields
 
 _PARKED = Guarded(dashboard_queries.parked, None)
-_ONE = Guarded(dashboard_queries.parked_task, None)
+_PARKED_TASK = Guarded(dashboard_queries.parked_task, None)
 _MODES = ("fields", "text", "json")
 NULL: Final = b"null"
 
 
 class Work:
-    """The pages of whoever answers."""
+    """Handlers for listing and answering parked tasks and questions."""
 
-    def __init__(self, desk: PageActions, watch: Watch) -> None:
-        self._desk, self._watch = desk, watch
+    def __init__(self, actions: PageActions, attention_cache: Watch) -> None:
+        self._actions, self._attention = actions, attention_cache
 
-    async def tasks(self, visit: Visit) -> Answer:
-        """The parked tasks that the key may answer."""
-        refuse_fields(visit.fields, "queue", "resumed")
-        queue = visit.fields.get("queue") or None
-        found: dashboard_queries.ParkedTasks = await self._desk.look(
-            visit, _PARKED, dashboard_queries.AskParked(queue)
+    async def tasks(self, request: PageRequest) -> Response:
+        """List the parked tasks and questions that the signed-in key may answer."""
+        check_query(request.fields, "queue", "resumed")
+        queue = request.fields.get("queue") or None
+        found: dashboard_queries.ParkedTasks = await self._actions.read(
+            request, _PARKED, dashboard_queries.AskParked(queue)
         )
-        return await self._watch.page(
-            visit,
+        return await self._attention.page(
+            request,
             "work.html",
             found=found,
             queue=queue,
-            resumed=visit.fields.get("resumed"),
-            aside=await self._watch.aside(visit, queue),
-            now=rfc3339(self._desk.runtime.now_us()),
+            resumed=request.fields.get("resumed"),
+            open_questions=await self._attention.open_questions(request, queue),
+            now=rfc3339(self._actions.runtime.now_us()),
         )
 
-    async def task(self, visit: Visit) -> Answer:
-        """One of them, with the form for its answer."""
-        refuse_fields(visit.fields, "as")
-        mode = visit.fields.get("as")
+    async def task(self, request: PageRequest) -> Response:
+        """Show a parked task and the form for answering it."""
+        check_query(request.fields, "as")
+        mode = request.fields.get("as")
         if mode not in (None, *_MODES):
-            raise InvalidRequest("as: fields, text or json")
-        return await self._form(visit, mode, None)
+            raise InvalidRequest("as: must be fields, text or json")
+        return await self._form(request, mode, None)
 
-    async def resume(self, visit: Visit) -> Answer:
-        """Answer it, by the verb that the API answers by."""
-        mode = visit.told("mode")
+    async def resume(self, request: PageRequest) -> Response:
+        """Resume a parked task with the submitted answer."""
+        mode = request.form_value("mode")
         try:
-            ask = Resume(
-                task_id=visit.named["task_id"], input=Raw(await self._input(visit, mode)), park=_park(visit)
+            params = Resume(
+                task_id=request.path_params["task_id"],
+                input=Raw(await self._input(request, mode)),
+                park=_park(request),
             )
-            task: models.TaskView = await self._desk.act(visit, "resume", ask)
-        except InvalidRequest as refusal:
-            return await self._form(visit, mode if mode in _MODES else None, refusal.detail)
-        self._watch.forget(visit)
-        return elsewhere(path_of("work", resumed=task.task_id))
+            task: models.TaskView = await self._actions.write(request, "resume", params)
+        except InvalidRequest as error:
+            return await self._form(request, mode if mode in _MODES else None, error.detail)
+        self._attention.invalidate(request)
+        return redirect(path_of("work", resumed=task.task_id))
 
-    async def question(self, visit: Visit) -> Answer:
-        """A question that was asked while working, with the form for its answer."""
-        refuse_fields(visit.fields, "as")
-        return await self._question(visit, visit.fields.get("as"), None)
+    async def question(self, request: PageRequest) -> Response:
+        """Show a non-blocking question and the form for answering it."""
+        check_query(request.fields, "as")
+        return await self._question(request, request.fields.get("as"), None)
 
-    async def answer(self, visit: Visit) -> Answer:
-        """Answer it; its asker finds the answer on the lease."""
-        mode = visit.told("mode")
-        fields = _fields_of(await self._asked(visit))
+    async def answer(self, request: PageRequest) -> Response:
+        """Answer a question. The worker receives the answer with its lease."""
+        mode = request.form_value("mode")
+        fields = _fields_of(await self._load_question(request))
         try:
-            answer = Raw(_given(visit, mode, fields))
-            ask = models.AnswerQuestion(question_id=visit.named["question_id"], answer=answer)
-            await self._desk.act(visit, "answer", ask)
-        except InvalidRequest as refusal:
-            return await self._question(visit, mode, refusal.detail)
-        self._watch.forget(visit)
-        return elsewhere(path_of("work", "questions", ask.question_id))
+            answer = Raw(_answer_json(request, mode, fields))
+            params = models.AnswerQuestion(question_id=request.path_params["question_id"], answer=answer)
+            await self._actions.write(request, "answer", params)
+        except InvalidRequest as error:
+            return await self._question(request, mode, error.detail)
+        self._attention.invalidate(request)
+        return redirect(path_of("work", "questions", params.question_id))
 
-    async def _asked(self, visit: Visit) -> models.Question:
-        ask = models.convert({"question_id": visit.named["question_id"]}, models.QuestionRef)
-        found: models.Question = await self._desk.look(visit, "question", ask)
+    async def _load_question(self, request: PageRequest) -> models.Question:
+        params = models.convert({"question_id": request.path_params["question_id"]}, models.QuestionRef)
+        found: models.Question = await self._actions.read(request, "question", params)
         return found
 
-    async def _question(self, visit: Visit, mode: str | None, wrong: str | None) -> Answer:
-        question = await self._asked(visit)
+    async def _question(self, request: PageRequest, mode: str | None, form_error: str | None) -> Response:
+        question = await self._load_question(request)
         fields = _fields_of(question)
         if mode not in _MODES or (mode == "fields" and fields is None):
             mode = "fields" if fields else "text" if bytes(question.answer_schema) == NULL else "json"
-        return await self._watch.page(
-            visit,
+        return await self._attention.page(
+            request,
             "question.html",
-            HTTPStatus.OK if wrong is None else HTTPStatus.BAD_REQUEST,
+            HTTPStatus.OK if form_error is None else HTTPStatus.BAD_REQUEST,
             question=question,
             fields=fields or [],
             mode=mode,
-            wrong=wrong,
-            given=visit.form,
-            said=visit.told("input"),
-            now=rfc3339(self._desk.runtime.now_us()),
+            form_error=form_error,
+            given=request.form,
+            entered=request.form_value("input"),
+            now=rfc3339(self._actions.runtime.now_us()),
         )
 
-    async def _input(self, visit: Visit, mode: str) -> bytes:
-        """The input as JSON, from the fields, the text or the JSON of the form."""
-        fields = _fields(await self._one(visit)) if mode == "fields" else None
-        return _given(visit, mode, fields)
+    async def _input(self, request: PageRequest, mode: str) -> bytes:
+        """Return the submitted input for a parked task as JSON."""
+        fields = _fields(await self._load_task(request)) if mode == "fields" else None
+        return _answer_json(request, mode, fields)
 
-    async def _one(self, visit: Visit) -> dashboard_queries.ParkedTask:
-        ask = TaskRef(task_id=visit.named["task_id"])
-        if len(ask.task_id) > 128:
-            raise NotFound("no such task")
-        found: dashboard_queries.ParkedTask = await self._desk.look(visit, _ONE, ask)
+    async def _load_task(self, request: PageRequest) -> dashboard_queries.ParkedTask:
+        params = TaskRef(task_id=request.path_params["task_id"])
+        if len(params.task_id) > 128:
+            raise NotFound("this task does not exist")
+        found: dashboard_queries.ParkedTask = await self._actions.read(request, _PARKED_TASK, params)
         return found
 
-    async def _form(self, visit: Visit, mode: str | None, wrong: str | None) -> Answer:
-        """The task and its form, in a form's own way if it has one; after a refusal with what was said."""
-        found = await self._one(visit)
+    async def _form(self, request: PageRequest, mode: str | None, form_error: str | None) -> Response:
+        """Render a parked task's form, keeping the submitted values if there is an error.
+
+        By default, the form has individual fields if the task's schema allows it.
+        """
+        found = await self._load_task(request)
         fields = _fields(found)
         if mode is None or (mode == "fields" and fields is None):
             mode = "fields" if fields is not None else "text" if found.schema is None else "json"
-        status = HTTPStatus.OK if wrong is None else HTTPStatus.BAD_REQUEST
+        status = HTTPStatus.OK if form_error is None else HTTPStatus.BAD_REQUEST
         left = None if found.due is None else seconds_between(found.due, found.now)
-        return await self._watch.page(
-            visit,
+        return await self._attention.page(
+            request,
             "parked.html",
             status,
             found=found,
             task=found.view,
             fields=fields or [],
             mode=mode,
-            wrong=wrong,
+            form_error=form_error,
             left=left,
-            given=visit.form,
-            said=visit.told("input"),
+            given=request.form,
+            entered=request.form_value("input"),
         )
 
 
-def _given(visit: Visit, mode: str, fields: list[schema_form.Field] | None) -> bytes:
-    """An answer as JSON, from the fields, the text or the JSON of the form."""
+def _answer_json(request: PageRequest, mode: str, fields: list[schema_form.Field] | None) -> bytes:
+    """Convert the submitted fields, text or JSON to a JSON answer."""
     if mode == "text":
-        return encode(visit.told("input").replace("\r\n", "\n"))
+        return encode(request.form_value("input").replace("\r\n", "\n"))
     if mode == "json":
-        return schema_form.json_of(visit.told("input"), "Input")
+        return schema_form.json_of(request.form_value("input"), "Input")
     if mode != "fields" or fields is None:
-        raise InvalidRequest("this answer is given as text or as JSON")
-    return schema_form.input_of(fields, visit.form)
+        raise InvalidRequest("submit this answer as text or as JSON")
+    return schema_form.input_of(fields, request.form)
 
 
 def _fields_of(question: models.Question) -> list[schema_form.Field] | None:
@@ -166,9 +171,9 @@ def _fields(found: dashboard_queries.ParkedTask) -> list[schema_form.Field] | No
     return None if found.schema is None else schema_form.fields_of(found.schema)
 
 
-def _park(visit: Visit) -> int:
-    """Which park is answered: the one that the form was made for."""
-    text = visit.told("park")
+def _park(request: PageRequest) -> int:
+    """Return the number of the park that the form was rendered for."""
+    text = request.form_value("park")
     if not text.isascii() or not text.isdigit() or not 0 < len(text) < 16:
-        raise InvalidRequest("the form names no park: open the page again")
+        raise InvalidRequest("the form has no park number; reload the page")
     return int(text)

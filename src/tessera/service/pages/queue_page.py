@@ -1,4 +1,4 @@
-"""`/admin/queues/NAME`: one queue, with what whoever works on it has to know."""
+"""The page for one queue, at `/admin/queues/NAME`."""
 
 from __future__ import annotations
 
@@ -8,54 +8,54 @@ from tessera import models
 from tessera.access.guard import Guarded
 from tessera.core.timestamps import rfc3339
 from tessera.handover.notes import notes_on_queue
-from tessera.service.answers import Answer
+from tessera.service.answers import Response
+from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.pages.trouble import Watch
-from tessera.service.pages.visit import PageActions, Visit, elsewhere, refuse_fields
 
 _NOTES: Final = Guarded(notes_on_queue, None)
 
 
 class QueuePage:
-    """The page of a queue, and its forms."""
+    """Handlers for a queue's page and its forms."""
 
-    def __init__(self, desk: PageActions, watch: Watch) -> None:
-        self._desk, self._watch = desk, watch
+    def __init__(self, actions: PageActions, attention_cache: Watch) -> None:
+        self._actions, self._attention = actions, attention_cache
 
-    async def show(self, visit: Visit) -> Answer:
-        """Its numbers, its instructions and the notes on it."""
-        refuse_fields(visit.fields)
-        ask = models.convert({"queue": visit.named["queue"]}, models.AskInstructions)
-        told: models.QueueInstructions = await self._desk.look(visit, "instructions", ask)
-        notes: list[models.Note] = await self._desk.look(visit, _NOTES, ask)
-        trouble = await self._watch.trouble(visit, anew=True)
-        return await self._watch.page(
-            visit,
+    async def show(self, request: PageRequest) -> Response:
+        """Show a queue's task counts, instructions and notes."""
+        check_query(request.fields)
+        params = models.convert({"queue": request.path_params["queue"]}, models.AskInstructions)
+        found: models.QueueInstructions = await self._actions.read(request, "instructions", params)
+        notes: list[models.Note] = await self._actions.read(request, _NOTES, params)
+        attention = await self._attention.summary(request, refresh=True)
+        return await self._attention.page(
+            request,
             "queue.html",
-            name=ask.queue,
-            queue=trouble.health.queues[ask.queue],
-            is_paused=ask.queue in trouble.paused,
-            instructions=told.instructions,
+            name=params.queue,
+            queue=attention.health.queues[params.queue],
+            is_paused=params.queue in attention.paused,
+            instructions=found.instructions,
             notes=notes,
-            this=path_of("admin", "queues", ask.queue),
-            now=rfc3339(self._desk.runtime.now_us()),
+            this=path_of("admin", "queues", params.queue),
+            now=rfc3339(self._actions.runtime.now_us()),
         )
 
-    async def note(self, visit: Visit) -> Answer:
-        """Leave a note for everybody who works on the queue."""
-        fields = {"queue": visit.named["queue"], "text": _text(visit)}
-        await self._desk.act(visit, "note", models.convert(fields, models.AddNote))
-        return elsewhere(path_of("admin", "queues", visit.named["queue"]))
+    async def note(self, request: PageRequest) -> Response:
+        """Add a note for all of the queue's workers."""
+        fields = {"queue": request.path_params["queue"], "text": _text(request)}
+        await self._actions.write(request, "note", models.convert(fields, models.AddNote))
+        return redirect(path_of("admin", "queues", request.path_params["queue"]))
 
-    async def instruct(self, visit: Visit) -> Answer:
-        """Say what whoever works on the queue has to know, or on one kind of its tasks."""
-        fields = {"queue": visit.named["queue"], "text": _text(visit)}
-        if kind := visit.told("kind").strip():
+    async def instruct(self, request: PageRequest) -> Response:
+        """Set the instructions for a queue, or for one kind of task in it."""
+        fields = {"queue": request.path_params["queue"], "text": _text(request)}
+        if kind := request.form_value("kind").strip():
             fields["kind"] = kind
-        ask = models.convert(fields, models.SetInstructions)
-        await self._desk.act(visit, "set_instructions", ask)
-        return elsewhere(path_of("admin", "queues", visit.named["queue"]))
+        params = models.convert(fields, models.SetInstructions)
+        await self._actions.write(request, "set_instructions", params)
+        return redirect(path_of("admin", "queues", request.path_params["queue"]))
 
 
-def _text(visit: Visit) -> str:
-    return visit.told("text").replace("\r\n", "\n").strip()
+def _text(request: PageRequest) -> str:
+    return request.form_value("text").replace("\r\n", "\n").strip()

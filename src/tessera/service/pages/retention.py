@@ -1,49 +1,53 @@
-"""`/admin/retention`: how long things are kept. A term is first tried, then set."""
+"""The page for retention periods, at `/admin/retention`. Changes are previewed before they are applied."""
 
 from __future__ import annotations
 
 from tessera import models
 from tessera.core.models import Nothing
-from tessera.service.answers import Answer
+from tessera.service.answers import Response
+from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.pages.trouble import Watch
-from tessera.service.pages.visit import PageActions, Visit, elsewhere, refuse_fields
 
 SORTS = ("tasks", "outputs", "events", "items", "records", "objects")
 
 
 class RetentionPage:
-    """The page of terms."""
+    """Handlers for viewing and changing retention periods."""
 
-    def __init__(self, desk: PageActions, watch: Watch) -> None:
-        self._desk, self._watch = desk, watch
+    def __init__(self, actions: PageActions, attention_cache: Watch) -> None:
+        self._actions, self._attention = actions, attention_cache
 
-    async def show(self, visit: Visit) -> Answer:
-        """Every term; with the fields of one, what it would remove now."""
-        refuse_fields(visit.fields, "what", "name", "days", "did")
-        kept: models.Retention = await self._desk.look(visit, "retention", Nothing())
-        asked = {name: visit.fields[name] for name in ("what", "name", "days") if visit.fields.get(name)}
-        tried: models.Expired | None = None
-        if asked:
-            tried = await self._desk.look(visit, "expired", models.convert(asked, models.AskExpired))
-        return await self._watch.page(
-            visit,
+    async def show(self, request: PageRequest) -> Response:
+        """List the retention periods, and preview what the one in the query would delete."""
+        check_query(request.fields, "what", "name", "days", "did")
+        retention: models.Retention = await self._actions.read(request, "retention", Nothing())
+        proposed = {
+            name: request.fields[name] for name in ("what", "name", "days") if request.fields.get(name)
+        }
+        preview: models.Expired | None = None
+        if proposed:
+            preview = await self._actions.read(
+                request, "expired", models.convert(proposed, models.AskExpired)
+            )
+        return await self._attention.page(
+            request,
             "retention.html",
-            kept=kept,
-            tried=tried,
+            retention=retention,
+            preview=preview,
             sorts=SORTS,
-            given=asked,
-            did=visit.fields.get("did"),
+            given=proposed,
+            did=request.fields.get("did"),
         )
 
-    async def set(self, visit: Visit) -> Answer:
-        """Set the term that was tried."""
-        fields = {name: visit.told(name) for name in ("what", "name", "days")}
-        await self._desk.act(visit, "set_retention", models.convert(fields, models.SetRetention))
-        return elsewhere(path_of("admin", "retention", did="set"))
+    async def set(self, request: PageRequest) -> Response:
+        """Set the retention period that was previewed."""
+        fields = {name: request.form_value(name) for name in ("what", "name", "days")}
+        await self._actions.write(request, "set_retention", models.convert(fields, models.SetRetention))
+        return redirect(path_of("admin", "retention", did="set"))
 
-    async def drop(self, visit: Visit) -> Answer:
-        """Take a term back."""
-        fields = {name: visit.told(name) for name in ("what", "name")}
-        await self._desk.act(visit, "set_retention", models.convert(fields, models.SetRetention))
-        return elsewhere(path_of("admin", "retention", did="dropped"))
+    async def drop(self, request: PageRequest) -> Response:
+        """Remove a retention period, so that the data is kept indefinitely."""
+        fields = {name: request.form_value(name) for name in ("what", "name")}
+        await self._actions.write(request, "set_retention", models.convert(fields, models.SetRetention))
+        return redirect(path_of("admin", "retention", did="dropped"))

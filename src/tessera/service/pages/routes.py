@@ -1,4 +1,4 @@
-"""The paths of the pages, and what is checked before any of them is shown."""
+"""The web UI's routes, and the sign-in and CSRF checks that run before each page."""
 
 from __future__ import annotations
 
@@ -19,38 +19,38 @@ from tessera.core.errors import (
     Unavailable,
 )
 from tessera.core.settings import Settings
-from tessera.service.answers import NOSNIFF, Answer, Pairs, no_content
-from tessera.service.key_cache import Keys
+from tessera.service.answers import NOSNIFF, Pairs, Response, no_content
+from tessera.service.key_cache import KeyCache
 from tessera.service.pages.admin import Admin
 from tessera.service.pages.api_docs import Docs
 from tessera.service.pages.board import Board
 from tessera.service.pages.changes import Changes
 from tessera.service.pages.limits import LimitPages
 from tessera.service.pages.overview import Overview
+from tessera.service.pages.page_request import HttpRequest, PageActions, PageRequest, redirect, render
 from tessera.service.pages.parked_work import Work
 from tessera.service.pages.queue_page import QueuePage
 from tessera.service.pages.retention import RetentionPage
 from tessera.service.pages.schedules import SchedulePages
-from tessera.service.pages.sign_in import Signing
+from tessera.service.pages.sign_in import SignIn
 from tessera.service.pages.tasks import Tasks
 from tessera.service.pages.templates_rendering import static
 from tessera.service.pages.trouble import Watch
-from tessera.service.pages.visit import Asked, PageActions, Visit, elsewhere, shown
-from tessera.service.request_parsing import Bodies, query_fields, refuse_key_in_query
+from tessera.service.request_parsing import BodyReader, check_no_key_in_query, query_fields
 from tessera.service.routes import matched
 from tessera.storage.port import EngineOnLoop
 
-Handler = Callable[[Visit], Awaitable[Answer]]
+Handler = Callable[[PageRequest], Awaitable[Response]]
 _STATIC: Final = {
     "style.css": b"text/css; charset=utf-8",
     "live.js": b"text/javascript; charset=utf-8",
     "icon.svg": b"image/svg+xml",
 }
-_FOR_LONG: Final = (b"cache-control", b"public, max-age=31536000, immutable")  # the address names the bytes
+_IMMUTABLE: Final = (b"cache-control", b"public, max-age=31536000, immutable")  # URLs include a content hash
 
 
 class PageRoute(Struct, frozen=True):
-    """A page's path and who answers it. An area wants a sign-in, except to sign in."""
+    """A page's path and handlers. Unless `open` is set, the page requires a session."""
 
     template: str
     area: str
@@ -60,38 +60,41 @@ class PageRoute(Struct, frozen=True):
 
     @property
     def allow(self) -> str:
-        """The methods that the page answers."""
+        """The page's methods, formatted for the `Allow` header."""
         methods = ["GET, HEAD"] if self.get else []
         return ", ".join([*methods, *(["POST"] if self.post else []), "OPTIONS"])
 
 
 class Pages:
-    """Every page of the service."""
+    """The router for the web UI."""
 
     def __init__(
-        self, engine: EngineOnLoop, keys: Keys, bodies: Bodies, settings: Settings, runtime: Runtime
+        self, engine: EngineOnLoop, keys: KeyCache, bodies: BodyReader, settings: Settings, runtime: Runtime
     ) -> None:
-        desk = self._desk = PageActions(engine, keys, bodies, settings, runtime)
-        self._signing = Signing(desk)
-        self._board = Board(desk)
-        self._docs = Docs(desk)
-        watch, changes = Watch(desk), Changes(desk)
-        retention = RetentionPage(desk, watch)
+        actions = self._actions = PageActions(engine, keys, bodies, settings, runtime)
+        self._sign_in = SignIn(actions)
+        self._board = Board(actions)
+        self._docs = Docs(actions)
+        attention_cache, changes = Watch(actions), Changes(actions)
+        self._attention = attention_cache
+        retention = RetentionPage(actions, attention_cache)
         routes = [
-            *self._routes(Work(desk, watch), Admin(desk, watch, changes)),
-            *_of_schedules(SchedulePages(desk, watch)),
+            *self._routes(Work(actions, attention_cache), Admin(actions, attention_cache, changes)),
+            *_schedule_routes(SchedulePages(actions, attention_cache)),
             PageRoute("/admin/retention", "/admin", get=retention.show),
             PageRoute("/admin/retention/set", "/admin", post=retention.set),
             PageRoute("/admin/retention/drop", "/admin", post=retention.drop),
-            *_of_a_queue(QueuePage(desk, watch)),
-            *_of_limits(LimitPages(desk, watch)),
-            *_of_many(Overview(desk, watch, changes), Tasks(desk, watch, changes)),
+            *_queue_routes(QueuePage(actions, attention_cache)),
+            *_limit_routes(LimitPages(actions, attention_cache)),
+            *_overview_routes(
+                Overview(actions, attention_cache, changes), Tasks(actions, attention_cache, changes)
+            ),
             *map(_static, _STATIC),
         ]
         self._fixed = {route.template: route for route in routes if "{" not in route.template}
-        self._open = [(route.template.split("/"), route) for route in routes if "{" in route.template]
-        self._nowhere = {
-            area: PageRoute(area + "/{nothing}", area, get=_nothing, open=True)
+        self._templated = [(route.template.split("/"), route) for route in routes if "{" in route.template]
+        self._fallbacks = {
+            area: PageRoute(area + "/{nothing}", area, get=_not_found, open=True)
             for area in sorted({route.area for route in routes})
         }
         self.sample = self._board.sample
@@ -102,8 +105,8 @@ class Pages:
         yield PageRoute("/docs", "/docs", get=self._docs.operations, open=True)
         yield PageRoute("/docs/models", "/docs", get=self._docs.models, open=True)
         for area in ("/work", "/admin"):
-            yield PageRoute(f"{area}/sign-in", area, post=self._signing.sign_in, open=True)
-            yield PageRoute(f"{area}/sign-out", area, post=self._signing.sign_out)
+            yield PageRoute(f"{area}/sign-in", area, post=self._sign_in.sign_in, open=True)
+            yield PageRoute(f"{area}/sign-out", area, post=self._sign_in.sign_out)
         yield PageRoute("/work", "/work", get=work.tasks)
         yield PageRoute("/work/questions/{question_id}", "/work", get=work.question, post=work.answer)
         yield PageRoute("/work/tasks/{task_id}", "/work", get=work.task, post=work.resume)
@@ -117,60 +120,70 @@ class Pages:
         yield PageRoute("/admin/keys/{key_id}/revoke", "/admin", post=admin.revoke)
 
     def find(self, raw_path: str) -> tuple[PageRoute, dict[str, str]] | None:
-        """The page of a path that is still percent-encoded, and what stands for its names. Below an area
-        there is a page for every path, if only to say that there is nothing.
+        """Return the route and path parameters for a percent-encoded path, or None.
+
+        An unknown path under a UI area, such as `/admin`, matches a route that shows a 404 page.
         """
         if (route := self._fixed.get(raw_path)) is not None:
             return route, {}
         parts = raw_path.split("/")
-        for names, route in self._open:
-            if len(names) == len(parts) and (named := matched(names, parts)) is not None:
-                return route, named
-        nowhere = self._nowhere.get("/" + parts[1]) if len(parts) > 2 else None
-        return None if nowhere is None else (nowhere, {})
+        for names, route in self._templated:
+            if len(names) == len(parts) and (path_params := matched(names, parts)) is not None:
+                return route, path_params
+        fallback = self._fallbacks.get("/" + parts[1]) if len(parts) > 2 else None
+        return None if fallback is None else (fallback, {})
 
-    async def answer(self, request: Asked, route: PageRoute, named: dict[str, str], address: str) -> Answer:
-        """A page, its act, or the page that says why not."""
-        visit = Visit(request, route.area, named, address)
+    async def handle(
+        self, http: HttpRequest, route: PageRoute, path_params: dict[str, str], address: str
+    ) -> Response:
+        """Handle a page request, rendering any error as a page."""
+        request = PageRequest(http, route.area, path_params, address)
         try:
-            refuse_key_in_query(request.query)
-            visit.fields = query_fields(request.query)
-            return await self._answer(visit, route)
-        except Unauthorized as refusal:
-            if visit.session is not None:
-                return self._signing.over(visit)
-            return _refused(visit, refusal)
-        except TesseraError as refusal:
-            return _refused(visit, refusal)
+            check_no_key_in_query(http.query)
+            request.fields = query_fields(http.query)
+            return await self._dispatch(request, route)
+        except Unauthorized as error:
+            if request.session is not None:
+                return self._sign_in.session_expired(request)
+            return _error_page(request, error)
+        except TesseraError as error:
+            return _error_page(request, error)
 
-    async def _answer(self, visit: Visit, route: PageRoute) -> Answer:
-        method = visit.request.method
+    async def _dispatch(self, request: PageRequest, route: PageRoute) -> Response:
+        method = request.http.method
         if method == "OPTIONS":
             return no_content([(b"allow", route.allow.encode())])
         if method == "POST" and route.post is not None:
-            return await self._post(visit, route, route.post)
+            return await self._post(request, route, route.post)
         if method not in ("GET", "HEAD") or route.get is None:
             raise MethodNotAllowed(allow=route.allow)
         if route.open:
-            return await route.get(visit)
-        self._desk.enter(visit)
-        return self._signing.ask(visit) if visit.session is None else await route.get(visit)
+            return await route.get(request)
+        self._actions.load_session(request)
+        if request.session is None:
+            return self._sign_in.show_form(request)
+        try:
+            return await route.get(request)
+        except NotFound as error:
+            raise await self._attention.suggest_queue(request, error) from None
 
-    async def _post(self, visit: Visit, route: PageRoute, act: Handler) -> Answer:
-        """An act: only by a form of ours, sent by whoever got it."""
-        self._desk.enter(visit)
-        await self._desk.read_form(visit)
+    async def _post(self, request: PageRequest, route: PageRoute, handler: Handler) -> Response:
+        """Handle a form submission after checking its origin, session and CSRF token."""
+        self._actions.load_session(request)
+        await self._actions.read_form(request)
         if route.open:
-            return await act(visit)
-        if visit.session is None:
-            return self._signing.ask(visit, "You are signed out, and nothing was done.")
-        self._desk.refuse_others_form(visit, visit.session.form_token)
+            return await handler(request)
+        if request.session is None:
+            return self._sign_in.show_form(
+                request, "You are signed out, so nothing was changed. Sign in and try again."
+            )
+        self._actions.check_form(request, request.session.form_token)
         if route.area == "/admin" and not route.template.endswith("/sign-out"):
-            grants.is_admin(visit.caller)  # whoever may only look has no buttons, and needs none
-        return await act(visit)
+            grants.is_admin(request.caller)  # other keys have read-only access
+        return await handler(request)
 
 
-def _of_many(overview: Overview, tasks: Tasks) -> Iterable[PageRoute]:
+def _overview_routes(overview: Overview, tasks: Tasks) -> Iterable[PageRoute]:
     yield PageRoute("/admin", "/admin", get=overview.show)
     yield PageRoute("/admin/tasks", "/admin", get=tasks.show)
     yield PageRoute("/admin/changes", "/admin", post=tasks.change)
@@ -180,13 +193,13 @@ def _of_many(overview: Overview, tasks: Tasks) -> Iterable[PageRoute]:
     yield PageRoute("/admin/costs", "/admin", get=overview.costs)
 
 
-def _of_a_queue(page: QueuePage) -> Iterable[PageRoute]:
+def _queue_routes(page: QueuePage) -> Iterable[PageRoute]:
     yield PageRoute("/admin/queues/{queue}", "/admin", get=page.show)
     yield PageRoute("/admin/queues/{queue}/note", "/admin", post=page.note)
     yield PageRoute("/admin/queues/{queue}/instructions", "/admin", post=page.instruct)
 
 
-def _of_schedules(schedules: SchedulePages) -> Iterable[PageRoute]:
+def _schedule_routes(schedules: SchedulePages) -> Iterable[PageRoute]:
     yield PageRoute("/admin/schedules", "/admin", get=schedules.show, post=schedules.define)
     yield PageRoute("/admin/schedules/{name}/pause", "/admin", post=schedules.pause)
     yield PageRoute("/admin/schedules/{name}/resume", "/admin", post=schedules.resume)
@@ -194,39 +207,39 @@ def _of_schedules(schedules: SchedulePages) -> Iterable[PageRoute]:
     yield PageRoute("/admin/schedules/{name}/remove", "/admin", post=schedules.remove)
 
 
-def _of_limits(limits: LimitPages) -> Iterable[PageRoute]:
+def _limit_routes(limits: LimitPages) -> Iterable[PageRoute]:
     path = "/admin/queues/{queue}/limits"
     yield PageRoute(path, "/admin", get=limits.show, post=limits.define)
     yield PageRoute(path + "/remove", "/admin", post=limits.define)
     yield PageRoute(path + "/pause", "/admin", post=limits.pause)
 
 
-async def _nothing(visit: Visit) -> Answer:
-    raise NotFound("there is nothing at this path")
+async def _not_found(request: PageRequest) -> Response:
+    raise NotFound("this page does not exist")
 
 
-async def _to_the_board(visit: Visit) -> Answer:
-    """The address that `serve` prints is what a person opens first."""
-    return elsewhere("/board")
+async def _to_the_board(request: PageRequest) -> Response:
+    """Redirect the root URL, which `tessera serve` prints, to the status board."""
+    return redirect("/board")
 
 
-def _refused(visit: Visit, refusal: TesseraError) -> Answer:
-    """A refusal as a page."""
+def _error_page(request: PageRequest, error: TesseraError) -> Response:
+    """Render an error as a page."""
     more: Pairs = []
-    problem = refusal.problem()
-    if isinstance(refusal, RateLimited | Unavailable):
+    problem = error.problem()
+    if isinstance(error, RateLimited | Unavailable):
         more.append((b"retry-after", str(problem.get("retry_after_seconds", 1)).encode()))
-    if isinstance(refusal, MethodNotAllowed):
+    if isinstance(error, MethodNotAllowed):
         more.append((b"allow", str(problem["allow"]).encode()))
-    answer = shown(visit, "problem.html", refusal.status, more, problem=problem)
-    answer.code = refusal.code
-    return answer
+    response = render(request, "problem.html", error.status, more, problem=problem)
+    response.code = error.code
+    return response
 
 
 def _static(name: str) -> PageRoute:
     body = static(name)
 
-    async def give(visit: Visit) -> Answer:
-        return Answer(HTTPStatus.OK, [(b"content-type", _STATIC[name]), _FOR_LONG, NOSNIFF], body)
+    async def serve(request: PageRequest) -> Response:
+        return Response(HTTPStatus.OK, [(b"content-type", _STATIC[name]), _IMMUTABLE, NOSNIFF], body)
 
-    return PageRoute(f"/pages/{name}", "/board", get=give, open=True)
+    return PageRoute(f"/pages/{name}", "/board", get=serve, open=True)

@@ -1,4 +1,4 @@
-"""`/admin/schedules`: when tasks are due again and again, and what an operator does about that."""
+"""The page for recurring tasks, at `/admin/schedules`."""
 
 from __future__ import annotations
 
@@ -13,75 +13,78 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SCHEDULES_SHOWN_MAX
 from tessera.core.timestamps import rfc3339
 from tessera.schedules.slots import described
-from tessera.service.answers import Answer
+from tessera.service.answers import Response
+from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.pages.trouble import Watch
-from tessera.service.pages.visit import PageActions, Visit, elsewhere, refuse_fields
 
 
 class SchedulePages:
-    """The list of schedules, and its buttons."""
+    """Handlers for listing and changing schedules."""
 
-    def __init__(self, desk: PageActions, watch: Watch) -> None:
-        self._desk, self._watch = desk, watch
+    def __init__(self, actions: PageActions, attention_cache: Watch) -> None:
+        self._actions, self._attention = actions, attention_cache
 
-    async def show(self, visit: Visit) -> Answer:
-        """A page of schedules, and a form for a new one."""
-        refuse_fields(visit.fields, "after")
-        ask = {"limit": str(SCHEDULES_SHOWN_MAX), "after": visit.fields.get("after") or ""}
-        found: models.Schedules = await self._desk.look(
-            visit, "schedules", models.convert(ask, models.ListNames)
+    async def show(self, request: PageRequest) -> Response:
+        """Show a page of schedules and the form for adding one."""
+        check_query(request.fields, "after")
+        params = {"limit": str(SCHEDULES_SHOWN_MAX), "after": request.fields.get("after") or ""}
+        found: models.Schedules = await self._actions.read(
+            request, "schedules", models.convert(params, models.ListNames)
         )
-        rows = [(one, described(one), msgspec.json.decode(one.task)) for one in found.schedules]
-        following = None if found.next is None else path_of("admin", "schedules", after=found.next)
-        return await self._watch.page(
-            visit,
+        rows = [
+            (schedule, described(schedule), msgspec.json.decode(schedule.task))
+            for schedule in found.schedules
+        ]
+        next_page = None if found.next is None else path_of("admin", "schedules", after=found.next)
+        return await self._attention.page(
+            request,
             "schedules.html",
             rows=rows,
-            following=following,
-            now=rfc3339(self._desk.runtime.now_us()),
+            next_page=next_page,
+            now=rfc3339(self._actions.runtime.now_us()),
         )
 
-    async def define(self, visit: Visit) -> Answer:
-        """Make the schedule of the form."""
+    async def define(self, request: PageRequest) -> Response:
+        """Create or update a schedule from the form."""
         try:
-            brief = Raw(strict_json(msgspec.json.decode(visit.told("brief") or "{}")))
+            brief = Raw(strict_json(msgspec.json.decode(request.form_value("brief") or "{}")))
         except msgspec.MsgspecError as error:
             raise InvalidRequest("brief: must be a JSON object") from error
-        task = {"queue": visit.told("queue"), "kind": visit.told("kind"), "brief": brief}
+        task = {"queue": request.form_value("queue"), "kind": request.form_value("kind"), "brief": brief}
         fields: dict[str, Any] = {
-            "name": visit.told("name"),
+            "name": request.form_value("name"),
             "task": task,
-            "cron": visit.told("cron"),
-            "timezone": visit.told("timezone") or "UTC",
+            "cron": request.form_value("cron"),
+            "timezone": request.form_value("timezone") or "UTC",
         }
-        ask = models.decode(msgspec.json.encode(fields), models.DefineSchedule)
-        await self._desk.act(visit, "define_schedule", ask)
-        return elsewhere("/admin/schedules")
+        params = models.decode(msgspec.json.encode(fields), models.DefineSchedule)
+        await self._actions.write(request, "define_schedule", params)
+        return redirect("/admin/schedules")
 
-    async def pause(self, visit: Visit) -> Answer:
-        """Make no tasks by it."""
-        return await self._set_paused(visit, paused=True)
+    async def pause(self, request: PageRequest) -> Response:
+        """Pause a schedule, so that it enqueues no tasks."""
+        return await self._set_paused(request, paused=True)
 
-    async def resume(self, visit: Visit) -> Answer:
-        """Go on with the next slot."""
-        return await self._set_paused(visit, paused=False)
+    async def resume(self, request: PageRequest) -> Response:
+        """Resume a schedule from its next slot."""
+        return await self._set_paused(request, paused=False)
 
-    async def run(self, visit: Visit) -> Answer:
-        """Make its task now, and show that."""
-        made: models.Enqueued = await self._desk.act(visit, "run_schedule", _named(visit))
-        return elsewhere(path_of("admin", "tasks", made.task_id))
+    async def run(self, request: PageRequest) -> Response:
+        """Enqueue a schedule's task now and redirect to it."""
+        enqueued: models.Enqueued = await self._actions.write(request, "run_schedule", _schedule_ref(request))
+        return redirect(path_of("admin", "tasks", enqueued.task_id))
 
-    async def remove(self, visit: Visit) -> Answer:
-        """Make no more tasks by it."""
-        await self._desk.act(visit, "remove_schedule", _named(visit))
-        return elsewhere("/admin/schedules")
+    async def remove(self, request: PageRequest) -> Response:
+        """Remove a schedule."""
+        await self._actions.write(request, "remove_schedule", _schedule_ref(request))
+        return redirect("/admin/schedules")
 
-    async def _set_paused(self, visit: Visit, *, paused: bool) -> Answer:
-        ask = models.DefineSchedule(name=_named(visit).name, paused=paused)
-        await self._desk.act(visit, "define_schedule", ask)
-        return elsewhere("/admin/schedules")
+    async def _set_paused(self, request: PageRequest, *, paused: bool) -> Response:
+        params = models.DefineSchedule(name=_schedule_ref(request).name, paused=paused)
+        await self._actions.write(request, "define_schedule", params)
+        return redirect("/admin/schedules")
 
 
-def _named(visit: Visit) -> models.ScheduleRef:
-    return models.convert({"name": visit.named["name"]}, models.ScheduleRef)
+def _schedule_ref(request: PageRequest) -> models.ScheduleRef:
+    return models.convert({"name": request.path_params["name"]}, models.ScheduleRef)

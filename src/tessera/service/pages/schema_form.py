@@ -1,7 +1,7 @@
-"""A form from a park's `input_schema`, and an input from what was filled in. Pure.
+"""HTML form fields generated from a JSON Schema, and conversion of the submitted form back to JSON.
 
-Only what a plain form can say is made one: an object of simple fields, or one simple value. Everything else
-is written as JSON. The form helps; the schema decides, inside `resume`.
+A form is generated only for a simple value or an object of simple fields. Anything else is entered as JSON.
+The form is a convenience: the operation still validates against the schema.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from tessera.core.errors import InvalidRequest
 
 FIELDS_MAX: Final = 40
 CHOICES_MAX: Final = 200
-LONG_CHARS: Final = 120  # from here on a text gets more than one line
+LONG_CHARS: Final = 120  # longer strings get a multi-line input
 _COMBINED: Final = frozenset(
     {"allOf", "anyOf", "oneOf", "not", "if", "then", "else", "patternProperties", "dependentSchemas",
      "dependentRequired", "dependencies", "propertyNames", "minProperties", "prefixItems", "contains"}
@@ -27,8 +27,10 @@ _INTEGER = re.compile(r"-?(?:0|[1-9][0-9]*)\Z")
 
 
 class Field(Struct, frozen=True):
-    """One field: `name` is its property, None where the input is this one value; `widget` is text, long,
-    integer, number, boolean, choice, choices or json. A choice's values are JSON texts.
+    """A form field.
+
+    `name` is the JSON property, or None if the field is the entire value. `widget` is text, long, integer,
+    number, boolean, choice, choices or json. Choices are JSON-encoded.
     """
 
     place: int
@@ -45,13 +47,14 @@ class Field(Struct, frozen=True):
 
     @property
     def input(self) -> str:
-        """What the form calls it."""
+        """The name of the field's HTML input."""
         return f"field-{self.place}"
 
 
 def fields_of(schema: str) -> list[Field] | None:
-    """The fields of a form for a canonical JSON Schema, the needed ones first; None where only JSON will
-    do.
+    """Return the form fields for a canonical JSON Schema, required ones first.
+
+    Returns None if the schema is too complex for a form.
     """
     document = msgspec.json.decode(schema)
     if not isinstance(document, dict) or not _COMBINED.isdisjoint(document):
@@ -72,14 +75,15 @@ def fields_of(schema: str) -> list[Field] | None:
 
 
 def input_of(fields: list[Field], given: Mapping[str, list[str]]) -> bytes:
-    """The JSON of a filled-in form. A field left empty is left out; what cannot be read is refused with
-    `invalid_request` and the field's label.
+    """Convert a submitted form to JSON, omitting empty fields.
+
+    Raises `InvalidRequest`, naming the field's label, if a value is missing or invalid.
     """
     values: dict[str, msgspec.Raw] = {}
     for field in fields:
         value = _value(field, [text for text in given.get(field.input, []) if text != ""])
         if value is None and field.required:
-            raise InvalidRequest(f"{field.label}: needs a value")
+            raise InvalidRequest(f"{field.label}: a value is required")
         if field.name is None:
             return value or b"null"
         if value is not None:
@@ -88,7 +92,7 @@ def input_of(fields: list[Field], given: Mapping[str, list[str]]) -> bytes:
 
 
 def _field(place: int, name: str | None, part: object, required: bool) -> Field:
-    """What one property's schema makes of its field."""
+    """Build the form field for one property's schema."""
     schema: dict[str, Any] = part if isinstance(part, dict) else {}
     widget, choices = _widget(schema) if _COMBINED.isdisjoint(schema) else ("json", ())
     label = schema.get("title")
@@ -136,10 +140,10 @@ def _choices(schema: dict[str, Any]) -> tuple[str, ...] | None:
 
 
 def _value(field: Field, given: list[str]) -> bytes | None:
-    """A field's value as JSON, None if there is none. A text may be empty only by being left out."""
+    """Return a field's value as JSON, or None if it is empty. Empty required text becomes `""`."""
     if field.widget == "choices":
         if not set(given) <= set(field.choices):
-            raise InvalidRequest(f"{field.label}: not one of the choices")
+            raise InvalidRequest(f"{field.label}: must be one of the listed choices")
         return ("[" + ",".join(given) + "]").encode() if given or field.required else None
     if not given:
         return b'""' if field.required and field.widget in ("text", "long") else None
@@ -148,22 +152,22 @@ def _value(field: Field, given: list[str]) -> bytes | None:
         return msgspec.json.encode(text.replace("\r\n", "\n"))
     text = text.strip()
     if field.widget == "choice" and text not in field.choices:
-        raise InvalidRequest(f"{field.label}: not one of the choices")
+        raise InvalidRequest(f"{field.label}: must be one of the listed choices")
     if field.widget == "boolean" and text not in ("true", "false"):
-        raise InvalidRequest(f"{field.label}: yes or no")
+        raise InvalidRequest(f"{field.label}: must be yes or no")
     if field.widget == "integer" and not _INTEGER.match(text):
-        raise InvalidRequest(f"{field.label}: a whole number")
+        raise InvalidRequest(f"{field.label}: must be a whole number")
     if field.widget == "number" and not _NUMBER.match(text):
-        raise InvalidRequest(f"{field.label}: a number")
+        raise InvalidRequest(f"{field.label}: must be a number")
     return json_of(text, field.label)
 
 
 def json_of(text: str, label: str) -> bytes:
-    """A text that must be JSON, as it is; `invalid_request` with the label if it is none."""
+    """Return the text as bytes if it is valid JSON, or raise `InvalidRequest` naming `label`."""
     try:
         msgspec.json.decode(text.encode())
     except (msgspec.MsgspecError, UnicodeEncodeError, RecursionError) as error:
-        raise InvalidRequest(f"{label}: is no JSON") from error
+        raise InvalidRequest(f"{label}: is not valid JSON") from error
     return text.encode()
 
 

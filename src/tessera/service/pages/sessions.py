@@ -1,7 +1,8 @@
-"""Who is signed in at the pages. A session stands for a key, is kept as the hash of its secret, and opens the
-pages alone; whether its key still counts is checked by every verb that a page runs.
+"""Web UI sessions.
 
-Sessions live in the service's memory: a restart signs everybody out, and nothing of them is in a backup.
+A session represents an API key, is stored under the hash of its secret, and is valid only for the web UI.
+Every operation still checks that the key is valid. Sessions are held in memory, so a restart signs everyone
+out and backups never contain them.
 """
 
 from __future__ import annotations
@@ -21,9 +22,7 @@ _FORM: Final = b"sign-in form"
 
 
 class Session(Struct, frozen=True):
-    """Somebody signed in: whose key, its hash, the token that their forms carry, the end on the monotonic
-    clock, and what the key is called.
-    """
+    """A signed-in API key, with its CSRF token and its expiry time on the monotonic clock."""
 
     caller: Caller
     key_sha256: str
@@ -33,7 +32,7 @@ class Session(Struct, frozen=True):
 
 
 class Sessions:
-    """The sessions of one service."""
+    """The in-memory session store."""
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
@@ -41,10 +40,10 @@ class Sessions:
         self._pepper = runtime.token().encode()
 
     def start(self, caller: Caller, key_sha256: str, key_name: str | None = None) -> str:
-        """Begin a session and give its secret, this once."""
-        self._drop_over()
-        own = [name for name, one in self._by_hash.items() if one.key_sha256 == key_sha256]
-        for name in own[: max(0, len(own) + 1 - SESSIONS_PER_KEY_MAX)]:
+        """Start a session and return its secret, which is not stored."""
+        self._drop_expired()
+        same_key = [name for name, existing in self._by_hash.items() if existing.key_sha256 == key_sha256]
+        for name in same_key[: max(0, len(same_key) + 1 - SESSIONS_PER_KEY_MAX)]:
             del self._by_hash[name]
         if len(self._by_hash) >= SESSIONS_MAX:
             del self._by_hash[next(iter(self._by_hash))]
@@ -54,7 +53,7 @@ class Sessions:
         return secret
 
     def find(self, secret: str | None) -> Session | None:
-        """The session of a secret, if it is not over."""
+        """Return the unexpired session for a secret, or None."""
         if not secret:
             return None
         session = self._by_hash.get(digest(secret))
@@ -63,23 +62,23 @@ class Sessions:
         return session
 
     def end(self, secret: str | None) -> None:
-        """End a session, if there is one."""
+        """End a session if it exists."""
         self._by_hash.pop(digest(secret or ""), None)
 
     def guest_secret(self) -> str:
-        """A secret for the cookie of whoever is about to sign in."""
+        """Return a new secret for the cookie that accompanies the sign-in form."""
         return self._runtime.token()
 
     def guest_token(self, secret: str) -> str:
-        """The token that a sign-in form carries beside that cookie."""
+        """Return the sign-in form's CSRF token for that form's cookie secret."""
         return hmac.new(self._pepper, _FORM + secret.encode(), hashlib.sha256).hexdigest()
 
-    def _drop_over(self) -> None:
+    def _drop_expired(self) -> None:
         now_us = self._runtime.elapsed_us()
-        for name in [name for name, one in self._by_hash.items() if one.until_us <= now_us]:
+        for name in [name for name, existing in self._by_hash.items() if existing.until_us <= now_us]:
             del self._by_hash[name]
 
 
-def same(given: str, expected: str) -> bool:
-    """Whether two tokens are equal, compared in constant time."""
+def tokens_equal(given: str, expected: str) -> bool:
+    """Return True if two tokens are equal, comparing in constant time."""
     return hmac.compare_digest(given.encode(), expected.encode())

@@ -1,4 +1,4 @@
-"""Signing in with a key, and out again."""
+"""Signing in to the web UI with an API key, and signing out."""
 
 from __future__ import annotations
 
@@ -8,63 +8,67 @@ from http import HTTPStatus
 from tessera.access.key_lookup import digest
 from tessera.core.errors import Unauthorized
 from tessera.core.limits import SESSION_SECONDS
-from tessera.service.answers import Answer, Pairs
-from tessera.service.pages.visit import PageActions, Visit, elsewhere, shown
+from tessera.service.answers import Pairs, Response
+from tessera.service.pages.page_request import PageActions, PageRequest, redirect, render
 
 _BEARER = (b"www-authenticate", b"Bearer")
 _GUEST = "sign-in"
-_PLACE = re.compile(r"/(?:work|admin)(?:/[A-Za-z0-9_.:~%-]+)*\Z")  # of ours, and of no other site
+_RETURN_PATH = re.compile(r"/(?:work|admin)(?:/[A-Za-z0-9_.:~%-]+)*\Z")  # local paths only: no open redirect
 
 
-class Signing:
-    """The sign-in form of both areas."""
+class SignIn:
+    """Handlers for signing in to `/admin` and `/work`."""
 
-    def __init__(self, desk: PageActions) -> None:
-        self._desk = desk
+    def __init__(self, actions: PageActions) -> None:
+        self._actions = actions
 
-    def ask(self, visit: Visit, wrong: str | None = None, status: int = HTTPStatus.UNAUTHORIZED) -> Answer:
-        """The form, with what was wrong before."""
-        secret = self._desk.cookie(visit, _GUEST) or self._desk.sessions.guest_secret()
-        more: Pairs = [self._desk.set_cookie(visit, _GUEST, secret, SESSION_SECONDS)]
+    def show_form(
+        self, request: PageRequest, form_error: str | None = None, status: int = HTTPStatus.UNAUTHORIZED
+    ) -> Response:
+        """Show the sign-in form, optionally with an error message."""
+        secret = self._actions.cookie(request, _GUEST) or self._actions.sessions.guest_secret()
+        more: Pairs = [self._actions.set_cookie(request, _GUEST, secret, SESSION_SECONDS)]
         if status == HTTPStatus.UNAUTHORIZED:
             more.append(_BEARER)
-        visit.session = None
-        token = self._desk.sessions.guest_token(secret)
-        path = visit.request.scope.get("raw_path", b"").decode("latin-1")
-        wanted = path if visit.request.method == "GET" else visit.told("next")
-        return shown(visit, "sign_in.html", status, more, wrong=wrong, guest_token=token, wanted=wanted)
+        request.session = None
+        token = self._actions.sessions.guest_token(secret)
+        path = request.http.scope.get("raw_path", b"").decode("latin-1")
+        wanted = path if request.http.method == "GET" else request.form_value("next")
+        return render(
+            request, "sign_in.html", status, more, form_error=form_error, guest_token=token, wanted=wanted
+        )
 
-    def over(self, visit: Visit) -> Answer:
-        """The same after a session whose key counts no more."""
-        self._desk.sessions.end(visit.secret)
-        return self.ask(visit, "The key that was signed in counts no more. Nothing was done.")
+    def session_expired(self, request: PageRequest) -> Response:
+        """End a session whose API key is no longer valid, and show the sign-in form."""
+        self._actions.sessions.end(request.secret)
+        return self.show_form(request, "Your API key has expired or been revoked, so nothing was changed.")
 
-    async def sign_in(self, visit: Visit) -> Answer:
-        """Begin a session for the holder of a key; an earlier one of this browser ends."""
-        guest = self._desk.cookie(visit, _GUEST)
-        visit.session = None
-        self._desk.refuse_others_form(visit, self._desk.sessions.guest_token(guest or ""))
+    async def sign_in(self, request: PageRequest) -> Response:
+        """Start a session for the submitted API key, replacing the browser's current session."""
+        guest = self._actions.cookie(request, _GUEST)
+        request.session = None
+        self._actions.check_form(request, self._actions.sessions.guest_token(guest or ""))
         if guest is None:
-            return self.ask(visit, "This browser sent no cookie back: sign in again.")
-        secret = visit.told("key").strip()
+            return self.show_form(request, "Signing in requires cookies. Enable them and try again.")
+        secret = request.form_value("key").strip()
         try:
-            caller = await self._desk.keys.caller(secret, visit.address)
-            name: str | None = await self._desk.engine.read(self._desk.stands, caller, None)
-        except Unauthorized as refusal:
-            return self.ask(visit, refusal.detail)
-        self._desk.sessions.end(visit.secret)
-        session = self._desk.sessions.start(caller, digest(secret), name)
-        visit.request.caller = caller
-        wanted = visit.told("next")
-        return elsewhere(
-            wanted if _PLACE.match(wanted) else visit.area,
+            caller = await self._actions.keys.caller(secret, request.address)
+            name: str | None = await self._actions.engine.read(self._actions.key_name_query, caller, None)
+        except Unauthorized as error:
+            return self.show_form(request, error.detail)
+        self._actions.sessions.end(request.secret)
+        session = self._actions.sessions.start(caller, digest(secret), name)
+        request.http.caller = caller
+        wanted = request.form_value("next")
+        return redirect(
+            wanted if _RETURN_PATH.match(wanted) else request.area,
             [
-                self._desk.set_cookie(visit, "session", session, SESSION_SECONDS),
-                self._desk.set_cookie(visit, _GUEST, "", 0),
+                self._actions.set_cookie(request, "session", session, SESSION_SECONDS),
+                self._actions.set_cookie(request, _GUEST, "", 0),
             ],
         )
 
-    async def sign_out(self, visit: Visit) -> Answer:
-        """End the session."""
-        self._desk.sessions.end(visit.secret)
-        return elsewhere(visit.area, [self._desk.set_cookie(visit, "session", "", 0)])
+    async def sign_out(self, request: PageRequest) -> Response:
+        """End the session and clear its cookie."""
+        self._actions.sessions.end(request.secret)
+        return redirect(request.area, [self._actions.set_cookie(request, "session", "", 0)])

@@ -1,4 +1,4 @@
-"""`/admin/tasks`: tasks found by what became of them, and changed one, some or all at a time."""
+"""The task list at `/admin/tasks`, with search, filters and bulk actions."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from tessera.core.limits import TASKS_SHOWN_MAX
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.timestamps import rfc3339
 from tessera.core.typed_times import seconds
-from tessera.service.answers import Answer
+from tessera.service.answers import Response
 from tessera.service.pages.changes import UNFINISHED, Changes, Progress
-from tessera.service.pages.spans import SPANS, since
+from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
 from tessera.service.pages.templates_rendering import path_of
+from tessera.service.pages.time_ranges import SPANS, since
 from tessera.service.pages.trouble import Watch
-from tessera.service.pages.visit import PageActions, Visit, elsewhere, refuse_fields
 from tessera.triage.full_pages import extended, is_short
 
 _FILTERS: Final = (
@@ -31,164 +31,176 @@ _FILTERS: Final = (
 SORTS: Final = {
     "newest": "newest first",
     "oldest": "oldest first",
-    "changed": "last changed first",
+    "changed": "recently updated first",
     "priority": "highest priority first",
 }
-SCANS_MAX: Final = 10  # of 10,000 tasks each. An open page repeats its search every few seconds.
+SCANS_MAX: Final = 10  # Each scan reads 10,000 tasks, and an open page repeats its search every few seconds.
 _HERE: Final = "/admin/tasks"
-_PLACE: Final = re.compile(r"/admin(?:/tasks(?:/[A-Za-z0-9_.:%-]+)?)?\Z")  # where buttons for changes stand
+_RETURN_PATH: Final = re.compile(r"/admin(?:/tasks(?:/[A-Za-z0-9_.:%-]+)?)?\Z")  # pages with bulk actions
 _FIELDS: Final = (*_FILTERS, "within", "sort", "after", "change")
 
 
 class Tasks:
-    """The list of tasks, and what is done with it."""
+    """Handlers for the task list and its bulk actions."""
 
-    def __init__(self, desk: PageActions, watch: Watch, changes: Changes) -> None:
-        self._desk, self._watch, self._changes = desk, watch, changes
+    def __init__(self, actions: PageActions, attention_cache: Watch, changes: Changes) -> None:
+        self._actions, self._attention, self._changes = actions, attention_cache, changes
 
-    async def show(self, visit: Visit) -> Answer:
-        """The tasks that a filter means, newest first. A filter that means nothing is told above its form."""
-        refuse_fields(visit.fields, *_FIELDS)
-        given = {name: value for name, value in visit.fields.items() if value}
-        wrong, status = None, HTTPStatus.OK
-        nothing = rfc3339(self._desk.runtime.now_us())
-        found = models.FoundTasks(tasks=[], as_of=nothing, looked=0, next=None)
+    async def show(self, request: PageRequest) -> Response:
+        """List the tasks that match the filter. An invalid filter is reported next to the form."""
+        check_query(request.fields, *_FIELDS)
+        given = {name: value for name, value in request.fields.items() if value}
+        form_error, status = None, HTTPStatus.OK
+        now = rfc3339(self._actions.runtime.now_us())
+        found = models.FoundTasks(tasks=[], as_of=now, looked=0, next=None)
         total = changeable = models.TaskCount(count=0, looked=0, next=None)
         try:
-            which = self._which(given)
+            filters = self._filters(given)
             limit = {"limit": str(TASKS_SHOWN_MAX), "after": given.get("after", "")}
             limit["sort"] = given.get("sort", "newest")
-            ask = models.convert({**which, **limit}, models.FindTasks)
-            found, scans = await self._find(visit, ask)
-            if found.next is None and not ask.after and ask.sort in ("newest", "oldest"):  # all are shown
+            params = models.convert({**filters, **limit}, models.FindTasks)
+            found, scans = await self._find(request, params)
+            if (
+                found.next is None and not params.after and params.sort in ("newest", "oldest")
+            ):  # all matches fit
                 total = models.TaskCount(count=len(found.tasks), looked=found.looked, next=None)
             else:
-                total = await self._count(visit, which, scans)
-            changeable = await self._changeable(visit, which, total, scans)
-        except (InvalidRequest, NotFound) as refusal:
-            wrong, status = refusal.detail, HTTPStatus(refusal.status)
+                total = await self._count(request, filters, scans)
+            changeable = await self._changeable(request, filters, total, scans)
+        except (InvalidRequest, NotFound) as error:
+            form_error = (await self._attention.suggest_queue(request, error)).detail
+            status = HTTPStatus(error.status)
         here = {name: value for name, value in given.items() if name != "change"}
         older = None if found.next is None else path_of("admin", "tasks", **{**here, "after": found.next})
-        return await self._watch.page(
-            visit,
+        return await self._attention.page(
+            request,
             "tasks.html",
             status,
             found=found,
             total=total,
             changeable=changeable,
             given=given,
-            wrong=wrong,
+            form_error=form_error,
             now=found.as_of,
             this=path_of("admin", "tasks", **here),
             spans=SPANS,
             effects=EFFECT_CLASSES,
             sorts=SORTS,
-            told=self._changes.told(visit, given.get("change")),
-            shown=[name for name in here if name not in ("text", "after", "state", "sort")],
+            bulk_change=self._changes.find(request, given.get("change")),
+            active_filters=[name for name in here if name not in ("text", "after", "state", "sort")],
             others={name: value for name, value in here.items() if name not in ("state", "after")},
-            following=older,
+            next_page=older,
         )
 
-    async def _find(self, visit: Visit, ask: models.FindTasks) -> tuple[models.FoundTasks, int]:
-        """Search until the page is full. Returns it with the number of scans that this took."""
-        page, scans = await self._desk.look(visit, "find_tasks", ask), 1
-        while is_short(page, ask.limit) and scans < SCANS_MAX:
-            rest = replace(ask, limit=ask.limit - len(page.tasks), after=page.next)
-            page, scans = extended(page, await self._desk.look(visit, "find_tasks", rest)), scans + 1
+    async def _find(self, request: PageRequest, params: models.FindTasks) -> tuple[models.FoundTasks, int]:
+        """Search until the page is full, and return it with the number of scans used."""
+        page, scans = await self._actions.read(request, "find_tasks", params), 1
+        while is_short(page, params.limit) and scans < SCANS_MAX:
+            rest = replace(params, limit=params.limit - len(page.tasks), after=page.next)
+            page, scans = extended(page, await self._actions.read(request, "find_tasks", rest)), scans + 1
         return page, scans
 
-    async def _count(self, visit: Visit, which: dict[str, str], scans: int) -> models.TaskCount:
-        ask = models.convert(which, models.CountTasks)
+    async def _count(self, request: PageRequest, filters: dict[str, str], scans: int) -> models.TaskCount:
+        params = models.convert(filters, models.CountTasks)
         total = models.TaskCount(count=0, looked=0, next=None)
         for _ in range(scans):
-            part = await self._desk.look(visit, "count_tasks", replace(ask, beyond=total.next))
+            part = await self._actions.read(request, "count_tasks", replace(params, beyond=total.next))
             total = replace(part, count=total.count + part.count, looked=total.looked + part.looked)
             if total.next is None:
                 break
         return total
 
     async def _changeable(
-        self, visit: Visit, which: dict[str, str], total: models.TaskCount, scans: int
+        self, request: PageRequest, filters: dict[str, str], total: models.TaskCount, scans: int
     ) -> models.TaskCount:
-        """How many of those that a filter means can still be changed: of dead and cancelled ones those whose
-        work does not go on, of others those that have not ended.
+        """Count the matching tasks that a bulk action can change.
+
+        These are the unfinished tasks or, when filtering by dead or cancelled, those not yet requeued or
+        dismissed.
         """
-        state = which.get("state")
-        if not visit.caller.admin or not total.count or state in (*UNFINISHED, "done"):
+        state = filters.get("state")
+        if not request.caller.admin or not total.count or state in (*UNFINISHED, "done"):
             return total
         if state is not None:
-            return await self._count(visit, {**which, "unresolved": "true"}, scans)
-        parts = [await self._count(visit, {**which, "state": one}, scans) for one in UNFINISHED]
+            return await self._count(request, {**filters, "unresolved": "true"}, scans)
+        parts = [
+            await self._count(request, {**filters, "state": unfinished}, scans) for unfinished in UNFINISHED
+        ]
         return models.TaskCount(
             count=sum(part.count for part in parts),
             looked=sum(part.looked for part in parts),
             next=next((part.next for part in parts if part.next), None),
         )
 
-    async def change(self, visit: Visit) -> Answer:
-        """Requeue, cancel, dismiss or edit tasks: the picked ones, or all that the page's filter means."""
-        act, _, every = visit.told("act").partition("-")
-        which: models.TaskFilter | list[str] = visit.form.get("task", [])
-        if every:
-            given = {name: visit.told(name) for name in (*_FILTERS, "within") if visit.told(name)}
-            which = models.convert({**self._which(given), "until": visit.told("until")}, models.TaskFilter)
-        elif not which:
-            raise InvalidRequest("no task was picked")
-        if act == "requeue":
-            progress = await self._changes.requeue(visit, which)
-        elif act == "dismiss":
-            progress = await self._changes.dismiss(visit, which)
-        elif act == "cancel":
-            reason = visit.told("reason").replace("\r\n", "\n").strip()
+    async def change(self, request: PageRequest) -> Response:
+        """Requeue, cancel, dismiss or edit the selected tasks, or all tasks that match the filter."""
+        action, _, applies_to_all = request.form_value("act").partition("-")
+        selection: models.TaskFilter | list[str] = request.form.get("task", [])
+        if applies_to_all:
+            given = {
+                name: request.form_value(name) for name in (*_FILTERS, "within") if request.form_value(name)
+            }
+            selection = models.convert(
+                {**self._filters(given), "until": request.form_value("until")}, models.TaskFilter
+            )
+        elif not selection:
+            raise InvalidRequest("select at least one task")
+        if action == "requeue":
+            progress = await self._changes.requeue(request, selection)
+        elif action == "dismiss":
+            progress = await self._changes.dismiss(request, selection)
+        elif action == "cancel":
+            reason = request.form_value("reason").replace("\r\n", "\n").strip()
             if not reason:
-                raise InvalidRequest("say why: the reason stays with the tasks")
-            progress = await self._changes.cancel(visit, which, reason)
-        elif act == "edit":
-            progress = await self._changes.edit(visit, which, _terms(visit))
+                raise InvalidRequest("enter a reason for cancelling; it is saved with the tasks")
+            progress = await self._changes.cancel(request, selection, reason)
+        elif action == "edit":
+            progress = await self._changes.edit(request, selection, _edits(request))
         else:
-            raise InvalidRequest("act: requeue, cancel, dismiss or edit")
-        return self._back(visit, progress)
+            raise InvalidRequest("act: must be requeue, cancel, dismiss or edit")
+        return self._redirect_back(request, progress)
 
-    async def undo(self, visit: Visit) -> Answer:
-        """Take back what a change has done."""
-        ask = models.convert({"change_id": visit.named["change_id"]}, models.AskChange)
-        return self._back(visit, await self._changes.undo(visit, ask.change_id))
+    async def undo(self, request: PageRequest) -> Response:
+        """Undo a bulk change."""
+        params = models.convert({"change_id": request.path_params["change_id"]}, models.AskChange)
+        return self._redirect_back(request, await self._changes.undo(request, params.change_id))
 
-    def _which(self, given: dict[str, str]) -> dict[str, str]:
-        """The filter as the verbs take it."""
-        which: dict[str, str] = {name: given[name] for name in _FILTERS if name in given}
-        begin = since(given.get("within"), self._desk.runtime.now_us())
-        return which if begin is None else {**which, "since": begin}
+    def _filters(self, given: dict[str, str]) -> dict[str, str]:
+        """Convert the page's query parameters to the fields of a task filter."""
+        filters: dict[str, str] = {name: given[name] for name in _FILTERS if name in given}
+        begin = since(given.get("within"), self._actions.runtime.now_us())
+        return filters if begin is None else {**filters, "since": begin}
 
-    def _back(self, visit: Visit, progress: Progress) -> Answer:
-        """The page that the form stood on, which tells how far the change is."""
-        self._watch.forget(visit)
-        place, _, query = visit.told("next").partition("?")
-        if not _PLACE.match(place):
-            place = "/admin"
-        fields = {name: value for name, value in parse_qsl(query) if name in _FIELDS and place == _HERE}
-        return elsewhere(place + path_of(**{**fields, "change": str(progress.number)}).removeprefix("/"))
+    def _redirect_back(self, request: PageRequest, progress: Progress) -> Response:
+        """Redirect to the page that submitted the form, which then shows the change's progress."""
+        self._attention.invalidate(request)
+        path, _, query = request.form_value("next").partition("?")
+        if not _RETURN_PATH.match(path):
+            path = "/admin"
+        fields = {name: value for name, value in parse_qsl(query) if name in _FIELDS and path == _HERE}
+        return redirect(path + path_of(**{**fields, "change": str(progress.number)}).removeprefix("/"))
 
 
-def _terms(visit: Visit) -> dict[str, object]:
-    """What a form changes of tasks. What is empty stays as it is."""
+def _edits(request: PageRequest) -> dict[str, object]:
+    """Return the edits in the form. Empty fields leave the tasks unchanged."""
     given = {
-        name: visit.told(f"new_{name}").strip() for name in ("priority", "queue", "delay", "end", "brief")
+        name: request.form_value(f"new_{name}").strip()
+        for name in ("priority", "queue", "delay", "end", "brief")
     }
-    terms: dict[str, object] = {}
+    edits: dict[str, object] = {}
     try:
         if given["priority"]:
-            terms["priority"] = int(given["priority"])
+            edits["priority"] = int(given["priority"])
         if given["delay"]:
-            terms["delay_seconds"] = seconds(given["delay"])
+            edits["delay_seconds"] = seconds(given["delay"])
         if given["end"]:
-            terms["cancel_after_seconds"] = seconds(given["end"])
+            edits["cancel_after_seconds"] = seconds(given["end"])
         if given["brief"]:
-            terms["brief"] = document(given["brief"])
+            edits["brief"] = document(given["brief"])
     except ValueError as error:
-        raise InvalidRequest(f"this cannot be read: {error}") from error
+        raise InvalidRequest(f"invalid value: {error}") from error
     if given["queue"]:
-        terms["queue"] = given["queue"]
-    if not terms:
-        raise InvalidRequest("say what to change")
-    return terms
+        edits["queue"] = given["queue"]
+    if not edits:
+        raise InvalidRequest("fill in at least one field to change")
+    return edits

@@ -1,4 +1,4 @@
-"""Templates and the words they use. Every text is escaped; what others wrote is shown as text alone."""
+"""Jinja rendering and template filters. All output is escaped, so user content is only ever shown as text."""
 
 from __future__ import annotations
 
@@ -30,13 +30,13 @@ _MARKS: Final = {
 }  # fmt: skip
 
 
-def page(template: str, **words: Any) -> bytes:
-    """A page as bytes. A word that the template wants and does not get is an error."""
-    return _environment().get_template(template).render(**words).encode(errors="replace")
+def page(template: str, **context: Any) -> bytes:
+    """Render a template to bytes. An undefined variable raises an error."""
+    return _environment().get_template(template).render(**context).encode(errors="replace")
 
 
 def static(name: str) -> bytes:
-    """A file that the pages refer to."""
+    """Return the content of a static file."""
     return (HERE / "static" / name).read_bytes()
 
 
@@ -62,8 +62,9 @@ def _environment() -> Environment:
         ago=ago,
         lasted=lasted,
         number=number,
+        plural=plural,
         money=money,
-        telling=telling_line,
+        error_summary=telling_line,
     )
     environment.globals.update(
         version=VERSION,
@@ -77,13 +78,13 @@ def _environment() -> Environment:
 
 
 def path_of(*parts: str, **fields: str | None) -> str:
-    """A path of ours from its parts, with a query of those fields that are set."""
+    """Build a percent-encoded URL path, with a query string of the non-empty `fields`."""
     query = "&".join(f"{name}={quote(value, safe='')}" for name, value in fields.items() if value)
     return "/" + "/".join(quote(part, safe="") for part in parts) + (f"?{query}" if query else "")
 
 
 def ago(stamp: str, now: str) -> str:
-    """How long ago an instant is, in its largest unit, or how far ahead."""
+    """Format a time relative to `now` in its largest unit, such as `5 min ago` or `in 2 h`."""
     seconds = seconds_between(instant_us(now), instant_us(stamp))
     if abs(seconds) < _JUST_NOW_SECONDS:
         return "just now"
@@ -92,8 +93,8 @@ def ago(stamp: str, now: str) -> str:
 
 
 def lasted(begin: str, end: str) -> str:
-    """The time from one instant to another, in its largest unit."""
-    return _one_unit(seconds_between(instant_us(end), instant_us(begin)))
+    """Format the time between two timestamps in its largest unit."""
+    return _one_unit(max(0, seconds_between(instant_us(end), instant_us(begin))))
 
 
 def _one_unit(seconds: float) -> str:
@@ -102,19 +103,24 @@ def _one_unit(seconds: float) -> str:
 
 
 def number(count: int) -> str:
-    """A number with its thousands apart."""
+    """Format a number with thousands separators."""
     return f"{count:,}"
 
 
+def plural(count: int, noun: str) -> str:
+    """Format a count with a regular noun, such as `1 task` or `2,000 tasks`."""
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"
+
+
 def money(dollars: float) -> str:
-    """An amount of US dollars, to the cent, and a small one to a hundredth of that."""
+    """Format US dollars with two decimals, or four if the amount is less than a cent."""
     return f"${dollars:,.4f}" if 0 < dollars < _CENT else f"${dollars:,.2f}"
 
 
 def duration(seconds: float) -> str:
-    """A time span in its two largest units, such as `2 h 5 min`."""
+    """Format a duration in its two largest units, such as `2 h 5 min`."""
     left = max(0, int(seconds))
-    largest = next((place for place, (_, size) in enumerate(_UNITS) if left >= size), 0)
+    largest = next((index for index, (_, size) in enumerate(_UNITS) if left >= size), 0)
     parts = []
     for unit, size in _UNITS[largest : largest + 2]:
         number, left = divmod(left, size)
@@ -123,17 +129,18 @@ def duration(seconds: float) -> str:
     return " ".join(parts) or "0 s"
 
 
-def text(said: str | None) -> str:
-    """What somebody wrote, without characters that could reach beyond their place, and not endlessly."""
-    whole = said or ""
+def text(content: str | None) -> str:
+    """Truncate user-supplied text and replace its control characters."""
+    whole = content or ""
     cut = whole[:SHOWN_CHARS_MAX]
     left = len(whole) - len(cut)
-    return _CONTROLS.sub("\ufffd", cut) + (f"\n… and {left} characters more" if left else "")
+    return _CONTROLS.sub("\ufffd", cut) + (f"\n… and {plural(left, 'more character')}" if left else "")
 
 
 def document(raw: msgspec.Raw | str | None) -> str:
-    """A JSON document, indented, with control characters still escaped as JSON escapes them. A text of
-    several lines is shown as lines.
+    """Format a JSON document with indentation, leaving control characters escaped.
+
+    A document that is a multi-line string is shown as plain lines.
     """
     if raw is None:
         return ""
@@ -143,26 +150,26 @@ def document(raw: msgspec.Raw | str | None) -> str:
             return text(lines)
         return text(msgspec.json.format(body, indent=2).decode())
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-        return "(no JSON)"
+        return "(invalid JSON)"
 
 
 def compact(raw: msgspec.Raw) -> str:
-    """A small document on one line; nothing for null."""
+    """Format a small JSON document on one line. Null becomes an empty string."""
     body = bytes(raw)
     return "" if body == b"null" else text(body.decode(errors="replace"))
 
 
 def plain(choice: str) -> str:
-    """A choice for eyes: a text without its quotes, anything else as JSON."""
+    """Format a JSON-encoded choice for display, showing strings without quotes."""
     value = msgspec.json.decode(choice)
     return text(value) if isinstance(value, str) and value else document(choice)
 
 
-def marked(said: str) -> Markup:
-    """Prose in which `backticks` mean code; everything in it is escaped."""
-    parts = said.split("`")
+def marked(content: str) -> Markup:
+    """Escape text and render `backticks` as code."""
+    parts = content.split("`")
     if not len(parts) % 2:
-        return escape(said)
+        return escape(content)
     return Markup("").join(
         Markup("<code>{}</code>").format(part) if number % 2 else escape(part)
         for number, part in enumerate(parts)
@@ -170,10 +177,10 @@ def marked(said: str) -> Markup:
 
 
 def short(task_id: str) -> str:
-    """The end of a long id, enough to tell neighbours apart."""
+    """Abbreviate a long id to its last 12 characters."""
     return task_id if len(task_id) <= 20 else f"…{task_id[-12:]}"
 
 
 def seconds_between(later_us: int, earlier_us: int) -> float:
-    """The seconds from one instant to a later one."""
+    """Return the seconds between two times given in microseconds."""
     return (later_us - earlier_us) / SECOND_US

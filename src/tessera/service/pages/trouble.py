@@ -1,5 +1,6 @@
-"""What needs somebody: failures by cause, questions that wait, queues that stand still, workers that fell
-silent. Every page shows how much there is.
+"""The summary of what needs attention: dead tasks, open questions, stalled queues and expired leases.
+
+Every page shows its totals in the navigation bar.
 """
 
 from __future__ import annotations
@@ -13,22 +14,24 @@ from msgspec.structs import replace
 from tessera import models
 from tessera.access import grants
 from tessera.access.guard import Guarded
+from tessera.core.decoding_errors import nearest
+from tessera.core.errors import NotFound, TesseraError
 from tessera.core.limits import PARKED_SHOWN_MAX, SECOND_US, TROUBLE_SECONDS
 from tessera.core.models import Nothing
 from tessera.limits.stalled import STALLED_SECONDS
 from tessera.queue import dashboard_queries
-from tessera.service.answers import Answer
-from tessera.service.pages.visit import PageActions, Visit, drawn
+from tessera.service.answers import Response
+from tessera.service.pages.page_request import PageActions, PageRequest, render_in_thread
 from tessera.triage.queue_figures import settled_dead
 
-CALLERS_MAX: Final = 1_000  # whose trouble is remembered
+CALLERS_MAX: Final = 1_000  # maximum number of cached summaries
 _PARKED = Guarded(dashboard_queries.parked, None)
 _QUEUES = Guarded(dashboard_queries.every_queue, None)
 SETTLED_DEAD = Guarded(settled_dead, None)
 
 
-class StillQueue(Struct, frozen=True):
-    """A queue with work that nobody takes."""
+class StalledQueue(Struct, frozen=True):
+    """A queue whose ready tasks are not being claimed."""
 
     name: str
     ready: int
@@ -36,115 +39,135 @@ class StillQueue(Struct, frozen=True):
     paused: bool
 
 
-class Trouble(Struct, frozen=True):
-    """All of it, as one visitor may see it."""
+class Attention(Struct, frozen=True):
+    """Everything that needs attention, limited to what one API key may see."""
 
     failures: list[models.FailureGroup]
     more_failures: bool
     questions: dashboard_queries.ParkedTasks
-    aside: list[models.Question]  # asked by workers that go on meanwhile
-    still: list[StillQueue]
-    silent: list[models.WorkerView]
+    open_questions: list[models.Question]  # non-blocking questions, whose workers keep running
+    stalled_queues: list[StalledQueue]
+    lapsed_workers: list[models.WorkerView]
     paused: set[str]
-    health: models.Health  # of the dead tasks only those that need somebody are counted
+    health: models.Health  # dead counts exclude requeued and dismissed tasks
     as_of: str
 
     @property
     def dead(self) -> int:
-        """How many dead tasks nobody has requeued."""
+        """The number of dead tasks that have not been requeued or dismissed."""
         return sum(group.count for group in self.failures)
 
     @property
-    def asked(self) -> int:
-        """How many questions wait."""
-        return len(self.questions.tasks) + len(self.aside)
+    def question_count(self) -> int:
+        """The number of open questions."""
+        return len(self.questions.tasks) + len(self.open_questions)
 
     @property
-    def number(self) -> int:
-        """How many things need somebody: causes, still queues and silent workers."""
-        return len(self.failures) + len(self.still) + len(self.silent)
+    def total(self) -> int:
+        """The sum of the counts in the overview's section headings, shown in its badge."""
+        return self.dead + self.question_count + len(self.stalled_queues) + len(self.lapsed_workers)
 
 
 class Watch:
-    """The trouble of each key that is signed in, looked for at most every few seconds."""
+    """A short-lived cache of each signed-in key's attention summary."""
 
-    def __init__(self, desk: PageActions) -> None:
-        self._desk = desk
-        self._known: dict[str | None, tuple[int, Trouble]] = {}
+    def __init__(self, actions: PageActions) -> None:
+        self._actions = actions
+        self._cache: dict[str | None, tuple[int, Attention]] = {}
 
-    def forget(self, visit: Visit) -> None:
-        """Look anew the next time: the visitor has changed something."""
-        self._known.pop(visit.caller.key_id, None)
+    def invalidate(self, request: PageRequest) -> None:
+        """Drop the signed-in key's cached summary, after it has changed something."""
+        self._cache.pop(request.caller.key_id, None)
 
-    async def page(self, visit: Visit, template: str, status: int = HTTPStatus.OK, **words: Any) -> Answer:
-        """A page whose frame says how much needs somebody."""
-        signs = await self.trouble(visit)
-        return await drawn(self._desk, visit, template, status, signs=signs, **words)
+    async def page(
+        self, request: PageRequest, template: str, status: int = HTTPStatus.OK, **context: Any
+    ) -> Response:
+        """Render a page, including the attention counts for the navigation bar."""
+        attention = await self.summary(request)
+        return await render_in_thread(
+            self._actions, request, template, status, attention=attention, **context
+        )
 
-    async def trouble(self, visit: Visit, *, anew: bool = False) -> Trouble:
-        """What needs somebody in the queues that the visitor's key covers; `anew` as of this instant."""
-        now_us = self._desk.runtime.elapsed_us()
-        at_us, known = self._known.get(visit.caller.key_id, (0, None))
-        if known is not None and not anew and now_us - at_us < TROUBLE_SECONDS * SECOND_US:
-            await self._desk.look(visit, self._desk.stands, None)
-            return known
-        found = await self._look(visit)
-        if len(self._known) >= CALLERS_MAX:
-            self._known.clear()
-        self._known[visit.caller.key_id] = now_us, found
+    async def summary(self, request: PageRequest, *, refresh: bool = False) -> Attention:
+        """Return the summary for the signed-in key's queues. `refresh` bypasses the cache."""
+        now_us = self._actions.runtime.elapsed_us()
+        at_us, cached = self._cache.get(request.caller.key_id, (0, None))
+        if cached is not None and not refresh and now_us - at_us < TROUBLE_SECONDS * SECOND_US:
+            await self._actions.read(request, self._actions.key_name_query, None)
+            return cached
+        found = await self._load(request)
+        if len(self._cache) >= CALLERS_MAX:
+            self._cache.clear()
+        self._cache[request.caller.key_id] = now_us, found
         return found
 
-    async def aside(self, visit: Visit, queue: str | None) -> list[models.Question]:
-        """What workers have asked while they go on, as far as the visitor may answer it."""
-        ask = models.ListQuestions(queue=queue, open=True, limit=PARKED_SHOWN_MAX)
-        found: models.Questions = await self._desk.look(visit, "questions", ask)
-        return [one for one in found.questions if one.park is None and _may_answer(visit, one)]
+    async def suggest_queue(self, request: PageRequest, error: TesseraError) -> TesseraError:
+        """Return `error`, or one that suggests a similar name if the requested queue does not exist.
 
-    async def _look(self, visit: Visit) -> Trouble:
-        failures: models.FailureGroups = await self._desk.look(visit, "failures", models.AskFailures())
-        questions: dashboard_queries.ParkedTasks = await self._desk.look(
-            visit, _PARKED, dashboard_queries.AskParked()
+        Only queues that the signed-in key can access are suggested.
+        """
+        name = request.path_params.get("queue") or request.fields.get("queue")
+        if not isinstance(error, NotFound) or not name:
+            return error
+        queues = (await self.summary(request)).health.queues
+        similar = None if name in queues else nearest(name, list(queues))
+        return error if similar is None else NotFound(f"no queue {name}: did you mean {similar}?")
+
+    async def open_questions(self, request: PageRequest, queue: str | None) -> list[models.Question]:
+        """Return the open non-blocking questions that the signed-in key may answer."""
+        params = models.ListQuestions(queue=queue, open=True, limit=PARKED_SHOWN_MAX)
+        found: models.Questions = await self._actions.read(request, "questions", params)
+        return [
+            candidate
+            for candidate in found.questions
+            if candidate.park is None and _may_answer(request, candidate)
+        ]
+
+    async def _load(self, request: PageRequest) -> Attention:
+        failures: models.FailureGroups = await self._actions.read(request, "failures", models.AskFailures())
+        questions: dashboard_queries.ParkedTasks = await self._actions.read(
+            request, _PARKED, dashboard_queries.AskParked()
         )
-        workers: models.Workers = await self._desk.look(visit, "workers", models.AskWorkers())
-        health: models.Health = await self._desk.look(visit, "health", Nothing())
-        queues: list[models.QueueConfig] = await self._desk.look(visit, _QUEUES, Nothing())
+        workers: models.Workers = await self._actions.read(request, "workers", models.AskWorkers())
+        health: models.Health = await self._actions.read(request, "health", Nothing())
+        queues: list[models.QueueConfig] = await self._actions.read(request, _QUEUES, Nothing())
         paused = {queue.name for queue in queues if queue.paused}
-        settled: dict[str, int] = await self._desk.look(visit, SETTLED_DEAD, None)
+        settled: dict[str, int] = await self._actions.read(request, SETTLED_DEAD, None)
         covered = {
             name: queue
-            for name, queue in with_dead_left(health.queues, settled).items()
-            if grants.sees_queue(visit.caller, name)
+            for name, queue in without_resolved_dead(health.queues, settled).items()
+            if grants.sees_queue(request.caller, name)
         }
-        still = [
-            StillQueue(name, queue.ready, queue.oldest_ready_age_seconds, name in paused)
+        stalled_queues = [
+            StalledQueue(name, queue.ready, queue.oldest_ready_age_seconds, name in paused)
             for name, queue in covered.items()
             if queue.oldest_ready_age_seconds is not None
             and (queue.stalled or (name in paused and queue.oldest_ready_age_seconds >= STALLED_SECONDS))
         ]
-        return Trouble(
+        return Attention(
             failures=failures.failures,
             more_failures=failures.next is not None,
             questions=questions,
-            aside=await self.aside(visit, None),
-            still=sorted(still, key=lambda queue: -queue.seconds),
+            open_questions=await self.open_questions(request, None),
+            stalled_queues=sorted(stalled_queues, key=lambda queue: -queue.seconds),
             paused=paused,
-            silent=[worker for worker in workers.workers if worker.lapsed_at and not worker.tasks],
+            lapsed_workers=[worker for worker in workers.workers if worker.lapsed_at and not worker.tasks],
             health=models.Health(health.db_ok, health.version, health.time, health.reaper_last_run, covered),
             as_of=failures.as_of,
         )
 
 
-def with_dead_left(
+def without_resolved_dead(
     queues: dict[str, models.QueueHealth], settled: dict[str, int]
 ) -> dict[str, models.QueueHealth]:
-    """How queues are, without the dead tasks that need nobody: requeued and dismissed ones."""
+    """Return queue health with requeued and dismissed tasks subtracted from the dead counts."""
     return {
         name: replace(queue, dead=max(0, queue.dead - settled.get(name, 0))) for name, queue in queues.items()
     }
 
 
-def _may_answer(visit: Visit, question: models.Question) -> bool:
-    """Whether the visitor's key is another one than the asker's, and covers the kind."""
-    caller = visit.caller
+def _may_answer(request: PageRequest, question: models.Question) -> bool:
+    """Return True if the key covers the question's kind, and either is an admin key or did not ask it."""
+    caller = request.caller
     covered = caller.kinds is None or question.kind in caller.kinds
     return covered and (caller.admin or caller.key_id != question.asked_key)

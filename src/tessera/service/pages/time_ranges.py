@@ -1,4 +1,4 @@
-"""The spans of time that a page offers to look back. Pure."""
+"""The time ranges offered by the web UI's filters."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ _SECONDS: Final = {"1h": 3_600, "1d": DAY_SECONDS, "7d": 7 * DAY_SECONDS, "30d":
 
 
 def since(span: str | None, now_us: int) -> str | None:
-    """The instant at which a span began; None for no span."""
+    """Return the RFC 3339 start of a time range that ends now, or None if no range is given."""
     if not span:
         return None
     if span not in _SECONDS:
-        raise InvalidRequest(f"within: {', '.join(SPANS)}")
+        raise InvalidRequest(f"within: must be one of {', '.join(SPANS)}")
     return rfc3339(now_us - _SECONDS[span] * SECOND_US)

@@ -1,0 +1,222 @@
+"""The request context and helpers that all pages share: forms, cookies, operations and rendering."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Mapping
+from functools import partial
+from http import HTTPStatus
+from typing import Any, Final, Protocol
+from urllib.parse import parse_qsl
+
+from tessera.access.grants import Caller
+from tessera.access.guard import Guarded
+from tessera.access.key_lookup import digest
+from tessera.access.rows import KeyRow
+from tessera.core.clock_and_chance import Runtime
+from tessera.core.errors import Forbidden, InvalidRequest, UnsupportedMedia
+from tessera.core.settings import Settings
+from tessera.service.answers import NO_STORE, NOSNIFF, Pairs, Response
+from tessera.service.key_cache import KeyCache
+from tessera.service.pages.sessions import Session, Sessions, tokens_equal
+from tessera.service.pages.templates_rendering import page
+from tessera.service.request_parsing import BodyReader, Headers, Receive, Scope
+from tessera.storage.port import EngineOnLoop, Transaction
+from tessera.surface import SURFACE
+
+HTML: Final = (b"content-type", b"text/html; charset=utf-8")
+_POLICY: Final = (
+    "default-src 'none'; style-src 'self'; img-src 'self'; {more}form-action 'self'; base-uri 'none'; "
+    "frame-ancestors 'none'"
+)
+SECURITY_HEADERS: Final[Pairs] = [
+    NOSNIFF,
+    (b"referrer-policy", b"no-referrer"),
+    (b"x-frame-options", b"DENY"),
+    (b"cross-origin-opener-policy", b"same-origin"),
+    (b"cross-origin-resource-policy", b"same-origin"),
+]
+POLICY: Final = (b"content-security-policy", _POLICY.format(more="").encode())
+POLICY_LIVE: Final = (  # for pages that refresh themselves
+    b"content-security-policy",
+    _POLICY.format(more="script-src 'self'; connect-src 'self'; ").encode(),
+)
+FORM: Final = b"application/x-www-form-urlencoded"
+FORM_FIELDS_MAX: Final = 2_000
+_KEY = re.compile(r"tessera_[A-Za-z0-9_-]{16,}")
+_COOKIE = re.compile(r"[A-Za-z0-9_-]{20,80}\Z")
+
+
+class HttpRequest(Protocol):
+    """The parts of an HTTP request that a page needs."""
+
+    method: str
+    query: bytes
+    headers: Headers
+    receive: Receive
+    scope: Scope
+    caller: Caller | None
+
+
+class PageRequest:
+    """A request to the web UI, with its query, form and session."""
+
+    __slots__ = ("address", "area", "fields", "form", "http", "path_params", "secret", "secure", "session")
+
+    def __init__(self, http: HttpRequest, area: str, path_params: dict[str, str], address: str) -> None:
+        self.http = http
+        self.area = area
+        self.path_params = path_params
+        self.address = address
+        self.fields: dict[str, str] = {}
+        self.form: dict[str, list[str]] = {}
+        self.secret: str | None = None
+        self.session: Session | None = None
+        self.secure = False
+
+    def form_value(self, name: str) -> str:
+        """Return a form field's value, or an empty string if it is missing or repeated."""
+        values = self.form.get(name, [])
+        return values[0] if len(values) == 1 else ""
+
+    @property
+    def caller(self) -> Caller:
+        """The signed-in caller."""
+        assert self.session is not None
+        return self.session.caller
+
+
+class PageActions:
+    """The services that page handlers use: the engine, API keys and sessions."""
+
+    def __init__(
+        self, engine: EngineOnLoop, keys: KeyCache, bodies: BodyReader, settings: Settings, runtime: Runtime
+    ) -> None:
+        self.engine = engine
+        self.keys = keys
+        self.runtime = runtime
+        self.sessions = Sessions(runtime)
+        self._bodies = bodies
+        self._local = settings.host.startswith(("localhost", "127.", "::1")) and not settings.edge_secret
+        self.key_name_query = Guarded(_key_name, None)  # checks that the key is valid, and returns its name
+        self._operations = {name: SURFACE[name].run() for name in SURFACE}
+
+    async def read(self, request: PageRequest, operation: str | Guarded, params: Any) -> Any:
+        """Run a read-only operation as the signed-in caller."""
+        run = self._operations[operation] if isinstance(operation, str) else operation
+        return await self.engine.read(run, request.caller, params)
+
+    async def write(self, request: PageRequest, verb: str, params: Any) -> Any:
+        """Run a write operation as the signed-in caller."""
+        return await self.engine.submit(self._operations[verb], request.caller, params)
+
+    def load_session(self, request: PageRequest) -> None:
+        """Load the session named by the request's cookie, if any."""
+        request.secure = request.http.scope.get("scheme") == "https" or not self._local
+        request.secret = self.cookie(request, "session")
+        request.session = self.sessions.find(request.secret)
+        if request.session is not None:
+            request.http.caller = request.session.caller
+
+    async def read_form(self, request: PageRequest) -> None:
+        """Read a POST's form. Raise `Forbidden` if the browser marks the request as cross-site."""
+        headers = request.http.headers
+        if headers.last(b"sec-fetch-site") not in (None, b"same-origin", b"none"):
+            raise Forbidden("forms submitted from another site are not accepted")
+        body = await self._bodies.read(headers, request.http.receive)
+        kind, _, _ = (headers.get(b"content-type") or b"").partition(b";")
+        if kind.strip().lower() != FORM:
+            raise UnsupportedMedia("the body must be a URL-encoded form")
+        try:
+            pairs = parse_qsl(
+                body.decode("ascii"), keep_blank_values=True, errors="strict", max_num_fields=FORM_FIELDS_MAX
+            )
+        except ValueError as error:
+            raise InvalidRequest("the form data is malformed") from error
+        for name, value in pairs:
+            request.form.setdefault(name, []).append(value)
+
+    def check_form(self, request: PageRequest, token: str) -> None:
+        """Reject a form that has the wrong CSRF token or contains the signed-in API key."""
+        if not tokens_equal(request.form_value("form"), token):
+            raise Forbidden("the form has expired or came from another page; reload and try again")
+        if request.session is None:
+            return
+        for values in request.form.values():
+            if any(
+                digest(key) == request.session.key_sha256 for text in values for key in _KEY.findall(text)
+            ):
+                raise InvalidRequest("the form contains your API key; remove it and try again")
+
+    def cookie(self, request: PageRequest, name: str) -> str | None:
+        """Return the value of one of the web UI's cookies, or None if it is missing or malformed."""
+        header = (request.http.headers.last(b"cookie") or b"").decode("latin-1")
+        wanted = self._cookie_name(request, name)
+        values = [
+            value.strip()
+            for key, _, value in (part.partition("=") for part in header.split(";"))
+            if key.strip() == wanted
+        ]
+        return values[0] if len(values) == 1 and _COOKIE.match(values[0]) else None
+
+    def set_cookie(self, request: PageRequest, name: str, value: str, seconds: int) -> tuple[bytes, bytes]:
+        """Return a header that sets an HttpOnly, SameSite=Strict cookie. Zero `seconds` deletes it."""
+        full_name = self._cookie_name(request, name)
+        text = f"{full_name}={value}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Strict"
+        return b"set-cookie", (text + "; Secure" if request.secure else text).encode()
+
+    @staticmethod
+    def _cookie_name(request: PageRequest, name: str) -> str:
+        return f"__Host-tessera-{name}" if request.secure else f"tessera-{name}"
+
+
+def _key_name(tx: Transaction, runtime: Runtime, caller: Caller, params: None) -> str | None:
+    """Return the name of the caller's API key, if it has one."""
+    key: KeyRow | None = None if caller.key_id is None else tx.one("key_named", key_id=caller.key_id)
+    return None if key is None else key.name
+
+
+def render(
+    request: PageRequest,
+    template: str,
+    status: int = HTTPStatus.OK,
+    extra_headers: Pairs | None = None,
+    **context: Any,
+) -> Response:
+    """Render a page as a response, with security headers and an ETag."""
+    session = request.session
+    body = page(
+        template,
+        area=request.area,
+        admin=session is not None and session.caller.admin,
+        key_id=None if session is None else session.caller.key_id,
+        key_name=None if session is None else session.key_name,
+        form_token="" if session is None else session.form_token,
+        **context,
+    )
+    policy = POLICY if session is None else POLICY_LIVE
+    tag = b'"%s"' % hashlib.sha256(body).hexdigest()[:32].encode()
+    headers = [HTML, NO_STORE, policy, *SECURITY_HEADERS, (b"etag", tag), *(extra_headers or [])]
+    if status == HTTPStatus.OK and request.http.headers.last(b"if-none-match") == tag:
+        return Response(HTTPStatus.NOT_MODIFIED, headers, b"")
+    return Response(status, headers, body)
+
+
+async def render_in_thread(
+    actions: PageActions, request: PageRequest, template: str, status: int = HTTPStatus.OK, **context: Any
+) -> Response:
+    """Render a potentially large page in a thread, so that it does not block the event loop."""
+    return await actions.engine.compute(partial(render, request, template, status, **context))
+
+
+def redirect(path: str, extra_headers: Pairs | None = None) -> Response:
+    """Return a 303 redirect to another page."""
+    headers = [(b"location", path.encode()), NO_STORE, POLICY, *SECURITY_HEADERS]
+    return Response(HTTPStatus.SEE_OTHER, [*headers, *(extra_headers or [])])
+
+
+def check_query(fields: Mapping[str, str], *known: str) -> None:
+    """Raise `InvalidRequest` if the query has parameters that the page does not accept."""
+    if not fields.keys() <= set(known):
+        raise InvalidRequest(f"unknown query parameter; this page accepts {', '.join(known) or 'none'}")

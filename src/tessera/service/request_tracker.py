@@ -1,0 +1,104 @@
+"""Steps shared by the fast path and the ASGI path: request ids, common headers, errors and logging."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+from email.utils import formatdate
+from http import HTTPStatus
+from itertools import count
+from typing import Any, Final
+
+from tessera.core.clock_and_chance import Runtime
+from tessera.core.errors import TesseraError
+from tessera.core.limits import SECOND_US
+from tessera.service import answers
+from tessera.service.answers import Pairs, Response, ResponseWriter
+from tessera.service.cors import Cors
+from tessera.service.metrics import EMPTY, OK, Metrics
+from tessera.service.request import Request
+from tessera.service.request_log import RequestLog
+from tessera.service.request_parsing import Headers
+
+log = logging.getLogger("tessera.service")
+
+NO_CONTENT: Final = HTTPStatus.NO_CONTENT
+CLOSE: Final = (b"connection", b"close")
+
+
+class RequestTracker:
+    """The service's helper for starting requests, adding common headers and recording outcomes."""
+
+    def __init__(
+        self, runtime: Runtime, cors: Cors, metrics: Metrics, requests: RequestLog, spans: Any
+    ) -> None:
+        self._elapsed_us, self._now_us = runtime.elapsed_us, runtime.now_us
+        self._date = (0, b"")
+        self._cors = cors
+        self._metrics = metrics
+        self._log = requests
+        self._spans = spans
+        self._ids: Iterator[str] = map(f"{runtime.new_id('q_')[-12:]}-%x".__mod__, count(1))
+        self.stopping = False  # if True, every response closes its connection
+
+    def begin(self, request: Request) -> None:
+        """Assign the request an id and record its start time."""
+        request.id = next(self._ids)
+        request.started_us = self._elapsed_us()
+
+    def failed(self, request: Request, error: BaseException) -> Response:
+        """Build the response for an error. Unexpected errors are logged and hidden from the client."""
+        if isinstance(error, TesseraError):
+            return answers.from_error(error)
+        log.error("request %s failed", request.id, exc_info=error)
+        return answers.from_error(TesseraError())
+
+    def reject_malformed(self, error: TesseraError, client: Any, writer: ResponseWriter) -> None:
+        """Respond to and log a request that could not be parsed."""
+        request = Request("-", "-", Headers(()), client, writer)
+        self.begin(request)
+        response = self.failed(request, error)
+        response.reply(self.headers(request), writer)
+        self.record(request, response)
+
+    def headers(self, request: Request) -> Pairs:
+        """Return the headers that are added to every response."""
+        extra_headers = [(b"x-request-id", request.id.encode()), (b"date", self.http_date())]
+        extra_headers += self._cors.headers(request.headers)
+        if self.stopping or (request.writer is not None and request.writer.has_unread_body()):
+            extra_headers.append(CLOSE)
+        return extra_headers
+
+    @property
+    def has_only_standard_headers(self) -> bool:
+        """True if a fully read request needs no extra headers except the request id and the date."""
+        return not (self.stopping or self._cors.is_on)
+
+    def http_date(self) -> bytes:
+        """Return the value of the `Date` header, cached for each second."""
+        second = self._now_us() // SECOND_US
+        if second != self._date[0]:
+            self._date = second, formatdate(second, usegmt=True).encode()
+        return self._date[1]
+
+    def record(self, request: Request, response: Response | None, outcome: str = OK) -> None:
+        """Record a finished request in the metrics, the trace and the access log.
+
+        `response` is None if the response was streamed or the client disconnected; `outcome` says which.
+        """
+        status, code = (0, None) if response is None else (response.status, response.code)
+        outcome = code or (EMPTY if status == NO_CONTENT else outcome)
+        self._metrics.record_status(status)
+        if request.verb is not None:
+            self._metrics.record_outcome(request.verb, outcome)
+        if self._spans is not None:
+            self._spans.record_outcome(request.verb, f"{request.method} {request.route}", outcome, status)
+        self._log.record(
+            request.id,
+            request.method if request.route != "-" else "-",
+            request.route,
+            status,
+            (self._elapsed_us() - request.started_us) / 1_000,
+            None if request.caller is None else request.caller.key_id,
+            code,
+        )

@@ -1,0 +1,141 @@
+"""Writers that send a complete response directly to the transport, bypassing ASGI messages."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import cache
+from typing import Protocol
+
+from uvicorn.protocols.http.httptools_impl import STATUS_LINE, RequestResponseCycle
+
+from tessera.service.answers import PLAIN, Pairs
+
+
+class WritableConnection(Protocol):
+    """The parts of a connection that a response writer needs."""
+
+    transport: asyncio.Transport
+
+    def linger(self) -> None:
+        """Close the connection after briefly discarding further input."""
+
+    def on_fast_response(self, writer: FastPathWriter) -> None:
+        """Continue after a fast-path response has been written."""
+
+
+class AsgiWriter:
+    """The response writer for a request on the ASGI path, which also acts as uvicorn's transport for it.
+
+    Writing a response in one call costs a third as much as sending two ASGI messages.
+    """
+
+    __slots__ = ("_connection", "_cycle", "write")
+
+    def __init__(self, connection: WritableConnection, cycle: RequestResponseCycle) -> None:
+        self._connection = connection
+        self._cycle = cycle
+        self.write = connection.transport.write
+
+    def is_closing(self) -> bool:
+        """Return True if the client has disconnected."""
+        return self._cycle.disconnected or self._connection.transport.is_closing()
+
+    def has_unread_body(self) -> bool:
+        """Return True if part of the request body has not arrived yet."""
+        return self._cycle.more_body
+
+    def reply(self, status: int, headers: Pairs, body: bytes) -> None:
+        """Write a complete response without uvicorn's default headers, unless the client has disconnected."""
+        cycle = self._cycle
+        if cycle.disconnected:
+            return
+        shown = body if cycle.scope["method"] != "HEAD" else b""
+        text, cycle.keep_alive = encode_response(status, headers, shown, cycle.keep_alive)
+        self.write(text)
+        cycle.response_started = cycle.response_complete = True
+        cycle.message_event.set()
+        if not cycle.keep_alive:
+            self.close()
+        cycle.on_response()
+
+    def close(self) -> None:
+        """Close the connection, lingering first if the request body is still arriving."""
+        if self._cycle.more_body:
+            self._connection.linger()
+        else:
+            self._connection.transport.close()
+
+
+class FastPathWriter:
+    """The response writer for a fast-path request, which also stands in for uvicorn's request cycle."""
+
+    __slots__ = ("_connection", "disconnected", "keep_alive", "response_complete")
+
+    message_event = asyncio.Event()  # uvicorn sets this, but nothing waits for it
+    more_body = False
+
+    def __init__(self, connection: WritableConnection) -> None:
+        self._connection = connection
+        self.disconnected = False
+        self.keep_alive = True
+        self.response_complete = False
+
+    def is_closing(self) -> bool:
+        """Return True if the client has disconnected."""
+        return self.disconnected or self._connection.transport.is_closing()
+
+    def has_unread_body(self) -> bool:
+        """Return False, because a fast-path request has always arrived in full."""
+        return False
+
+    def reply(self, status: int, headers: Pairs, body: bytes) -> None:
+        """Write a complete response, unless the client has disconnected."""
+        text, self.keep_alive = encode_response(status, headers, body, self.keep_alive)
+        self.send(text)
+
+    def send(self, text: bytes) -> None:
+        """Write a complete response that is already encoded."""
+        self.response_complete = True
+        if not self.is_closing():
+            self._connection.transport.write(text)
+            self._connection.on_fast_response(self)
+
+
+@cache
+def plain_head(status: int) -> bytes:
+    """Return the head of a standard JSON response, with placeholders for request id, date and length."""
+    extra_headers = [(b"x-request-id", b"%b"), (b"date", b"%b"), (b"content-length", b"%d")]
+    return encode_response(status, [*PLAIN, *extra_headers], b"", keep_alive=True)[0]
+
+
+def encode_response(status: int, headers: Pairs, body: bytes, keep_alive: bool) -> tuple[bytes, bool]:
+    """Return an encoded response, and whether to keep the connection open after it."""
+    text, closes = [STATUS_LINE[status]], False
+    for name, value in headers:
+        text += (name, b": ", value, b"\r\n")
+        closes = closes or name == b"connection"  # the service only ever sends "connection: close"
+    if not (keep_alive or closes):
+        text.append(b"connection: close\r\n")
+    text += (b"\r\n", body)
+    return b"".join(text), keep_alive and not closes
+
+
+class ClosingWriter:
+    """The response writer for a malformed request, which closes the connection afterwards."""
+
+    def __init__(self, connection: WritableConnection) -> None:
+        self._connection = connection
+
+    def is_closing(self) -> bool:
+        """Return True if the client has disconnected."""
+        return self._connection.transport.is_closing()
+
+    def has_unread_body(self) -> bool:
+        """Return True, because the rest of the input is discarded."""
+        return True
+
+    def reply(self, status: int, headers: Pairs, body: bytes) -> None:
+        """Write the response and close the connection."""
+        text, _ = encode_response(status, headers, body, keep_alive=False)
+        self._connection.transport.write(text)
+        self._connection.linger()
