@@ -1,7 +1,7 @@
-# One node, whose store is a file in the volume `tessera` (or what TESSERA_STORE names):
+# A single node. The store is a file in the `tessera` volume, unless TESSERA_STORE is set:
 #
 #   docker build --file deploy/Dockerfile --tag tessera .
-#   export TESSERA_EDGE_SECRET=$(openssl rand -hex 24)     # what a caller sends as x-edge-auth
+#   export TESSERA_EDGE_SECRET=$(openssl rand -hex 24)     # clients send this in the x-edge-auth header
 #   docker run --detach --name tessera --publish 127.0.0.1:8787:8787 --volume tessera:/data \
 #     --env TESSERA_HOST=0.0.0.0 --env TESSERA_EDGE_SECRET tessera
 #   docker exec tessera tessera keys issue --name me --scope admin

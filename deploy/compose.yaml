@@ -1,12 +1,13 @@
-# Two Tessera nodes on one PostgreSQL, behind a proxy that asks the other when one is away.
+# Two Tessera nodes that share a PostgreSQL database, behind a proxy that fails over between them.
 #
 #   export POSTGRES_PASSWORD=$(openssl rand -hex 24) TESSERA_EDGE_SECRET=$(openssl rand -hex 24)
 #   docker compose -f deploy/compose.yaml up --build --detach
 #   docker compose -f deploy/compose.yaml exec node-1 tessera keys issue --name me --scope admin
-#   curl -s localhost:8787/v1/health -H "authorization: Bearer $KEY"     # KEY: what the line before has printed
+#   curl -s localhost:8787/v1/health -H "authorization: Bearer $KEY"     # KEY is the key printed above
 #
-# The proxy answers on this machine alone, without TLS. For others put a name for `:{$TESSERA_PROXY_PORT}` and leave
-# out `auto_https off` in deploy/Caddyfile, so that Caddy gets a certificate, and publish 443 instead.
+# The proxy listens on loopback only, without TLS. To expose it, edit deploy/Caddyfile: replace
+# `:{$TESSERA_PROXY_PORT}` with a host name and remove `auto_https off`, so that Caddy obtains a certificate.
+# Then publish port 443 instead.
 name: tessera
 
 x-node: &node
@@ -41,7 +42,7 @@ services:
       POSTGRES_DB: tessera
       POSTGRES_PASSWORD: ${POSTGRES_PASSWORD:?set it, and keep it}
       POSTGRES_INITDB_ARGS: --data-checksums --locale=C.UTF-8
-    # What a store asks of the server: docs/guides/postgres.md, "Size".
+    # For the server settings that a store needs, see docs/guides/postgres.md.
     command: [postgres, -c, shared_buffers=512MB, -c, max_wal_size=4GB, -c, wal_compression=on]
     volumes: [data:/var/lib/postgresql]
     shm_size: 256mb
@@ -53,7 +54,7 @@ services:
     restart: unless-stopped
     stop_grace_period: 60s
 
-  # One service builds the image for both: two builds of one name, side by side, refuse each other.
+  # Only one service builds the image, because concurrent builds with the same tag conflict.
   node-1:
     <<: *node
     build:

@@ -1,8 +1,8 @@
-# How Prometheus reads a service on the same machine that was started with TESSERA_METRICS_PORT=9464. The figures there
-# need no key. From elsewhere, read /metrics of the service's own port with an admin's key:
+# Scrapes a service on the same machine that was started with TESSERA_METRICS_PORT=9464, which needs no API key.
+# From another machine, scrape /metrics on the service's main port with an admin key:
 #
 #   authorization: { credentials_file: /etc/prometheus/tessera.key }
-# Several nodes on one database are targets of one job: the dashboard and the rules count on that.
+# List all nodes of one database as targets of one job. The dashboard and the alert rules rely on that.
 scrape_configs:
   - job_name: tessera
     scrape_interval: 15s

@@ -1,14 +1,14 @@
-// Gives Tessera's engine its D1 database: a batch of statements comes in, is run as one transaction, and its rows go
-// back. Bindings: D1 databases under any names (a store's URL names one: d1://host/DB), and TESSERA_D1_SECRET, which
-// every request must carry.
+// Exposes a D1 database to Tessera. Each request is a batch of statements, which runs as one transaction.
+// Bindings: any number of D1 databases (the store URL selects one, as in d1://host/DB), and TESSERA_D1_SECRET,
+// which every request must present.
 //
 //   POST /DB/batch   Authorization: Bearer <secret>
 //   {"statements": [["select ?1 as x", [5]], …]}
-//   200 {"rows": [[[5]], …], "read": 0, "written": 0}   rows of each statement, values in the order of their columns
-//   409 {"refused": "UNIQUE constraint failed: …"}      the database refused a statement: nothing was changed
-//   503 {"refused": "…"}                                the database did not answer: perhaps it has run the batch
+//   200 {"rows": [[[5]], …], "read": 0, "written": 0}   each statement's rows, with values in column order
+//   409 {"refused": "UNIQUE constraint failed: …"}      a statement failed and nothing was changed
+//   503 {"refused": "…"}                                the database did not respond; the batch may have run
 //
-// Bytes come back as {"base64": "…"}.
+// Binary values are returned as {"base64": "…"}.
 
 const LOOPBACK = new Set(['localhost', '127.0.0.1', '[::1]']);
 
@@ -51,7 +51,7 @@ function refusal(status, refused, headers = {}) {
   return Response.json({refused}, {status, headers});
 }
 
-// Both sides are hashed, so that neither the time nor the length tells anything of the secret.
+// Compare hashes, so that timing reveals neither the secret's content nor its length.
 async function isEqual(given, expected) {
   const digest = (text) => crypto.subtle.digest('SHA-256', new TextEncoder().encode(text));
   return crypto.subtle.timingSafeEqual(await digest(given), await digest(expected));

@@ -1,10 +1,10 @@
 /**
- * Forwards requests to a Tessera service. The header `x-edge-auth` proves to the service that they came this way.
+ * Forwards requests to a Tessera service. The header `x-edge-auth` proves to the service that they came through this Worker.
  *
  * @typedef {object} Env
- * @property {string} ORIGIN where the service answers
+ * @property {string} ORIGIN the service's URL
  * @property {string} EDGE_SECRET the service's TESSERA_EDGE_SECRET
- * @property {{ limit(options: { key: string }): Promise<{ success: boolean }> }} STRANGERS counts requests without a key
+ * @property {{ limit(options: { key: string }): Promise<{ success: boolean }> }} STRANGERS rate limiter for requests without an API key
  */
 
 export default {
@@ -14,11 +14,11 @@ export default {
    * @returns {Promise<Response>}
    */
   async fetch(request, env) {
-    const address = request.headers.get("cf-connecting-ip") ?? ""; // none: another Worker of the account asks
+    const address = request.headers.get("cf-connecting-ip") ?? ""; // absent if another Worker in the account is calling
     const limited = address && !hasKey(request.headers);
     if (limited && !(await env.STRANGERS.limit({ key: network(address) })).success) {
       const detail = "too many requests without a key came from your network: send a key, or wait";
-      return refusal({ status: 429, title: "Too Many Requests", code: "rate_limited", definite: true, detail });
+      return errorResponse({ status: 429, title: "Too Many Requests", code: "rate_limited", definite: true, detail });
     }
     const { pathname, search } = new URL(request.url);
     const forwarded = new Request(new URL(env.ORIGIN).origin + pathname + search, request);
@@ -26,7 +26,7 @@ export default {
       if (name === "forwarded" || name.startsWith("x-forwarded-")) forwarded.headers.delete(name);
     }
     forwarded.headers.set("x-edge-auth", env.EDGE_SECRET);
-    // The service believes the last address in x-forwarded-for. Before an origin in the same zone, Cloudflare appends x-real-ip.
+    // The service trusts the last address in x-forwarded-for. For an origin in the same zone, Cloudflare appends x-real-ip to it.
     forwarded.headers.set("x-forwarded-for", address);
     forwarded.headers.set("x-real-ip", address);
     let response;
@@ -43,7 +43,7 @@ export default {
 };
 
 /**
- * Whether Cloudflare responded in place of the service, as it does with 530 while the tunnel is down.
+ * Return true if Cloudflare responded in place of the service, as it does with 530 while the tunnel is down.
  * The service never uses these statuses.
  *
  * @param {Response} response
@@ -53,17 +53,17 @@ function isGatewayError({ status }) {
 }
 
 /**
- * The 503 for a service that cannot be reached. The service may have received the request.
+ * Build the 503 response for a service that cannot be reached. The service may have received the request.
  *
  * @param {string} cause
  */
 function unavailable(cause) {
   const detail = `the edge could not reach the service (${cause}): check that the service and its tunnel are running`;
-  return refusal({ status: 503, title: "Service Unavailable", code: "unavailable", definite: false, detail });
+  return errorResponse({ status: 503, title: "Service Unavailable", code: "unavailable", definite: false, detail });
 }
 
 /**
- * Whether a request carries a key, or the cookie of somebody who signed in with one. The service checks both.
+ * Return true if a request has an API key or a session cookie. The service validates both.
  *
  * @param {Headers} headers
  */
@@ -72,7 +72,7 @@ function hasKey(headers) {
 }
 
 /**
- * Whose requests are counted together: an IPv4 address, or the 64 bits of an IPv6 address that one customer has.
+ * Return the rate-limit key for an address: the IPv4 address, or the /64 prefix of an IPv6 address.
  *
  * @param {string} address
  */
@@ -84,13 +84,13 @@ function network(address) {
 }
 
 /**
- * A refusal in the form of the service's own.
+ * Build an error response in the same format that the service uses.
  *
- * @param {{ status: number, title: string, code: string, definite: boolean, detail: string }} what
- *   `definite` says that the request certainly changed nothing
+ * @param {{ status: number, title: string, code: string, definite: boolean, detail: string }} error
+ *   `definite` is true if the request certainly changed nothing
  */
-function refusal(what) {
-  const seconds = what.status === 429 ? "10" : "1";
+function errorResponse(error) {
+  const seconds = error.status === 429 ? "10" : "1";
   const headers = { "content-type": "application/problem+json", "cache-control": "no-store", "retry-after": seconds };
-  return new Response(JSON.stringify({ type: "about:blank", ...what }), { status: what.status, headers });
+  return new Response(JSON.stringify({ type: "about:blank", ...error }), { status: error.status, headers });
 }
