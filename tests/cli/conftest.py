@@ -1,4 +1,4 @@
-"""The command line under test: in this process through click's runner, or as a process of its own."""
+"""Fixtures that run the command line, in this process through click's runner or as a subprocess."""
 
 from __future__ import annotations
 
@@ -22,17 +22,17 @@ from tessera.core.errors import Unavailable
 from tessera.library import Door, Tessera
 from tests.service.running import serving
 
-PATIENCE_SECONDS = 20  # of a test with a process that says nothing
+PATIENCE_SECONDS = 20  # how long a test waits for output from a subprocess
 
 
 class Cli:
-    """`tessera` on one store."""
+    """Runs `tessera` against one store."""
 
     def __init__(self, url: str) -> None:
         self.env = {**os.environ, "TESSERA_STORE": url, "COLUMNS": "100"}
 
     def __call__(self, *args: str, code: int = 0, input: str | bytes | None = None) -> Result:
-        """Run a command that must end with this exit code."""
+        """Run a command and assert its exit code."""
         result = CliRunner().invoke(main, args, env=self.env, input=input, prog_name="tessera")
         if result.exception and not isinstance(result.exception, SystemExit):
             raise result.exception
@@ -40,12 +40,12 @@ class Cli:
         return result
 
     def json(self, *args: str, code: int = 0, input: str | bytes | None = None) -> Any:
-        """The same with `--json`; what it printed, parsed."""
+        """Run a command with `--json` and return the parsed output."""
         return json.loads(self(*args, "--json", code=code, input=input).stdout)
 
     @contextmanager
     def process(self, *args: str) -> Iterator[subprocess.Popen[str]]:
-        """A process of its own, killed at the end if it is still there."""
+        """Start a command as a subprocess, and kill it on exit if it is still running."""
         with subprocess.Popen(
             [sys.executable, "-m", "tessera.cli.main", *args],
             env=self.env,
@@ -60,8 +60,9 @@ class Cli:
 
 
 class Pipe:
-    """A named pipe through which a command tells how far it is. Reading it to the end proves that every
-    process which held it is gone.
+    """A named pipe through which a command reports progress.
+
+    Reading it to the end proves that every process that held it open has exited.
     """
 
     def __init__(self, path: Path) -> None:
@@ -70,7 +71,7 @@ class Pipe:
         self._end = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
 
     def line(self) -> str:
-        """The next line somebody writes."""
+        """Read the next line."""
         text = b""
         while not text.endswith(b"\n"):
             byte = self._byte()
@@ -79,7 +80,7 @@ class Pipe:
         return text.decode().rstrip("\n")
 
     def wait_for_end(self) -> None:
-        """Until nobody holds it any more."""
+        """Wait until every writer has closed the pipe."""
         while self._byte():
             pass
 
@@ -93,12 +94,12 @@ class Pipe:
 
 
 class Outage:
-    """A door that refuses to answer as often as told, after doing what was asked if told so."""
+    """A backend that fails the next `times` calls, optionally after performing them."""
 
     def __init__(self, door: Door) -> None:
         self._door = door
         self.times = 0
-        self.only: str | None = None  # the verb that is not answered, if not every one
+        self.only: str | None = None  # the operation that fails, or None for all
         self.answers_get_lost = False
 
     def call(self, verb: str, ask: bytes, body: Any = b"") -> Any:
@@ -118,7 +119,7 @@ class Outage:
 
 @pytest.fixture(autouse=True)
 def _own_environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """Nothing of the user's environment reaches a test, and what a command leaves behind is swept."""
+    """Isolate each test from the user's `TESSERA_*` variables and working directory."""
     for name in [name for name in os.environ if name.startswith("TESSERA_")]:
         monkeypatch.delenv(name)
     monkeypatch.chdir(tmp_path)
@@ -139,7 +140,7 @@ def empty_store(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def store(url: str, empty_store: Path) -> Iterator[Tessera]:
-    """The store behind the command line, with a queue `q` that retries at once."""
+    """The command line's store, with a queue `q` that retries without backoff."""
     shutil.copy(empty_store, url)
     with tessera.open(url) as store:
         store.define_queue("q", heartbeat_seconds=1, backoff_base_seconds=0)
@@ -172,11 +173,11 @@ def pipe(tmp_path: Path) -> Iterator[Pipe]:
 
 @pytest.fixture
 def outage(store: Tessera) -> Outage:
-    """The store's door, which can be told not to answer."""
+    """A wrapper of the store's backend that can simulate an outage."""
     return Outage(store._door)
 
 
 @pytest.fixture
 def enqueue(store: Tessera) -> Callable[..., str]:
-    """Put a task on `q`; its id."""
+    """A function that adds a task to `q` and returns its id."""
     return lambda **spec: store.enqueue({"queue": "q", "kind": "k", "brief": {}, **spec})

@@ -8,12 +8,12 @@ import pytest
 
 
 def lines(*documents: object) -> str:
-    """JSON Lines."""
+    """Format documents as JSON Lines."""
     return "".join(f"{json.dumps(document, ensure_ascii=False)}\n" for document in documents)
 
 
 def spec(**fields: object) -> dict[str, object]:
-    """A task for `q`."""
+    """Return a task specification for `q`."""
     return {"queue": "q", "kind": "k", "brief": {}, **fields}
 
 
@@ -26,16 +26,14 @@ def leased(store, enqueue) -> list[str]:
 
 
 def test_a_file_may_be_named_as_elsewhere(cli, tmp_path) -> None:
-    """@FILE is FILE, as with the commands that take one document."""
+    """`@FILE` means FILE, as in commands that take one document."""
     file = tmp_path / "tasks.jsonl"
     file.write_text(lines(spec(task_id="a")))
     assert cli("enqueue-batch", f"@{file}").stdout == "a\n"
 
 
 def test_enqueue_batch_prints_bare_ids_in_order(cli) -> None:
-    """The ids stand line by line in the order given, ready for a shell loop; a later task may depend on an
-    earlier one.
-    """
+    """Ids are printed one per line, in order. A later task may depend on an earlier one."""
     given = lines(spec(task_id="b"), spec(task_id="a", depends_on=["b"]), spec(brief={"n": 1}))
 
     ids = cli("enqueue-batch", "-", input=given).stdout.splitlines()
@@ -57,14 +55,14 @@ def test_enqueue_batch_prints_bare_ids_in_order(cli) -> None:
     ids=["lines", "no last line feed", "blank lines", "array", "pretty array"],
 )
 def test_a_batch_is_an_array_or_lines(cli, tmp_path, text) -> None:
-    """A file of JSON Lines and a file with one array mean the same, whatever their white space."""
+    """JSON Lines and a JSON array are equivalent, regardless of whitespace."""
     (tmp_path / "tasks").write_bytes(text.encode())
 
     assert cli.json("enqueue-batch", "tasks") == {"task_ids": ["a", "b"]}
 
 
 def test_only_a_line_feed_ends_a_line(cli) -> None:
-    """Separators that are white space elsewhere may stand in a string of a line."""
+    """Other Unicode line separators may occur inside a JSON string."""
     odd = "\u2028\u2029\x85\xa0"
 
     (task_id,) = cli.json("enqueue-batch", "-", input=lines(spec(brief={"text": odd})))["task_ids"]
@@ -85,27 +83,29 @@ def test_only_a_line_feed_ends_a_line(cli) -> None:
     ],
 )
 def test_a_broken_file_is_wrong_usage(cli, command, text, why) -> None:
-    """What is neither an array nor lines of JSON is wrong usage, and the line is named."""
+    """Invalid JSON is a usage error that gives the line number."""
     assert f"Invalid value for 'FILE': {why}" in cli(command, "-", input=text, code=2).stderr
 
 
 @pytest.mark.parametrize("command", ["enqueue-batch", "submit-batch"])
 def test_a_file_that_cannot_be_read_is_wrong_usage(cli, tmp_path, command) -> None:
-    """A missing file and a folder are named."""
+    """The error names the missing file or the directory."""
     assert "cannot read absent: No such file" in cli(command, "absent", code=2).stderr
     assert "Is a directory" in cli(command, str(tmp_path), code=2).stderr
 
 
 @pytest.mark.parametrize("command", ["enqueue-batch", "submit-batch"])
 @pytest.mark.parametrize("text", ["", "[]", "1", '"q"', "null", "[[]]", "{}", '{"queue": "q"}'])
-def test_what_is_json_but_no_batch_is_refused_by_the_store(cli, command, text) -> None:
-    """Empty batches and things that are no task or outcome are `invalid_request`, and nothing is stored."""
+def test_the_store_rejects_json_that_is_not_a_batch(cli, command, text) -> None:
+    """Empty batches and entries that are not tasks or results are `invalid_request`, and nothing is
+    stored.
+    """
     assert cli(command, "-", input=text, code=1).stderr.startswith("error: invalid_request: ")
     assert cli.json("tasks", "list")["tasks"] == []
 
 
-def test_a_misspelt_field_of_a_file_is_told_with_the_one_that_was_meant(cli) -> None:
-    """A field that no task has is named with its place in the file, and with the field that was meant."""
+def test_a_misspelled_field_gets_a_suggestion(cli) -> None:
+    """An unknown field is reported with its line and a suggestion."""
     refused = cli("enqueue-batch", "-", input=lines(spec(), {**spec(), "prority": 3}), code=1)
 
     said = "error: invalid_request: tasks[1]: unknown field 'prority': did you mean 'priority'?"
@@ -113,7 +113,7 @@ def test_a_misspelt_field_of_a_file_is_told_with_the_one_that_was_meant(cli) -> 
 
 
 def test_enqueue_batch_is_all_or_none(cli) -> None:
-    """One bad task refuses the batch, named by its place, and nothing is put on a queue."""
+    """One invalid task rejects the whole batch, and the error gives its position."""
     given = lines(*(spec() for _ in range(9)), spec(queue="absent"))
 
     refused = cli("enqueue-batch", "-", input=given, code=1)
@@ -124,7 +124,7 @@ def test_enqueue_batch_is_all_or_none(cli) -> None:
 
 
 def test_submit_batch_prints_a_line_for_each(cli, leased) -> None:
-    """Each outcome gets its line, in the order given, and all being stored exits 0."""
+    """Each result gets one line, in order, and the exit code is 0 if all are stored."""
     given = lines(
         {"task_id": leased[0], "fencing_token": 1, "output": {"n": 1}},
         {"task_id": leased[1], "fencing_token": 1, "ok": False, "error": "boom"},
@@ -144,7 +144,7 @@ def test_submit_batch_prints_a_line_for_each(cli, leased) -> None:
 
 
 def test_too_many_outcomes_are_refused_before_the_rest_is_read(cli) -> None:
-    """Nobody waits for the end of a file that cannot be taken: what follows the bound is not looked at."""
+    """Input after the batch limit is not read."""
     outcome = {"task_id": "a", "fencing_token": 1}
     given = lines(*[outcome] * 101) + "no JSON"
 
@@ -152,9 +152,7 @@ def test_too_many_outcomes_are_refused_before_the_rest_is_read(cli) -> None:
 
 
 def test_submit_batch_derives_its_keys(cli, leased) -> None:
-    """A key that is left out, or null, is the one `tessera submit` would choose, so that the same file again
-    is a replay; a given one is used.
-    """
+    """A missing or null idempotency key defaults to that of `tessera submit`, so resubmitting is a replay."""
     given = lines(
         {"task_id": leased[0], "fencing_token": 1},
         {"task_id": leased[1], "fencing_token": 1, "idempotency_key": None},
@@ -170,7 +168,7 @@ def test_submit_batch_derives_its_keys(cli, leased) -> None:
 
 
 def test_submit_batch_exits_1_when_one_is_refused(cli, leased) -> None:
-    """The refused ones are told by code, in the table, in JSON and on stderr; the others are stored."""
+    """Rejected results are reported by code in the table, in JSON and on stderr. The others are stored."""
     given = lines(
         {"task_id": leased[0], "fencing_token": 2},
         {"task_id": leased[1], "fencing_token": 1, "output": "kept"},
@@ -191,7 +189,7 @@ def test_submit_batch_exits_1_when_one_is_refused(cli, leased) -> None:
 
 
 def test_claim_with_a_limit_answers_a_list(cli, enqueue) -> None:
-    """`--limit` takes that many or what there is; the answer is a list even of one."""
+    """`--limit` claims up to that many tasks and always returns a list."""
     ids = [enqueue() for _ in range(4)]
 
     first = cli.json("claim", "q", "--worker", "w", "--limit", "3")
@@ -212,7 +210,7 @@ def test_claim_with_a_limit_for_people(cli, enqueue) -> None:
 
 
 def test_an_empty_claim_with_a_limit(cli) -> None:
-    """Nothing ready exits 0: an empty list, and when to come back."""
+    """With no ready task, the exit code is 0 and the output has an empty list and a retry delay."""
     empty = cli.json("claim", "q", "--worker", "w", "--limit", "3")
 
     assert empty["leases"] == []
@@ -221,7 +219,7 @@ def test_an_empty_claim_with_a_limit(cli) -> None:
 
 
 def test_claim_with_a_limit_waits_for_the_first(cli, enqueue) -> None:
-    """`--wait` with `--limit` ends when there is anything at all."""
+    """`--wait` with `--limit` returns as soon as one task is available."""
     task_id = enqueue(delay_seconds=0.1)
 
     leases = cli.json("claim", "q", "--worker", "w", "--limit", "5", "--wait", "20")["leases"]
@@ -231,7 +229,7 @@ def test_claim_with_a_limit_waits_for_the_first(cli, enqueue) -> None:
 
 @pytest.mark.parametrize("limit", ["0", "101", "-1"])
 def test_claim_s_limit_has_bounds(cli, enqueue, limit) -> None:
-    """Fewer than one and more than a hundred are the store's to refuse, and nothing is leased."""
+    """The store rejects a limit outside 1 to 100, and nothing is leased."""
     enqueue()
 
     refused = cli("claim", "q", "--worker", "w", "--limit", limit, code=1)
@@ -242,7 +240,7 @@ def test_claim_s_limit_has_bounds(cli, enqueue, limit) -> None:
 
 
 def test_claim_of_several_queues(cli, store, enqueue) -> None:
-    """A claim names any number of queues and takes from those that have something."""
+    """A claim may name several queues, and takes from those that have tasks."""
     store.define_queue("other", weight=5)
     store.define_queue("third")
     ids = {enqueue(), enqueue(queue="other"), enqueue(queue="other")}
@@ -256,12 +254,12 @@ def test_claim_of_several_queues(cli, store, enqueue) -> None:
 
 
 def test_claim_needs_a_queue(cli) -> None:
-    """No queue at all is wrong usage."""
+    """A claim without a queue is a usage error."""
     assert "Missing argument 'QUEUE...'" in cli("claim", "--worker", "w", code=2).stderr
 
 
 def test_claim_batch_again_under_the_same_key(cli, enqueue) -> None:
-    """The same idempotency key gives the same leases and costs no further task."""
+    """The same idempotency key returns the same leases and claims no more tasks."""
     for _ in range(4):
         enqueue()
     claim = ("claim", "q", "--worker", "w", "--limit", "2", "--idempotency-key", "once")

@@ -1,4 +1,4 @@
-"""The Tab key in a real bash that is set up as the guide says."""
+"""Tab completion in a real bash, configured as in the guide."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ import tessera
 from tessera.core.limits import PAGE_MAX
 
 Tab = Callable[[str], str]
-# Ctrl-T prints the line as it stands, and clears it.
+# Ctrl-T prints the current line and clears it.
 SET_UP = r"""
 eval "$(_TESSERA_COMPLETE=bash_source tessera)"
 bind -x '"\C-t": printf "<%s>%s\n" "$READLINE_LINE" END; READLINE_LINE='
@@ -25,7 +25,7 @@ bind -x '"\C-t": printf "<%s>%s\n" "$READLINE_LINE" END; READLINE_LINE='
 
 @pytest.fixture(scope="module")
 def tab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Tab]:
-    """What a line becomes by the Tab key, in a folder with two stores."""
+    """A function that returns a line after pressing Tab, in a directory with two stores."""
     folder = tmp_path_factory.mktemp("completion")
     for file, queue, ids in (
         ("tessera.db", "mail", ["thread-40", *[None] * PAGE_MAX, "import:2026-11", "import:2026-12"]),
@@ -94,7 +94,7 @@ def test_tab_completes(tab: Tab, typed: str, added: str) -> None:
 
 
 def test_a_saved_script_of_click_still_works(cli, enqueue) -> None:
-    """Who has saved the script of an earlier version gets what it asks for."""
+    """A completion script saved from an earlier version still works."""
     task_id = enqueue()
     cli.env |= {"_TESSERA_COMPLETE": "bash_complete", "COMP_WORDS": "tessera cancel t", "COMP_CWORD": "2"}
 

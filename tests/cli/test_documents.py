@@ -19,7 +19,7 @@ import pytest
     ],
 )
 def test_anything_but_one_json_document_is_wrong_usage(cli, text) -> None:
-    """Invalid JSON is wrong usage, the message names the argument, and nothing is stored."""
+    """Invalid JSON is a usage error that names the argument, and nothing is stored."""
     refused = cli("enqueue", "q", "k", text, code=2)
 
     assert "Invalid value for 'BRIEF': invalid JSON" in refused.stderr
@@ -27,13 +27,13 @@ def test_anything_but_one_json_document_is_wrong_usage(cli, text) -> None:
 
 
 def test_a_word_without_quotes(cli) -> None:
-    """People answer `allow`, as they would say it: the message shows the quotes that the shell takes away."""
+    """For a bare word such as `allow`, the error shows how to quote a JSON string in the shell."""
     refused = cli("questions", "answer", "q_1", "allow", code=2)
     assert """a string needs its own quotes, as in '"yes"'""" in refused.stderr
 
 
 def test_brief_from_a_file_and_from_standard_input(cli, tmp_path) -> None:
-    """`@file` and `-` read the document from there, as UTF-8."""
+    """`@file` and `-` read the document as UTF-8."""
     (tmp_path / "brief.json").write_text('{"from": "é"}\n', encoding="utf-8")
     cli("enqueue", "q", "k", "@brief.json")
     cli("enqueue", "q", "k", "-", input='{"from": "stdin"}')
@@ -45,7 +45,7 @@ def test_brief_from_a_file_and_from_standard_input(cli, tmp_path) -> None:
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_what_windows_saves_is_read(cli, store, tmp_path, encoding) -> None:
-    """A byte order mark and UTF-16 are no part of a document, on standard input, in a file, or in a key's."""
+    """Byte order marks and UTF-16 are accepted on standard input, in files and in key files."""
     text = '{"grün": 1}\r\n'
     (tmp_path / "brief.json").write_text(text, encoding=encoding)
     key = store.issue_key(queues=["q"], kinds=["k"]).key
@@ -58,22 +58,22 @@ def test_what_windows_saves_is_read(cli, store, tmp_path, encoding) -> None:
 
 
 def test_a_file_without_end_is_refused_after_the_bound(cli) -> None:
-    """What is longer than any document is not read to its end."""
+    """Input beyond the size limit is not read."""
     assert "more than 16,777,216 bytes" in cli("enqueue", "q", "k", "@/dev/zero", code=2).stderr
 
 
 def test_missing_file_is_wrong_usage(cli) -> None:
-    """A file that is not there is wrong usage and is named."""
+    """A missing file is a usage error that names it."""
     assert "cannot read absent.json: No such file" in cli("enqueue", "q", "k", "@absent.json", code=2).stderr
 
 
 def test_broken_utf_8_is_wrong_usage(cli) -> None:
-    """Bytes that are not UTF-8 are no document."""
+    """Invalid UTF-8 is rejected."""
     assert "not UTF-8" in cli("enqueue", "q", "k", "-", input=b'{"n": "\xff"}', code=2).stderr
 
 
-def test_what_only_the_store_can_refuse_is_refused_by_the_store(cli) -> None:
-    """A document that is JSON but not a brief is the store's to refuse, by its code."""
+def test_the_store_validates_the_brief(cli) -> None:
+    """The store, not the command, rejects valid JSON that is not a valid brief."""
     assert cli("enqueue", "q", "k", "[]", code=1).stderr.startswith("error: invalid_request: ")
     assert cli("enqueue", "q", "k", '{"n": 9007199254740993}', code=1).stderr.startswith(
         "error: invalid_request"
@@ -82,12 +82,12 @@ def test_what_only_the_store_can_refuse_is_refused_by_the_store(cli) -> None:
 
 @pytest.mark.parametrize("seconds", ["nan", "inf", "-1", "soon"])
 def test_a_duration_is_a_finite_number(cli, seconds) -> None:
-    """NaN, infinities, negative numbers and words are no durations."""
+    """NaN, infinity, negative numbers and words are rejected as durations."""
     cli("enqueue", "q", "k", "{}", "--delay", seconds, code=2)
 
 
 def test_a_store_that_cannot_be_opened_is_refused(cli, tmp_path) -> None:
-    """A path that holds no store ends with one line and exit code 1."""
+    """A path that is not a store gives a one-line error and exit code 1."""
     refused = cli("queues", "list", "--store", str(tmp_path), code=1)
 
     assert refused.stderr.startswith("error: unavailable: ")
@@ -95,7 +95,7 @@ def test_a_store_that_cannot_be_opened_is_refused(cli, tmp_path) -> None:
 
 
 def test_store_option_wins_over_the_environment(cli, tmp_path) -> None:
-    """`--store` names another store than TESSERA_STORE."""
+    """`--store` overrides TESSERA_STORE."""
     cli("records", "put", "s", "k", "1", "--store", str(tmp_path / "other.db"))
     assert cli.json("records", "stores", "--store", str(tmp_path / "other.db")) == {
         "stores": ["s"],
@@ -105,7 +105,7 @@ def test_store_option_wins_over_the_environment(cli, tmp_path) -> None:
 
 
 def test_a_duration_is_typed_the_same_everywhere(cli) -> None:
-    """`5m` is a delay, and a setting of a queue."""
+    """`5m` works as a delay and as a queue setting."""
     (task_id,) = (cli("enqueue", "q", "k", "{}", "--delay", "5m").stdout.strip(),)
     task = cli.json("tasks", "show", task_id)
 

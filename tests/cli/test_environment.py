@@ -1,4 +1,4 @@
-"""The TESSERA_ variables as commands find them."""
+"""How commands read `TESSERA_*` environment variables."""
 
 from __future__ import annotations
 
@@ -12,24 +12,24 @@ from tessera.cli.common.environment import every_name, misspelt
 
 
 @pytest.mark.parametrize("left", ["\r", '"', "'"])
-def test_an_env_file_s_leavings_are_no_part_of_a_value(cli, left) -> None:
-    """A command reads the store's URL, and every other setting, without quotes and Windows line ends."""
+def test_quotes_and_line_endings_are_stripped(cli, left) -> None:
+    """Quotes and Windows line endings are stripped from the store URL and all other settings."""
     url = cli.env["TESSERA_STORE"]
     cli.env["TESSERA_STORE"] = f"{left.strip()}{url}{left}"
 
     assert cli.json("queues", "list")["queues"][0]["name"] == "q"
 
 
-def test_a_misspelt_variable_is_told_with_the_one_that_was_meant(cli) -> None:
-    """A variable that nothing reads would be passed over in silence."""
+def test_a_misspelled_variable_gets_a_suggestion(cli) -> None:
+    """A misspelled variable gets a warning instead of being ignored silently."""
     cli.env["TESSERA_STROE"] = "other.db"
 
     assert cli("counts").stderr == "warning: TESSERA_STROE is not a setting: did you mean TESSERA_STORE?\n"
     assert cli("wake", "hook", "claude", input="{}").stderr == ""
 
 
-def test_the_user_s_own_variables_are_no_misspellings() -> None:
-    """What is spelt like no setting, or numbered, is left alone."""
+def test_unrelated_variables_get_no_warning() -> None:
+    """Unrelated and numbered variables get no warning."""
     own = dict.fromkeys(
         ("TESSERA_KEY_2", "TESSERA_KEY_REVIEWER", "TESSERA_VERSION", "TESSERA_PORT", "STROE"), "x"
     )
@@ -37,7 +37,7 @@ def test_the_user_s_own_variables_are_no_misspellings() -> None:
 
 
 def test_every_variable_that_is_read_is_known() -> None:
-    """The table holds each setting and each variable that the sources name."""
+    """The list of known variables includes every setting and every variable in the source."""
     sources = Path(tessera.__file__).parent.rglob("*.py")
     name = re.compile(r"\bTESSERA_([A-Z][A-Z\d_]+)\b")
     named = {found for path in sources for found in name.findall(path.read_text())}

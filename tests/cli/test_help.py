@@ -1,4 +1,4 @@
-"""What everybody sees first: the table, help, wrong usage."""
+"""The command table, help pages and usage errors."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ WITHOUT_STORE = (
 
 
 def commands(group: click.Group = main, path: str = "tessera") -> Iterator[tuple[str, click.Command]]:
-    """Every command of the command line with the words that lead to it."""
+    """Yield every command with its full name."""
     context = click.Context(group)
     for name in group.list_commands(context):
         command = group.get_command(context, name)
@@ -89,7 +89,7 @@ assert not {"apsw", "msgspec", "rich", "tessera.library"} & set(sys.modules)
 
 
 def test_the_wake_service_loads_no_websockets_without_a_codex(tmp_path: Path) -> None:
-    """It looks for Codex's server without the package that would talk to one."""
+    """Looking for a Codex server does not import websockets."""
     code = f"""
 import contextlib, pathlib, sys
 import tessera.wake.daemon
@@ -112,8 +112,8 @@ def test_the_table_sets_each_summary() -> None:
             assert ":" in location or command.get_short_help_str(limit=200) == summary, name
 
 
-def test_every_verb_has_its_command() -> None:
-    """The command that the surface names for a verb exists, with the option that it names."""
+def test_every_operation_has_a_command() -> None:
+    """Each operation's command and options, as listed in `SURFACE`, exist."""
     known = dict(commands())
     for row in SURFACE.values():
         words, *named = row.command.split(" --")
@@ -122,13 +122,13 @@ def test_every_verb_has_its_command() -> None:
 
 
 def test_every_list_is_paged_by_the_same_options() -> None:
-    """The command of a verb that lists pages takes `--limit` and `--after`, and says it in the same words."""
+    """Every paginated command has `--limit` and `--after` with the same help."""
     known = dict(commands())
     lists = [row for row in SURFACE.values() if {"limit", "after"} <= set(row.ask.__struct_fields__)]
     assert len(lists) > 12
     for row in lists:
         if row.name in ("topic_messages", "export_entries"):
-            continue  # print every row, for a program that reads them all
+            continue  # these print all rows, for use by programs
         options = {option: param for param in known[f"tessera {row.command}"].params for option in param.opts}
         assert str(getattr(options["--limit"], "help", "")).startswith("Page size, at most "), row.name
         assert str(getattr(options["--after"], "help", "")).startswith("Start after this "), row.name
@@ -137,7 +137,7 @@ def test_every_list_is_paged_by_the_same_options() -> None:
 
 @pytest.mark.parametrize(("path", "command"), list(commands()), ids=str)
 def test_help_shows_an_example(path: str, command: click.Command) -> None:
-    """The help of every command holds an example of that command."""
+    """Every command's help includes an example of that command."""
     text = command.get_help(click.Context(command, info_name=path))
 
     assert "Example:" in text
@@ -145,7 +145,7 @@ def test_help_shows_an_example(path: str, command: click.Command) -> None:
 
 
 def test_a_group_cuts_off_no_line() -> None:
-    """The line that a group's help has for a command is whole on a terminal of 80 columns."""
+    """No summary in a group's help is truncated at 80 columns."""
     for path, group in [("tessera", main), *commands()]:
         if isinstance(group, click.Group):
             text = group.get_help(click.Context(group, info_name=path, terminal_width=80))
@@ -154,9 +154,9 @@ def test_a_group_cuts_off_no_line() -> None:
 
 @pytest.mark.parametrize(("path", "command"), list(commands()), ids=str)
 def test_commands_share_their_options(path: str, command: click.Command) -> None:
-    """Every command takes `--store`, those of mail `--catalog`, those of wakes `--socket`; all that print
-    data take `--json`: all but those that run until they are stopped, that know one form only, or that print
-    what no store has a say in.
+    """Commands take `--store` (or `--catalog` for messages, `--socket` for wakes) and `--json`.
+
+    `--json` is absent from commands that run until stopped, have a single format or print static text.
     """
     if isinstance(command, click.Group):
         return
@@ -188,12 +188,12 @@ def test_version(cli) -> None:
 
 
 def test_unknown_command_is_wrong_usage(cli) -> None:
-    """A command that does not exist is wrong usage, and a near miss is named."""
+    """An unknown command is a usage error that suggests a similar one."""
     assert "Did you mean 'claim'?" in cli("claimx", code=2).stderr
 
 
 def test_missing_argument_is_wrong_usage(cli) -> None:
-    """A missing argument is wrong usage."""
+    """A missing argument is a usage error."""
     assert "Missing argument 'TASK'" in cli("heartbeat", code=2).stderr
 
 

@@ -1,4 +1,4 @@
-"""`--json` is what travels on the wire, for every command of a verb."""
+"""For every operation, `--json` prints the same document as the HTTP API."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ SHA256 = "9834876dcfb05cb167a5c24953eba58c4ac89b1adf57f28f2f9d09af107ee8f0"  # o
 
 EVERY_NIGHT = ("--cron", "0 3 * * *", "--queue", "q", "--kind", "k", "--brief", "{}")
 ON_FILE = ("--output", "got")
-# One run of every verb's command, in an order in which all of them succeed.
+# One run of each operation's command, in an order in which all succeed.
 STORY: tuple[tuple[str, tuple[str, ...]], ...] = (
     ("define_queue", ("queues", "define", "q", "--backoff-base-seconds", "0", "--max-attempts", "1")),
     ("pause_queue", ("queues", "pause", "q")),
@@ -141,7 +141,7 @@ FILES = {
     "submits.json": '[{"task_id": "b", "fencing_token": 1, "ok": false, "error": "e"}]',
     "writes.json": '[{"store": "s", "key": "other", "value": 1}]',
 }
-# The verbs whose commands are met elsewhere: rows for a program, and things of which the story knows no id.
+# Operations tested elsewhere: those that stream rows, and those that need an id that this script lacks.
 ELSEWHERE = {
     "change",
     "export_entries",
@@ -152,14 +152,14 @@ ELSEWHERE = {
     "question",
     "answer",
 }
-# Answers that are one of several models, told apart by what they hold.
+# Responses that can be one of several models, distinguished by their fields.
 READS_AS: dict[Any, list[Any]] = {Claimed: [ClaimAnswer], Submitted: [dict[str, list[Receipt]]]}
 BuiltinAnswer = list[tuple[str, str]]
 
 
 @pytest.fixture(scope="module")
-def said(tmp_path_factory: pytest.TempPathFactory) -> BuiltinAnswer:
-    """What each command of the story printed, beside its verb."""
+def outputs(tmp_path_factory: pytest.TempPathFactory) -> BuiltinAnswer:
+    """The output of each command in the script, with its operation."""
     home: Path = tmp_path_factory.mktemp("story")
     for name, text in FILES.items():
         (home / name).write_text(text)
@@ -174,16 +174,16 @@ def said(tmp_path_factory: pytest.TempPathFactory) -> BuiltinAnswer:
 
 
 @pytest.mark.parametrize("place", range(len(STORY)), ids=lambda place: " ".join(STORY[place][1][:3]))
-def test_json_is_the_answer_of_the_wire(said: BuiltinAnswer, place: int) -> None:
-    """A command's JSON is one value, with each field of the answer over HTTP and no other."""
-    verb, text = said[place]
+def test_json_matches_the_http_response(outputs: BuiltinAnswer, place: int) -> None:
+    """A command prints one JSON value with exactly the fields of the HTTP response."""
+    verb, text = outputs[place]
     printed, row = json.loads(text), SURFACE[verb]
-    if row.answer is Content:  # bytes: what HTTP tells of them in its headers
+    if row.answer is Content:  # for bytes, the metadata that HTTP sends in headers
         assert printed.keys() == set(Content.__struct_fields__) - {"pieces"}
         return
     kinds = READS_AS.get(row.answer, [row.answer, *row.answer.__subclasses__()])
     forms = [_form(text, kind) for kind in kinds]
-    if verb == "issue_key":  # and once more beside it, as the contract has it for scripts
+    if verb == "issue_key":  # the grant's fields are repeated at the top level for scripts
         grant = printed["grant"]
         names = ("key_id", "name", "queues", "kinds", "effect_classes", "scopes", "expires_at")
         assert {name: printed.pop(name) for name in names} == {name: grant[name] for name in names}
@@ -191,13 +191,13 @@ def test_json_is_the_answer_of_the_wire(said: BuiltinAnswer, place: int) -> None
 
 
 def _form(text: str, kind: Any) -> object:
-    """What a client that knows this model reads of it, as JSON again; None if it cannot."""
+    """Decode a document as the model and encode it again. Return None if it does not fit."""
     try:
         return json.loads(msgspec.json.encode(msgspec.json.decode(text, type=kind)))
     except msgspec.ValidationError:
         return None
 
 
-def test_no_verb_is_left_out() -> None:
-    """Each verb that has a command is in the story, but for those that are named."""
+def test_every_operation_is_covered() -> None:
+    """The script covers every operation with a command, apart from the listed exceptions."""
     assert {verb for verb, _ in STORY} | ELSEWHERE == SURFACE.keys()

@@ -1,4 +1,4 @@
-"""`enqueue-batch` with more tasks than a store takes at once."""
+"""`enqueue-batch` with more tasks than fit in one batch."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ LINES = 2 * TASKS_PER_BATCH_MAX + 500
 
 
 def lines(count: int = LINES, **fields: object) -> Iterator[str]:
-    """Tasks of `q`, a line each."""
+    """Return tasks for `q` as JSON Lines."""
     for n in range(count):
         yield json.dumps({"queue": "q", "kind": "k", "brief": {"n": n}, **fields}) + "\n"
 
 
 def numbers(store) -> list[int]:
-    """What the briefs of all tasks say, oldest first."""
+    """Return the numbers in all tasks' briefs, oldest first."""
     found, page = [], store.tasks(limit=1_000)
     while True:
         found += [task.brief["n"] for task in page.tasks]
@@ -49,10 +49,8 @@ def test_a_long_file_is_stored_in_batches(cli, store) -> None:
         ('{"queue": "absent", "kind": "k", "brief": {}}\n', 1, "(tasks[100] is in line 2101)"),
     ],
 )
-def test_a_run_that_was_cut_off_goes_on_without_doubles(cli, store, broken, code, why) -> None:
-    """It says what is stored and how to go on. What is sent again makes no task twice, even when nobody knows
-    how far the run had come.
-    """
+def test_an_interrupted_run_resumes_without_duplicates(cli, store, broken, code, why) -> None:
+    """An interrupted run prints how to resume. Resuming creates no duplicates, even without the count."""
     given = list(lines())
 
     cut = cli("enqueue-batch", "-", input="".join([*given[:2_100], broken, *given[2_100:]]), code=code)
@@ -68,8 +66,10 @@ def test_a_run_that_was_cut_off_goes_on_without_doubles(cli, store, broken, code
     assert "is not a mark" in cli("enqueue-batch", "-", "--continue", "5", input="", code=2).stderr
 
 
-def test_an_id_that_is_there_with_another_brief_is_told_with_its_line(cli) -> None:
-    """Within a batch it is refused with both lines; of one that the store has, the command warns."""
+def test_a_duplicate_id_is_reported_with_its_line(cli) -> None:
+    """A duplicate id within a batch is rejected with both lines. An id already in the store gets a
+    warning.
+    """
     given = [next(lines(task_id="a")), *lines(2), next(lines(task_id="a", brief={"n": "other"}))]
     refused = cli("enqueue-batch", "-", input="".join(given), code=1).stderr
 
@@ -80,8 +80,8 @@ def test_an_id_that_is_there_with_another_brief_is_told_with_its_line(cli) -> No
     assert told.stderr == "warning: a (line 3) already exists and keeps its original brief\n"
 
 
-def test_a_bar_tells_how_far_a_long_file_is(url, store, tmp_path) -> None:
-    """On a terminal the bar is on stderr, and the ids go where standard output goes."""
+def test_a_long_file_shows_a_progress_bar(url, store, tmp_path) -> None:
+    """In a terminal, the progress bar goes to stderr and the ids to stdout."""
     (tmp_path / "tasks.jsonl").write_text("".join(lines()))
     ours, theirs = pty.openpty()
     with open(theirs, "wb") as stderr:

@@ -1,4 +1,4 @@
-"""Where the output goes when it cannot go on: a reader that has enough, a disk that is full."""
+"""Output errors: a closed pipe and a full disk."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ import subprocess
 import sys
 from pathlib import Path
 
-# Unbuffered, Python takes no notice of the part of a write that was not taken.
+# In unbuffered mode, Python ignores a partial write.
 BUFFERED = {name: value for name, value in os.environ.items() if name != "PYTHONUNBUFFERED"}
 LONG = [sys.executable, "-m", "tessera.cli.main", "openapi"]  # prints more than a pipe holds
 
 
-def test_a_reader_that_has_enough() -> None:
-    """Whoever closes the pipe early hears nothing more, on standard error neither."""
+def test_a_closed_pipe() -> None:
+    """A closed pipe ends the command silently."""
     with subprocess.Popen(LONG, stdout=subprocess.PIPE, stderr=subprocess.PIPE, env=BUFFERED) as process:
         assert process.stdout is not None
         assert process.stderr is not None
@@ -25,7 +25,7 @@ def test_a_reader_that_has_enough() -> None:
 
 
 def test_a_disk_that_is_full(tmp_path: Path) -> None:
-    """What the machine refuses is one line with a code, as what the store refuses is."""
+    """An OS error is reported on one line with a code, like a store error."""
     with (tmp_path / "out").open("wb") as file:
         process = subprocess.run(
             LONG,

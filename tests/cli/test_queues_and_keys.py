@@ -10,7 +10,7 @@ from tessera import TesseraError
 
 
 def test_define_gives_every_setting(cli) -> None:
-    """Each setting of a queue has an option, and what is given comes back."""
+    """Each queue setting has an option, and the output shows the given value."""
     asked = dict(
         heartbeat_seconds=5,
         miss_limit=2,
@@ -30,7 +30,7 @@ def test_define_gives_every_setting(cli) -> None:
 
 
 def test_define_again_changes_only_what_is_given(cli) -> None:
-    """A second definition keeps the settings it does not name."""
+    """Redefining a queue keeps the omitted settings."""
     cli("queues", "define", "builds", "--weight", "8", "--paused")
 
     config = cli.json("queues", "define", "builds", "--no-paused")
@@ -39,7 +39,7 @@ def test_define_again_changes_only_what_is_given(cli) -> None:
 
 
 def test_pause_and_resume(cli) -> None:
-    """A paused queue says so in JSON and in words, until it is resumed."""
+    """A queue is shown as paused, in JSON and in the table, until it is resumed."""
     assert cli.json("queues", "pause", "q")["paused"] is True
     assert "paused" in cli("queues", "list").stdout
     assert cli.json("queues", "resume", "q")["paused"] is False
@@ -47,20 +47,20 @@ def test_pause_and_resume(cli) -> None:
 
 
 def test_list_of_queues(cli) -> None:
-    """The list is the wire's model."""
+    """The JSON list matches the API's model."""
     assert [queue["name"] for queue in cli.json("queues", "list")["queues"]] == ["q"]
 
 
-def test_no_queues_is_said(cli, tmp_path) -> None:
-    """An empty store answers with a sentence that says what to do, not with an empty table."""
+def test_an_empty_list_of_queues(cli, tmp_path) -> None:
+    """An empty store prints a next step instead of an empty table."""
     new = ("--store", str(tmp_path / "new.db"))
     cli("records", "put", "s", "k", "1", *new)
     assert "tessera queues define NAME" in cli("queues", "list", *new).stdout
 
 
 def test_a_store_that_is_not_there(cli, tmp_path) -> None:
-    """Only what may be the first thing ever done with a store makes one; every other command says that there
-    is none, so that a mistyped name does not look like an empty store.
+    """Only commands that may come first create a store, so a mistyped path does not look like an empty
+    store.
     """
     path = tmp_path / "mistyped.db"
     for words in (
@@ -86,20 +86,20 @@ def test_a_store_that_is_not_there(cli, tmp_path) -> None:
 
 
 def test_a_service_without_its_scheme(cli) -> None:
-    """A host and a port are not taken for a file's name."""
+    """A host and port are not mistaken for a file name."""
     refused = cli("counts", "--store", "localhost:8787", code=1)
     assert "localhost:8787 looks like a service address: use http://localhost:8787" in refused.stderr
     assert not Path("localhost:8787").exists()
 
 
-def test_a_folder_that_is_not_there(cli, tmp_path) -> None:
-    """A store in a folder that does not exist names the folder."""
+def test_a_missing_directory(cli, tmp_path) -> None:
+    """The error for a store in a missing directory names the directory."""
     refused = cli("queues", "define", "q", "--store", str(tmp_path / "no" / "store.db"), code=1)
     assert f"the store's directory {tmp_path / 'no'} does not exist" in refused.stderr
 
 
 def test_a_field_that_does_not_fit(cli) -> None:
-    """A refusal names the field first, then what was expected, in words."""
+    """A validation error names the field, then what was expected."""
     refused = cli("queues", "define", "A B", code=1)
     assert refused.stderr.startswith("error: invalid_request: name: expected a name (up to 64 lowercase")
     refused = cli("keys", "issue", "--days", "99", code=1)
@@ -107,7 +107,7 @@ def test_a_field_that_does_not_fit(cli) -> None:
 
 
 def test_a_refusal_shows_its_code(cli) -> None:
-    """What the store refuses ends with exit code 1 and the error's code on stderr, nothing on stdout."""
+    """A store error exits 1 with its code on stderr and nothing on stdout."""
     refused = cli("queues", "pause", "absent", code=1)
 
     assert refused.stderr.startswith("error: not_found: ")
@@ -115,8 +115,9 @@ def test_a_refusal_shows_its_code(cli) -> None:
 
 
 def test_issue_prints_what_http_answers_and_the_grant_beside_it(cli, store) -> None:
-    """`keys issue --json` prints the key and its grant, and the grant's fields that scripts look for again
-    beside the key; left out, a key covers all and may read.
+    """`keys issue --json` prints the key and its grant, and repeats the grant's fields for scripts.
+
+    By default a key covers all queues and holds the `read` effect class.
     """
     issued = cli.json("keys", "issue", "--name", "swarm")
 
@@ -167,7 +168,7 @@ def test_issue_narrows_a_key(cli) -> None:
 
 
 def test_issue_warns_that_a_secret_is_shown_once(cli) -> None:
-    """The secret stands alone on the first line of stdout; the warning to keep it is on stderr."""
+    """The secret is alone on the first line of stdout, and the warning to save it goes to stderr."""
     issued = cli("keys", "issue")
 
     assert " " not in issued.stdout.splitlines()[0]
@@ -176,7 +177,7 @@ def test_issue_warns_that_a_secret_is_shown_once(cli) -> None:
 
 
 def test_issue_warns_of_a_queue_that_is_not_there(cli, store) -> None:
-    """A key for a queue that does not exist is issued with a warning; kinds and known queues bring none."""
+    """A key for a missing queue is issued with a warning. Kinds and existing queues cause none."""
     issued = cli("keys", "issue", "--queue", "q", "--queue", "absent", "--kind", "any")
 
     assert [line for line in issued.stderr.splitlines() if line.startswith("warning: ")] == [
@@ -186,8 +187,8 @@ def test_issue_warns_of_a_queue_that_is_not_there(cli, store) -> None:
     assert "warning" not in cli("keys", "issue").stderr
 
 
-def test_revoked_key_counts_no_more(cli, store) -> None:
-    """A revoked key is refused at once and listed as revoked."""
+def test_a_revoked_key_is_rejected(cli, store) -> None:
+    """A revoked key is rejected immediately and listed as revoked."""
     issued = cli.json("keys", "issue")
 
     assert cli.json("keys", "revoke", issued["key_id"])["revoked_at"] is not None
@@ -203,13 +204,13 @@ def test_revoke_shows_the_key(cli) -> None:
     assert "revoked" in cli("keys", "revoke", cli.json("keys", "issue")["key_id"]).stdout
 
 
-def test_no_keys_is_said(cli) -> None:
+def test_an_empty_list_of_keys(cli) -> None:
     """A store without keys says so."""
     assert "Make a key" in cli("keys", "list").stdout
 
 
 def test_public_needs_an_approval(cli) -> None:
-    """A `public` key is refused without an approval and made with one."""
+    """A `public` key is issued only with an approval."""
     grant = ("--queue", "q", "--effect", "public")
     cli("keys", "issue", *grant, code=1)
     approval = cli.json("approvals", "issue", *grant)
@@ -221,7 +222,7 @@ def test_public_needs_an_approval(cli) -> None:
 
 
 def test_approval_says_how_long_it_is_good(cli) -> None:
-    """Without `--json` the approval stands alone on the first line, and its end below it."""
+    """Without `--json`, the approval is alone on the first line and its expiry follows."""
     word, end = cli("approvals", "issue", "--effect", "public").stdout.splitlines()
 
     assert " " not in word
@@ -229,7 +230,7 @@ def test_approval_says_how_long_it_is_good(cli) -> None:
 
 
 def test_unknown_effect_is_wrong_usage(cli) -> None:
-    """An effect class that does not exist is wrong usage."""
+    """An unknown effect class is a usage error."""
     cli("keys", "issue", "--effect", "everything", code=2)
 
 
@@ -244,7 +245,7 @@ def test_unknown_effect_is_wrong_usage(cli) -> None:
     ],
 )
 def test_a_mistyped_queue_is_answered_with_the_nearest(cli, store, command) -> None:
-    """A queue that does not exist is refused as before, with the name that was likely meant."""
+    """The error for an unknown queue suggests the closest name."""
     store.define_queue("review")
 
     refused = cli(*command, code=1, input='{"n": 1}').stderr

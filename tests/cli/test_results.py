@@ -1,4 +1,4 @@
-"""`tessera results`: what became of all tasks of a queue."""
+"""`tessera results`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tessera.cli.tasks import results
 
 @pytest.fixture
 def ended(store, enqueue, monkeypatch) -> list[str]:
-    """Tasks that are done, dead and cancelled, more of them than a page holds; and one that is ready."""
+    """More than a page of done, dead and cancelled tasks, and one ready task."""
     monkeypatch.setattr(results, "PAGE_MAX", 1)
     store.define_queue("q", max_attempts=1)
     tasks = [enqueue(title=f"Page {number}", brief={"number": number, "title": "A"}) for number in range(5)]
@@ -29,9 +29,7 @@ def ended(store, enqueue, monkeypatch) -> list[str]:
 
 
 def test_every_form_has_every_task(cli, store, ended, tmp_path) -> None:
-    """A table, CSV and lines of JSON show all tasks that have ended, with title, brief, worker, output and
-    error; of a dead one that was requeued, as which task its work goes on.
-    """
+    """Every format shows all ended tasks with title, brief, worker, output, error and successor."""
     done, text, dead, cancelled, _ = ended
     again = store.requeue(dead)
 
@@ -64,7 +62,7 @@ def test_every_form_has_every_task(cli, store, ended, tmp_path) -> None:
 
 
 def test_a_file_is_written_whole_or_not_at_all(cli, ended, tmp_path) -> None:
-    """The file's name chooses the form. When the store refuses, what the file had before stays."""
+    """The extension selects the format. After a store error, the file keeps its previous content."""
     target = tmp_path / "results.csv"
     cli("results", "q", "--state", "done", "--output", str(target))
     written = target.read_text()

@@ -1,4 +1,4 @@
-"""What commands advise in a repository with agents."""
+"""Hints that commands give in a repository with agents."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ count = 2
 
 
 def test_before_the_first_up(tmp_path: Path) -> None:
-    """A swarm's store is made by `tessera up`, with the queues that its agents need."""
+    """A missing swarm store points to `tessera up`, which creates it with its queues."""
     cli = Cli(str(tmp_path / "tessera.db"))
     said = cli("open", "claude-1", code=1).stderr
     assert "not_found: there is no store at" in said
@@ -37,7 +37,7 @@ def test_before_the_first_up(tmp_path: Path) -> None:
 
 
 def test_a_wake_for_an_agent(cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its name is no repository's, so neither a service nor an entry in gita would help."""
+    """An agent's name is not a repository, so the hint suggests neither a service nor gita."""
     cli.env |= {"TESSERA_WAKE_SOCKET": str(tmp_path / "none"), "TESSERA_WAKE_GITA_DIR": str(tmp_path)}
     (tmp_path / "swarm.toml").write_text(AGENTS)
 

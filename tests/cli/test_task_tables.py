@@ -21,14 +21,14 @@ TASKS = [
 
 
 def table(rows: list[list[str]], **how: Any) -> str:
-    """Rows as a program saves them."""
+    """Format rows as a program would save them."""
     text = io.StringIO(newline="")
     csv.writer(text, **{"quoting": csv.QUOTE_ALL, **how}).writerows(rows)
     return text.getvalue()
 
 
 def widened(rows: list[list[str]]) -> list[list[str]]:
-    """The same with an empty column at both ends and an empty row between any two."""
+    """Add an empty column on both sides and an empty row between all rows."""
     return [row for one in rows for row in (["", *one, ""], [""] * (len(one) + 2))]
 
 
@@ -51,7 +51,7 @@ SAVED = {
 
 @pytest.mark.parametrize("saved", SAVED)
 def test_a_table_is_the_same_however_it_was_saved(cli, store, saved) -> None:
-    """The columns of a task go by their names, the rest makes the brief, as text."""
+    """Task fields are recognized by column name. The other columns become the brief, as strings."""
     answer = cli("enqueue-batch", "-", input=SAVED[saved])
 
     tasks = [store.task(task_id) for task_id in answer.stdout.split()]
@@ -61,8 +61,8 @@ def test_a_table_is_the_same_however_it_was_saved(cli, store, saved) -> None:
 
 
 @pytest.mark.parametrize("rows", ["unique_key,thread\nz,1\n", '{"unique_key": "z", "thread": "1"}'])
-def test_a_field_of_a_task_in_a_brief_is_told(cli, store, rows: str) -> None:
-    """`unique_key` in a row makes no task unique, and the command says so."""
+def test_a_task_field_in_a_brief_gets_a_warning(cli, store, rows: str) -> None:
+    """A `unique_key` column does not deduplicate tasks, and the command warns about that."""
     answer = cli("enqueue-batch", "-", "--queue", "q", "--kind", "k", input=rows)
 
     assert store.task(answer.stdout.strip()).brief == {"unique_key": "z", "thread": "1"}
@@ -79,7 +79,7 @@ def test_a_field_of_a_task_in_a_brief_is_told(cli, store, rows: str) -> None:
     ],
 )
 def test_a_doubtful_cell_is_refused_with_its_place(cli, rows, why) -> None:
-    """Row and column are named as the spreadsheet shows them, and nothing is stored."""
+    """The error gives the spreadsheet's row and column, and nothing is stored."""
     text = table([["queue", "kind", "priority", "due"], *rows])
 
     assert why in " ".join(cli("enqueue-batch", "-", input=text, code=2).stderr.split())
@@ -104,13 +104,13 @@ def test_a_doubtful_cell_is_refused_with_its_place(cli, rows, why) -> None:
         ),
     ],
 )
-def test_a_table_that_is_none_is_refused(cli, text, why) -> None:
-    """The sentence says what a table of tasks needs, or where it is broken."""
+def test_a_malformed_table_is_rejected(cli, text, why) -> None:
+    """The error says what a task table needs, or where it is malformed."""
     assert why in " ".join(cli("enqueue-batch", "-", input=text, code=2).stderr.split())
 
 
 def test_an_old_code_page_is_read_when_it_is_named(cli, store, tmp_path) -> None:
-    """No code page is guessed: the option names it."""
+    """Legacy encodings are never guessed, and need `--encoding`."""
     (tmp_path / "tasks.csv").write_bytes("queue;kind;a\r\nq;k;grün €\r\n".encode("cp1252"))
 
     (task_id,) = cli("enqueue-batch", "tasks.csv", "--encoding", "cp1252").stdout.split()
@@ -124,7 +124,7 @@ def test_an_old_code_page_is_read_when_it_is_named(cli, store, tmp_path) -> None
 
 
 def test_a_brief_may_be_json(cli, store) -> None:
-    """A column `brief` holds what is more than text; other columns are added to it."""
+    """A `brief` column holds JSON, and other columns are added to it."""
     text = table([["queue", "kind", "brief", "due"], ["q", "k", '{"n": 1}', "soon"]])
 
     (task_id,) = cli("enqueue-batch", "-", input=text).stdout.split()
@@ -145,7 +145,7 @@ def test_a_brief_may_be_json(cli, store) -> None:
     ],
 )
 def test_what_a_file_leaves_out_is_given_by_options(cli, store, text) -> None:
-    """`--queue`, `--kind` and `--effect` are for tasks that do not say, in a table and in JSON alike."""
+    """`--queue`, `--kind` and `--effect` are defaults, in both CSV and JSON."""
     given = ("--queue", "q", "--kind", "k", "--effect", "write-repo")
 
     (task_id,) = cli("enqueue-batch", "-", *given, input=text).stdout.split()
@@ -163,7 +163,7 @@ def test_what_a_file_says_goes_first(cli, store) -> None:
 
 
 def test_a_workbook_is_to_be_saved_as_a_table(cli) -> None:
-    """No encoding would help."""
+    """A workbook gets advice to save it as CSV, since no encoding would help."""
     with zipfile.ZipFile("tasks.xlsx", "w", zipfile.ZIP_DEFLATED) as workbook:
         workbook.writestr("xl/workbook.xml", "<workbook/>")
 

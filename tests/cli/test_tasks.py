@@ -12,7 +12,7 @@ from contextlib import suppress
 
 
 def test_enqueue_prints_the_bare_id(cli) -> None:
-    """Without `--json` the id stands alone, ready for a shell variable."""
+    """Without `--json`, only the id is printed, for use in a shell variable."""
     task_id = cli("enqueue", "q", "k", "{}").stdout.removesuffix("\n")
 
     assert cli.json("tasks", "show", task_id)["task_id"] == task_id
@@ -53,7 +53,7 @@ def test_enqueue_with_a_delay(cli) -> None:
 
 
 def test_list_pages_and_filters(cli, enqueue) -> None:
-    """Lists filter by queue, state and kind, and go on after a task."""
+    """Lists filter by queue, state and kind, and continue after a cursor."""
     one, two, three = (enqueue(kind=kind) for kind in ("a", "a", "b"))
 
     page = cli.json("tasks", "list", "--queue", "q", "--state", "ready", "--kind", "a", "--limit", "1")
@@ -63,7 +63,7 @@ def test_list_pages_and_filters(cli, enqueue) -> None:
 
 
 def test_list_for_people(cli, enqueue) -> None:
-    """A piped table cuts nothing, has no colour, and says how to see more."""
+    """A piped table is not truncated or coloured, and prints the next cursor."""
     first, second = enqueue(), enqueue()
 
     said = cli("tasks", "list", "--limit", "1")
@@ -76,7 +76,7 @@ def test_list_for_people(cli, enqueue) -> None:
 
 
 def test_a_task_for_people_counts_in_words(cli, store, enqueue) -> None:
-    """One attempt is one attempt; none and several are attempts."""
+    """Counts use the singular for one and the plural otherwise."""
     task_id = enqueue()
     store.claim("q", "w")
 
@@ -109,7 +109,7 @@ def test_results_show_every_submit(cli, store, enqueue) -> None:
 
 
 def test_wait_exits_0_when_all_are_done(cli, store, enqueue) -> None:
-    """Waiting ends once the last task is done, whoever does it."""
+    """`wait` returns once the last task is done."""
     one, two = enqueue(), enqueue()
 
     def do_both() -> None:
@@ -128,7 +128,7 @@ def test_wait_exits_0_when_all_are_done(cli, store, enqueue) -> None:
 
 
 def test_wait_exits_1_when_one_is_not_done(cli, store, enqueue) -> None:
-    """A cancelled task ends the waiting, but not well."""
+    """A cancelled task ends the wait with exit code 1."""
     task_id = enqueue()
     store.cancel(task_id, "why not")
 
@@ -136,14 +136,14 @@ def test_wait_exits_1_when_one_is_not_done(cli, store, enqueue) -> None:
 
 
 def test_wait_exits_1_when_the_time_is_up(cli, enqueue) -> None:
-    """Waiting ends at its timeout and says how many are left."""
+    """On timeout, `wait` reports how many tasks are unfinished."""
     late = cli("tasks", "wait", enqueue(), "--timeout", "0", code=1)
 
     assert late.stderr == "1 of 1 tasks had not ended after 0 s.\n"
 
 
 def test_cancel_shows_the_task(cli, enqueue) -> None:
-    """A cancelled task tells why; cancelling it again is refused."""
+    """A cancelled task shows its reason, and cancelling it again is an error."""
     task_id = enqueue()
 
     assert cli.json("cancel", task_id, "no longer needed")["cancel_reason"] == "no longer needed"
@@ -152,7 +152,7 @@ def test_cancel_shows_the_task(cli, enqueue) -> None:
 
 
 def test_requeue_makes_a_new_task(cli, store) -> None:
-    """A dead task's work comes back, once, under a new id that names the old one."""
+    """A dead task can be requeued once, under a new id that refers to the old one."""
     store.define_queue("once", max_attempts=1)
     dead = store.enqueue(queue="once", kind="k", brief={})
     store.claim("once", "w")
@@ -167,7 +167,7 @@ def test_requeue_makes_a_new_task(cli, store) -> None:
 
 
 def test_facts_have_a_frame_on_a_terminal_only(cli, url, enqueue) -> None:
-    """What is known of a task comes through a pipe as lines, and on a terminal in a frame that fits it."""
+    """Task details are plain lines in a pipe, and a fitted panel in a terminal."""
     task_id = enqueue(brief={"text": "x" * 20_000})
 
     piped = cli("tasks", "show", task_id).stdout
@@ -181,7 +181,7 @@ def test_facts_have_a_frame_on_a_terminal_only(cli, url, enqueue) -> None:
     with subprocess.Popen(command, stdout=theirs, env=env) as process:
         os.close(theirs)
         framed = b""
-        with suppress(OSError):  # how a terminal ends whose other side is closed
+        with suppress(OSError):  # raised when the other side of the terminal closes
             while piece := os.read(ours, 65_536):
                 framed += piece
         os.close(ours)
@@ -191,8 +191,8 @@ def test_facts_have_a_frame_on_a_terminal_only(cli, url, enqueue) -> None:
     assert lines[0].startswith("╭")
 
 
-def test_an_id_that_keeps_another_brief_is_told(cli) -> None:
-    """The id is printed as ever, and a warning says that its brief is not the one given."""
+def test_an_existing_id_with_another_brief_gets_a_warning(cli) -> None:
+    """The id is printed as usual, with a warning that the existing brief is kept."""
     cli("enqueue", "q", "k", '{"n": 1}', "--task-id", "a")
 
     again = cli("enqueue", "q", "k", '{"n": 2}', "--task-id", "a")
@@ -201,7 +201,7 @@ def test_an_id_that_keeps_another_brief_is_told(cli) -> None:
     assert cli("enqueue", "q", "k", '{"n": 1.0}', "--task-id", "a").stderr == ""
 
 
-def test_a_schedule_takes_what_its_tasks_use_and_tells_that_intervals_have_no_zone(cli, store) -> None:
+def test_a_schedule_takes_resources_and_warns_that_intervals_use_utc(cli, store) -> None:
     task = ("--queue", "q", "--kind", "k", "--brief", "{}", "--alone", "db", "--uses", "account:a")
     assert "UTC" in cli("schedules", "define", "s", "--every", "1d", "--timezone", "Asia/Tokyo", *task).stderr
     cli("schedules", "define", "s", "--overlap", "allow")

@@ -1,4 +1,4 @@
-"""`tessera top`: one picture in a pipe, a live one in a terminal, and its keys."""
+"""`tessera top`: a snapshot in a pipe, the live view in a terminal, and its keys."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.service.running import serving
 
 
 class Terminal:
-    """Somebody who looks at `tessera top`."""
+    """A pseudo-terminal that runs `tessera top`."""
 
     def __init__(self, url: str, **env: str) -> None:
         self._display = Display(100, 30)
@@ -34,11 +34,11 @@ class Terminal:
         self.process = subprocess.Popen(
             [sys.executable, "-m", "tessera.cli.main", "top", "--store", url],
             env={**os.environ, "TERM": "xterm-256color", "COLUMNS": "100", "LINES": "30", **env},
-            preexec_fn=self._belong,
+            preexec_fn=self._take_terminal,
         )
 
-    def _belong(self) -> None:
-        """Make this the terminal of the process."""
+    def _take_terminal(self) -> None:
+        """Make this the process's controlling terminal."""
         os.login_tty(self._slave)
 
     def resize(self, columns: int, rows: int) -> None:
@@ -49,7 +49,7 @@ class Terminal:
         os.write(self._master, keys.encode())
 
     def until(self, *shown: str, without: str = "\0") -> list[str]:
-        """Wait until all of this is on the screen, and that is not; the screen's lines."""
+        """Wait until the screen shows all of `shown` and not `without`, and return its lines."""
         end = time.monotonic() + PATIENCE_SECONDS
         while time.monotonic() < end:
             if select.select([self._master], [], [], 0.1)[0]:
@@ -63,7 +63,7 @@ class Terminal:
         raise AssertionError(f"not shown: {shown}\n{text}")
 
     def end(self) -> int:
-        """Quit; the exit code. The terminal is as it was before."""
+        """Quit, assert that the terminal is restored, and return the exit code."""
         self.press("q")
         code = self.process.wait(PATIENCE_SECONDS)
         assert termios.tcgetattr(self._slave) == self.settings
@@ -109,8 +109,8 @@ def swarm(store: Tessera) -> Tessera:
     return store
 
 
-def test_a_pipe_gets_one_picture(cli, swarm: Tessera) -> None:
-    """Without a terminal, what waits, who works and the queues are printed once, with ids to go on with."""
+def test_a_pipe_gets_one_snapshot(cli, swarm: Tessera) -> None:
+    """Without a terminal, problems, running tasks and queues are printed once, with task ids."""
     lines = [" ".join(line.split()) for line in cli("top").stdout.splitlines()]
 
     assert "1 running, 0 ready, 1 failed, 1 to answer, 1.25 USD in 24 h" in lines[0]
@@ -121,7 +121,7 @@ def test_a_pipe_gets_one_picture(cli, swarm: Tessera) -> None:
 
 
 def test_a_new_question_is_chosen_by_itself(store: Tessera, enqueue, url: str, look) -> None:
-    """So the key that answers works at once."""
+    """A new question is selected, so that `a` answers it immediately."""
     store.define_queue("q", heartbeat_seconds=60)
     enqueue()
     lease = store.claim("q", "claude-1")
@@ -132,7 +132,7 @@ def test_a_new_question_is_chosen_by_itself(store: Tessera, enqueue, url: str, l
 
 
 def test_the_queue_of_agent_limits_is_not_offered_for_a_pause(store: Tessera, url: str, look) -> None:
-    """That would stop no agent, only the questions about budgets. One that is paused can be resumed."""
+    """Pausing it would stop only the budget questions. If it is paused, it can be resumed."""
     store.define_queue("agent-limits", paused=True)
     top = look(url)
     top.until("> q", "p pause q")
@@ -146,7 +146,7 @@ def test_the_queue_of_agent_limits_is_not_offered_for_a_pause(store: Tessera, ur
 
 
 def test_a_person_acts_from_the_terminal(swarm: Tessera, tmp_path: Path, look) -> None:
-    """On a service that goes away for a moment: answer, requeue, pause and open a task, by keys."""
+    """Keys answer, requeue, pause and open a task, on a service that restarts."""
     with serving(tmp_path) as service:
         top = look(f"http://127.0.0.1:{service.port}", TESSERA_KEY=service.admin, NO_COLOR="1")
         top.until("> asks", "40% running tests", "a answer")
@@ -181,7 +181,7 @@ def test_a_person_acts_from_the_terminal(swarm: Tessera, tmp_path: Path, look) -
 
 @pytest.mark.parametrize("end", [lambda top: top.press("\x03"), lambda top: top.process.terminate()])
 def test_a_signal_ends_it(swarm: Tessera, url: str, look, end: Callable[[Terminal], None]) -> None:
-    """Ctrl-C and SIGTERM are no errors, on a store's file too, and give the terminal back."""
+    """Ctrl-C and SIGTERM exit 0 and restore the terminal, also with a file store."""
     top = look(url)
     top.until("> asks")
     end(top)

@@ -1,4 +1,4 @@
-"""Many tasks on the command line: found, grouped, requeued after a count, undone."""
+"""Finding, grouping, requeuing and cancelling many tasks from the command line."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import tessera
 
 @pytest.fixture
 def troubled(cli, store) -> list[str]:
-    """Three dead tasks: two that timed out and one that broke."""
+    """Three dead tasks: two timeouts and one other error."""
     store.define_queue("fragile", max_attempts=1)
     dead = []
     for error in ("timeout after 3 s", "timeout after 9 s", "it broke"):
@@ -20,9 +20,7 @@ def troubled(cli, store) -> list[str]:
 
 
 def test_requeue_what_timed_out(cli, store: tessera.Tessera, troubled: list[str]) -> None:
-    """The failures are told by cause; a dry run counts and changes nothing; then they are requeued, and
-    undone.
-    """
+    """Failures are grouped by cause, a dry run changes nothing, and a requeue can be undone."""
     told = cli("tasks", "failures").stdout
     assert "timeout after 9 s" in told
     assert "it broke" in told
@@ -46,7 +44,7 @@ def test_requeue_what_timed_out(cli, store: tessera.Tessera, troubled: list[str]
 
 
 def test_cancel_what_is_found_or_named(cli, store: tessera.Tessera, troubled: list[str]) -> None:
-    """Without a state, all that has not ended is cancelled; names and filters exclude each other."""
+    """Without `--state`, all unfinished tasks are cancelled. Ids and filters cannot be combined."""
     ids = [store.enqueue(queue="fragile", kind="k", brief={}) for _ in range(3)]
     assert "1 cancelled." in cli("tasks", "cancel", ids[0], "--reason", "one").stdout
     assert "2 cancelled." in cli("tasks", "cancel", "--queue", "fragile", "--reason", "all", "--yes").stdout
@@ -55,7 +53,7 @@ def test_cancel_what_is_found_or_named(cli, store: tessera.Tessera, troubled: li
 
 
 def test_cancelling_all_starts_none(cli, store: tessera.Tessera) -> None:
-    """What waits for a task that is cancelled with it does not start, nor does the parent of such tasks."""
+    """Dependents and parents of cancelled tasks do not start when they are cancelled together."""
     store.define_queue("chain")
     first = store.enqueue(queue="chain", kind="k", brief={})
     last = store.enqueue(queue="chain", kind="k", brief={}, depends_on=[first])
@@ -70,7 +68,7 @@ def test_cancelling_all_starts_none(cli, store: tessera.Tessera) -> None:
 
 
 def test_who_works_and_what_it_costs(cli, store: tessera.Tessera, troubled: list[str]) -> None:
-    """Workers are told with what they hold, costs by what they were for."""
+    """`workers` lists leased tasks, and `costs` groups the costs."""
     store.enqueue(queue="fragile", kind="k", brief={"title": "dig"})
     lease = store.claim("fragile", "miner")
     store.register_job(lease.task_id, lease.fencing_token, "j", "model-1")

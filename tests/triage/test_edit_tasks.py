@@ -1,4 +1,4 @@
-"""Editing waiting tasks: what is refused, what is passed over, and what the log tells."""
+"""Editing queued tasks: errors, skipped tasks and events."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ VERBS = ("edit_tasks",)
 
 
 def test_what_cannot_be_edited_is_passed_over(harness: StoreHarness) -> None:
-    """Each task that stays says why. What was said about a task goes with it; the log tells no brief."""
+    """Each skipped task has a reason. Notes and questions move with a task, and events contain no brief."""
     harness.queue("other")
     held, ended, waiting = harness.leased(), harness.enqueue(), harness.enqueue()
     harness.store.cancel(ended, "no need")
@@ -29,8 +29,8 @@ def test_what_cannot_be_edited_is_passed_over(harness: StoreHarness) -> None:
     assert harness.store.verify().findings == []
 
 
-def test_what_makes_no_edit_is_refused(harness: StoreHarness) -> None:
-    """Nothing to change, both an edit and an undo, a queue that is not there, a brief that is no object."""
+def test_an_invalid_edit_is_rejected(harness: StoreHarness) -> None:
+    """An empty edit, an edit with an undo, an unknown queue and a non-object brief are rejected."""
     task_id = harness.enqueue()
     refused(harness, "invalid_request", harness.store.edit_tasks, [task_id])
     refused(harness, "invalid_request", harness.store.edit_tasks, [task_id], priority=1, undo="c_" + "0" * 23)
@@ -44,8 +44,8 @@ def test_what_makes_no_edit_is_refused(harness: StoreHarness) -> None:
     refused(harness, "forbidden", admin.edit_tasks, [task_id], queue="other")
 
 
-def test_edits_are_taken_back_one_after_the_other(harness: StoreHarness) -> None:
-    """The last first, as in an editor. A later edit that stands keeps the earlier ones from being undone."""
+def test_edits_are_undone_last_first(harness: StoreHarness) -> None:
+    """Edits are undone last first. A later edit that is still in effect blocks undoing earlier ones."""
     task_id = harness.enqueue(priority=1, brief={"title": "First"})
     edits = [
         harness.store.edit_tasks([task_id], priority=5).change_id,
@@ -70,8 +70,8 @@ def test_no_edit_lets_a_task_end_before_it_may_start(harness: StoreHarness) -> N
     assert harness.store.edit_tasks([ends], delay_seconds=120, cancel_after_seconds=180).edited == [ends]
 
 
-def test_a_key_that_was_left_in_another_queue_keeps_no_task_from_a_requeue(harness: StoreHarness) -> None:
-    """Stores have such keys, from moves that did not take them along."""
+def test_a_stale_unique_key_does_not_block_a_requeue(harness: StoreHarness) -> None:
+    """Existing stores have such unique keys, from moves that left them behind."""
     harness.queue("other", max_attempts=1)
     moved = harness.enqueue(unique_key="u")
     harness.store.edit_tasks([moved], queue="other")

@@ -1,4 +1,4 @@
-"""Real errors are grouped by cause. `record.py` produces the corpus."""
+"""Real errors are grouped by cause. `record_corpus.py` produces the corpus."""
 
 from __future__ import annotations
 

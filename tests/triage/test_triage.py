@@ -1,4 +1,4 @@
-"""Many tasks at once: found by what became of them, grouped by cause, requeued, cancelled, and undone."""
+"""Searching, grouping, requeuing, cancelling and undoing many tasks."""
 
 from __future__ import annotations
 
@@ -20,38 +20,40 @@ VERBS = (
 NOBODY = "c_0063f8c1a2b3c4d0a1b2c3d"
 
 
-def broken(harness: StoreHarness, error: str, queue: str = "q", worker: str = "w", **fields: object) -> str:
-    """A task of a queue with one attempt that died of an error."""
+def dead_task(
+    harness: StoreHarness, error: str, queue: str = "q", worker: str = "w", **fields: object
+) -> str:
+    """Create a task that dies with this error, in a queue that allows one attempt."""
     task_id = harness.enqueue(queue, **fields)
     harness.fail(harness.claim(queue, worker), error)
     return task_id
 
 
 def ids(found: tessera.models.FoundTasks) -> list[str]:
-    """The ids of a page."""
+    """Return the task ids of a page."""
     return [task.task_id for task in found.tasks]
 
 
 @pytest.fixture
-def town(harness: StoreHarness) -> StoreHarness:
+def one_attempt(harness: StoreHarness) -> StoreHarness:
     """A harness whose queues `q` and `other` give up at the first failure."""
     for name in ("q", "other"):
         harness.queue(name, max_attempts=1)
     return harness
 
 
-def test_finds_tasks_by_each_filter(town: StoreHarness) -> None:
-    """A task is found by its queue, kind, state, effect class, worker, error, time, cause, and by words of
-    its brief, output, error and id; all that is asked for must hold. The newest comes first.
-    """
-    store = town.store
-    first = broken(town, "Timeout after 30 s", kind="fetch", brief={"title": "Fetch the Tücher", "url": "x"})
-    town.world.pass_seconds(60)
-    since = town.now()
-    second = broken(town, "disk full", "other", "anna", effect_class="write-internal")
-    lease = town.leased(brief={"n": 1})
-    town.ok(lease, {"verdict": "Splendid"})
-    held = town.leased(task_id="held-task")
+def test_finds_tasks_by_each_filter(one_attempt: StoreHarness) -> None:
+    """Each filter selects the right tasks, filters combine with AND, and the newest task comes first."""
+    store = one_attempt.store
+    first = dead_task(
+        one_attempt, "Timeout after 30 s", kind="fetch", brief={"title": "Fetch the Tücher", "url": "x"}
+    )
+    one_attempt.world.pass_seconds(60)
+    since = one_attempt.now()
+    second = dead_task(one_attempt, "disk full", "other", "anna", effect_class="write-internal")
+    lease = one_attempt.leased(brief={"n": 1})
+    one_attempt.ok(lease, {"verdict": "Splendid"})
+    held = one_attempt.leased(task_id="held-task")
     everything = [held.task_id, lease.task_id, second, first]
     found = store.find_tasks
     assert ids(found()) == everything
@@ -74,11 +76,11 @@ def test_finds_tasks_by_each_filter(town: StoreHarness) -> None:
     assert (task.title, task.worker, task.last_error) == ("Fetch the Tücher", "w", "Timeout after 30 s")
 
 
-def test_a_list_is_sorted(town: StoreHarness) -> None:
-    """By age either way, by the last change and by priority, page after page; priorities have bounds."""
-    tasks = [town.enqueue(priority=priority) for priority in (1, 9, 5, 5, 0)]
-    town.world.pass_seconds(1)
-    town.ok(town.claim())
+def test_a_list_is_sorted(one_attempt: StoreHarness) -> None:
+    """Tasks sort by age, last change or priority across pages, and can be filtered by priority."""
+    tasks = [one_attempt.enqueue(priority=priority) for priority in (1, 9, 5, 5, 0)]
+    one_attempt.world.pass_seconds(1)
+    one_attempt.ok(one_attempt.claim())
     wanted = {
         "newest": [4, 3, 2, 1, 0],
         "oldest": [0, 1, 2, 3, 4],
@@ -86,74 +88,78 @@ def test_a_list_is_sorted(town: StoreHarness) -> None:
         "priority": [1, 2, 3, 0, 4],
     }
     for sort, order in wanted.items():
-        first = town.store.find_tasks(sort=sort, limit=2)
-        second = town.store.find_tasks(sort=sort, limit=2, after=first.next)
-        last = town.store.find_tasks(sort=sort, limit=2, after=second.next)
+        first = one_attempt.store.find_tasks(sort=sort, limit=2)
+        second = one_attempt.store.find_tasks(sort=sort, limit=2, after=first.next)
+        last = one_attempt.store.find_tasks(sort=sort, limit=2, after=second.next)
         assert [tasks.index(one) for one in ids(first) + ids(second) + ids(last)] == order
         assert last.next is None
-    between = town.store.find_tasks(min_priority=1, max_priority=5, sort="oldest")
+    between = one_attempt.store.find_tasks(min_priority=1, max_priority=5, sort="oldest")
     assert ids(between) == [tasks[0], tasks[2], tasks[3]]
-    assert town.store.count_tasks(min_priority=6) == 1
+    assert one_attempt.store.count_tasks(min_priority=6) == 1
 
 
-def test_a_long_list_has_pages(town: StoreHarness) -> None:
-    """Pages follow one another without a gap, and counting goes on where it left off."""
-    town.store.enqueue_batch({"queue": "q", "kind": "k", "brief": {"n": n}} for n in range(1_000))
+def test_a_long_list_has_pages(one_attempt: StoreHarness) -> None:
+    """Pages have no gaps, and counting continues from its cursor."""
+    one_attempt.store.enqueue_batch({"queue": "q", "kind": "k", "brief": {"n": n}} for n in range(1_000))
     seen, after = [], None
     while True:
-        page = town.store.find_tasks(limit=300, after=after, state="ready", since="2000-01-01T00:00:00Z")
+        page = one_attempt.store.find_tasks(
+            limit=300, after=after, state="ready", since="2000-01-01T00:00:00Z"
+        )
         seen += ids(page)
         if (after := page.next) is None:
             break
     assert len(seen) == len(set(seen)) == 1_000
-    assert town.store.count_tasks(text="1") == sum("1" in str(n) for n in range(1_000))
+    assert one_attempt.store.count_tasks(text="1") == sum("1" in str(n) for n in range(1_000))
 
 
-def test_a_key_finds_what_it_covers(town: StoreHarness) -> None:
-    """A key finds, counts and groups the tasks of its queues, and is told of their workers alone."""
-    broken(town, "no")
-    broken(town, "no", "other")
-    town.leased("other")
-    key = town.key(queues=["q"])
+def test_a_key_finds_what_it_covers(one_attempt: StoreHarness) -> None:
+    """An API key sees only the tasks, failures and workers of its queues."""
+    dead_task(one_attempt, "no")
+    dead_task(one_attempt, "no", "other")
+    one_attempt.leased("other")
+    key = one_attempt.key(queues=["q"])
     assert [task.queue for task in key.find_tasks().tasks] == ["q"]
     assert key.count_tasks() == 1
     assert [group.queues for group in key.failures()] == [{"q": 1}]
     assert key.workers() == []
-    refused(town, "forbidden", key.find_tasks, queue="other")
-    refused(town, "forbidden", key.count_tasks, queue="other")
-    refused(town, "forbidden", key.failures, "other")
-    refused(town, "forbidden", key.costs, "other")
-    for verb in (town.store.find_tasks, town.store.count_tasks):
-        refused(town, "not_found", verb, queue="nowhere")
-        refused(town, "invalid_request", verb, since="yesterday")
-    refused(town, "invalid_request", town.store.find_tasks, limit=0)
-    refused(town, "invalid_request", town.store.find_tasks, sort="size")
-    refused(town, "invalid_request", town.store.count_tasks, until="2026-13-01")
-    refused(town, "not_found", town.store.find_tasks, after="nobody")
-    refused(town, "not_found", town.store.count_tasks, queue="nowhere")
-    refused(town, "not_found", town.store.failures, "nowhere")
-    refused(town, "invalid_request", town.store.failures, "NO")
-    refused(town, "not_found", town.store.costs, "nowhere")
-    refused(town, "invalid_request", town.store.costs, since="soon")
-    refused(town, "invalid_request", town.store.workers_page, "x" * 2_000)
+    refused(one_attempt, "forbidden", key.find_tasks, queue="other")
+    refused(one_attempt, "forbidden", key.count_tasks, queue="other")
+    refused(one_attempt, "forbidden", key.failures, "other")
+    refused(one_attempt, "forbidden", key.costs, "other")
+    for verb in (one_attempt.store.find_tasks, one_attempt.store.count_tasks):
+        refused(one_attempt, "not_found", verb, queue="nowhere")
+        refused(one_attempt, "invalid_request", verb, since="yesterday")
+    refused(one_attempt, "invalid_request", one_attempt.store.find_tasks, limit=0)
+    refused(one_attempt, "invalid_request", one_attempt.store.find_tasks, sort="size")
+    refused(one_attempt, "invalid_request", one_attempt.store.count_tasks, until="2026-13-01")
+    refused(one_attempt, "not_found", one_attempt.store.find_tasks, after="nobody")
+    refused(one_attempt, "not_found", one_attempt.store.count_tasks, queue="nowhere")
+    refused(one_attempt, "not_found", one_attempt.store.failures, "nowhere")
+    refused(one_attempt, "invalid_request", one_attempt.store.failures, "NO")
+    refused(one_attempt, "not_found", one_attempt.store.costs, "nowhere")
+    refused(one_attempt, "invalid_request", one_attempt.store.costs, since="soon")
+    refused(one_attempt, "invalid_request", one_attempt.store.workers_page, "x" * 2_000)
 
 
-def test_failures_are_grouped_by_what_went_wrong(town: StoreHarness) -> None:
-    """Errors are alike that differ in numbers, ids, paths, addresses and times; a requeued task is none."""
+def test_failures_are_grouped_by_what_went_wrong(one_attempt: StoreHarness) -> None:
+    """Errors that differ in numbers, ids, paths, addresses and times share a group. Requeued tasks leave
+    it.
+    """
     for n in range(3):
-        broken(town, f"HTTP 502 from https://api.example/v1/{n} after {n}.5 s")
+        dead_task(one_attempt, f"HTTP 502 from https://api.example/v1/{n} after {n}.5 s")
     trace = 'Traceback (most recent call last):\n  File "/tmp/a{n}.py", line {n}\nKeyError: {n}'
     for n in range(2):
-        broken(town, trace.format(n=n), "other" if n else "q")
-    groups = town.store.failures()
+        dead_task(one_attempt, trace.format(n=n), "other" if n else "q")
+    groups = one_attempt.store.failures()
     assert [(group.count, group.error) for group in groups] == [
         (3, "HTTP 502 from https://api.example/v1/2 after 2.5 s"),
         (2, "KeyError: 1"),
     ]
     assert groups[1].queues == {"q": 1, "other": 1}
-    town.store.requeue(groups[1].last_task_id)
-    assert [group.count for group in town.store.failures()] == [3, 1]
-    assert town.store.count_tasks(state="dead", unresolved=True) == 4
+    one_attempt.store.requeue(groups[1].last_task_id)
+    assert [group.count for group in one_attempt.store.failures()] == [3, 1]
+    assert one_attempt.store.count_tasks(state="dead", unresolved=True) == 4
 
 
 @pytest.mark.parametrize(
@@ -168,13 +174,13 @@ def test_failures_are_grouped_by_what_went_wrong(town: StoreHarness) -> None:
     ],
 )
 def test_which_errors_are_alike(one: str, other: str | None, alike: bool) -> None:
-    """What differs from failure to failure is taken out of the line that tells."""
+    """The variable parts of an error's summary do not affect its cause."""
     assert (cause_of(one) == cause_of(other)) is alike
     assert telling_line(one)
 
 
 def test_titles_of_briefs() -> None:
-    """A task is about what its brief calls itself, else about its first text, else about its beginning."""
+    """A title is the brief's own title, else its first string, else its beginning."""
     briefs = [{"z": 1, "title": 'A "b"\nc'}, {"other": "text"}, {"n": 7}, {}, {"prompt": "long " * 2_000}]
     titles = [of_beginning(json.dumps(brief, separators=(",", ":"))[:4_000]) for brief in briefs]
     assert titles[:4] == ['A "b" c', "text", '{"n":7}', ""]
@@ -182,173 +188,182 @@ def test_titles_of_briefs() -> None:
     assert titles[4].endswith("…")
 
 
-def test_requeues_many_and_undoes_it(town: StoreHarness) -> None:
-    """Dead tasks go on as new ones, in as many transactions as it takes, once; undone, those that nobody has
-    claimed are cancelled, and the dead ones need somebody again.
+def test_requeues_many_and_undoes_it(one_attempt: StoreHarness) -> None:
+    """A large requeue spans transactions and creates each successor once.
+
+    Undoing it cancels the unclaimed successors, and the dead tasks count as failures again.
     """
     number = TASKS_PER_CHANGE_MAX + 1
-    town.store.enqueue_batch({"queue": "q", "kind": "k", "brief": {"n": n}} for n in range(number))
-    while lease := town.store.claim("q", "w"):
-        town.fail(lease)
-    dead = [task.task_id for task in town.store.find_tasks(state="dead", limit=1_000).tasks]
-    done = town.store.requeue_tasks([*dead, "nobody", town.enqueue("other")])
+    one_attempt.store.enqueue_batch({"queue": "q", "kind": "k", "brief": {"n": n}} for n in range(number))
+    while lease := one_attempt.store.claim("q", "w"):
+        one_attempt.fail(lease)
+    dead = [task.task_id for task in one_attempt.store.find_tasks(state="dead", limit=1_000).tasks]
+    done = one_attempt.store.requeue_tasks([*dead, "nobody", one_attempt.enqueue("other")])
     assert list(done.requeued) == dead
     assert sorted(done.passed_over.values()) == ["no such task", "the task is ready, not dead or cancelled"]
-    again = town.store.requeue_tasks(dead[:1])
+    again = one_attempt.store.requeue_tasks(dead[:1])
     assert again.passed_over == {dead[0]: f"already requeued as {done.requeued[dead[0]]}"}
-    assert town.store.failures() == []
-    taken = town.claim()
-    assert town.store.change(done.change_id).requeued == done.requeued
+    assert one_attempt.store.failures() == []
+    taken = one_attempt.claim()
+    assert one_attempt.store.change(done.change_id).requeued == done.requeued
 
-    undone = town.store.undo_change(done.change_id)
+    undone = one_attempt.store.undo_change(done.change_id)
 
     assert len(undone.cancelled) == number - 1
     assert undone.passed_over == {taken.task_id: "a worker has claimed it"}
     assert undone.requeued == {}
-    assert town.store.failures()[0].count == number - 1
+    assert one_attempt.store.failures()[0].count == number - 1
 
 
-def test_a_requeued_task_keeps_what_it_was_given(town: StoreHarness) -> None:
+def test_a_requeued_task_keeps_what_it_was_given(one_attempt: StoreHarness) -> None:
     """Requeued with others or alone, a task keeps its title and its checkpoint."""
-    for requeue in (lambda one: town.store.requeue_tasks([one]).requeued[one], town.store.requeue):
-        lease = town.leased(title="Ours", brief={"title": "The brief's"})
-        town.store.heartbeat(lease.task_id, lease.fencing_token, checkpoint={"page": 7})
-        town.fail(lease)
-        assert town.store.overview(state="dead").tasks[-1].requeued_as is None
+    for requeue in (
+        lambda one: one_attempt.store.requeue_tasks([one]).requeued[one],
+        one_attempt.store.requeue,
+    ):
+        lease = one_attempt.leased(title="Ours", brief={"title": "The brief's"})
+        one_attempt.store.heartbeat(lease.task_id, lease.fencing_token, checkpoint={"page": 7})
+        one_attempt.fail(lease)
+        assert one_attempt.store.overview(state="dead").tasks[-1].requeued_as is None
         new = requeue(lease.task_id)
-        assert town.store.overview(state="dead").tasks[-1].requeued_as == new
-        told = town.store.handover(new)
+        assert one_attempt.store.overview(state="dead").tasks[-1].requeued_as == new
+        told = one_attempt.store.handover(new)
         assert (told.title, told.checkpoint) == ("Ours", {"page": 7})
-        town.ok(town.claim())
+        one_attempt.ok(one_attempt.claim())
 
 
-def test_cancels_many_and_undoes_it(town: StoreHarness) -> None:
-    """Tasks end with all under them, each once, whoever is named with whom; undone, their work is on the
-    queue again and waits for what it waited for.
+def test_cancels_many_and_undoes_it(one_attempt: StoreHarness) -> None:
+    """Tasks are cancelled once each, with their descendants. An undo requeues them with their
+    dependencies.
     """
-    lease = town.leased()
-    children = town.store.split(lease.task_id, 1, [{"brief": {}}, {"brief": {}}])
-    basis = town.enqueue("other")
-    waiting = town.enqueue("other", depends_on=[basis], brief={"after": "basis"})
-    delayed = town.enqueue(delay_seconds=500)
-    done = town.store.cancel_tasks([children[0], lease.task_id, waiting, delayed, lease.task_id], "enough")
+    lease = one_attempt.leased()
+    children = one_attempt.store.split(lease.task_id, 1, [{"brief": {}}, {"brief": {}}])
+    basis = one_attempt.enqueue("other")
+    waiting = one_attempt.enqueue("other", depends_on=[basis], brief={"after": "basis"})
+    delayed = one_attempt.enqueue(delay_seconds=500)
+    done = one_attempt.store.cancel_tasks(
+        [children[0], lease.task_id, waiting, delayed, lease.task_id], "enough"
+    )
     assert sorted(done.cancelled) == sorted([children[0], lease.task_id, waiting, delayed])
     assert done.descendants == 1
-    assert {town.state(one) for one in (*children, lease.task_id, waiting, delayed)} == {"cancelled"}
-    assert town.store.cancel_tasks([waiting], "again").passed_over == {waiting: "the task is already cancelled"}
+    assert {one_attempt.state(one) for one in (*children, lease.task_id, waiting, delayed)} == {"cancelled"}
+    assert one_attempt.store.cancel_tasks([waiting], "again").passed_over == {
+        waiting: "the task is already cancelled"
+    }
 
-    requeued = town.store.undo_change(done.change_id)
+    requeued = one_attempt.store.undo_change(done.change_id)
 
     assert requeued.requeued.keys() == {lease.task_id, waiting, delayed}
-    new = town.store.task(requeued.requeued[waiting])
+    new = one_attempt.store.task(requeued.requeued[waiting])
     assert (new.state, new.depends_on, new.brief) == ("waiting", [basis], {"after": "basis"})
-    assert town.store.task(requeued.requeued[delayed]).not_before is not None
-    town.ok(town.claim("other"))
-    assert town.state(new.task_id) == "ready"
-    assert town.store.verify().findings == []
+    assert one_attempt.store.task(requeued.requeued[delayed]).not_before is not None
+    one_attempt.ok(one_attempt.claim("other"))
+    assert one_attempt.state(new.task_id) == "ready"
+    assert one_attempt.store.verify().findings == []
 
 
-def test_an_undo_keeps_the_order_of_tasks_and_their_ends(town: StoreHarness) -> None:
-    """A chain that is longer than a transaction takes comes back as a chain, also a second time. Its first
-    task still gets the output that it has waited for, and ends when it would have.
+def test_an_undo_keeps_the_order_of_tasks_and_their_ends(one_attempt: StoreHarness) -> None:
+    """A chain longer than one transaction is restored as a chain, even twice.
+
+    Its first task still receives its dependency's output and keeps its deadline.
     """
-    basis = town.leased()
-    town.ok(basis)
-    chain = [town.enqueue(depends_on=[basis.task_id], cancel_after_seconds=500)]
+    basis = one_attempt.leased()
+    one_attempt.ok(basis)
+    chain = [one_attempt.enqueue(depends_on=[basis.task_id], cancel_after_seconds=500)]
     for _ in range(TASKS_PER_CHANGE_MAX):
-        chain.append(town.enqueue(depends_on=chain[-1:]))
-    ends = town.store.task(chain[0]).cancel_at
+        chain.append(one_attempt.enqueue(depends_on=chain[-1:]))
+    ends = one_attempt.store.task(chain[0]).cancel_at
 
     for order in (reversed, iter):
-        change = town.store.cancel_tasks(order(chain), "a slip")
-        requeued = town.store.undo_change(change.change_id).requeued
+        change = one_attempt.store.cancel_tasks(order(chain), "a slip")
+        requeued = one_attempt.store.undo_change(change.change_id).requeued
         chain = [requeued[one] for one in chain]
         before = [basis.task_id, *chain[:-1]]
-        assert [town.store.task(one).depends_on for one in chain] == [[one] for one in before]
-        assert town.store.backlog("q").ready == 1
+        assert [one_attempt.store.task(one).depends_on for one in chain] == [[one] for one in before]
+        assert one_attempt.store.backlog("q").ready == 1
 
-    assert town.store.task(chain[0]).cancel_at == ends
-    assert [one.task_id for one in town.claim().dependencies] == [basis.task_id]
-    assert town.store.verify().findings == []
+    assert one_attempt.store.task(chain[0]).cancel_at == ends
+    assert [one.task_id for one in one_attempt.claim().dependencies] == [basis.task_id]
+    assert one_attempt.store.verify().findings == []
 
 
-def test_dismisses_many_and_undoes_it(town: StoreHarness) -> None:
-    """Dead tasks that need nobody stay as they are, and are failures no more until that is undone."""
-    dead = [broken(town, "no such branch") for _ in range(3)]
-    before = town.store.task(dead[0])
-    done = town.store.dismiss_tasks([*dead[:2], town.enqueue("other")])
+def test_dismisses_many_and_undoes_it(one_attempt: StoreHarness) -> None:
+    """Dismissed tasks stay dead, but do not count as failures until that is undone."""
+    dead = [dead_task(one_attempt, "no such branch") for _ in range(3)]
+    before = one_attempt.store.task(dead[0])
+    done = one_attempt.store.dismiss_tasks([*dead[:2], one_attempt.enqueue("other")])
     assert done.dismissed == dead[:2]
     assert [*done.passed_over.values()] == ["the task is ready, not dead"]
-    assert [group.count for group in town.store.failures()] == [1]
-    after = town.store.task(dead[0])
+    assert [group.count for group in one_attempt.store.failures()] == [1]
+    after = one_attempt.store.task(dead[0])
     assert (after.state, after.last_error, after.updated_at) == ("dead", "no such branch", before.updated_at)
-    assert town.store.undo_change(done.change_id).recalled == dead[:2]
-    assert town.store.task(dead[0]) == before
-    assert town.store.verify().findings == []
+    assert one_attempt.store.undo_change(done.change_id).recalled == dead[:2]
+    assert one_attempt.store.task(dead[0]) == before
+    assert one_attempt.store.verify().findings == []
 
 
-def test_only_operators_change_many(town: StoreHarness) -> None:
-    """Requeuing and cancelling many needs an admin key, which must hold what it changes."""
-    dead = broken(town, "no", "other")
-    key, admin = town.key(), town.key(scopes=["admin"], queues=["q"])
-    refused(town, "scope_denied", key.requeue_tasks, [dead])
-    refused(town, "scope_denied", key.cancel_tasks, [dead], "why")
-    refused(town, "scope_denied", key.change, NOBODY)
-    refused(town, "scope_denied", key.dismiss_tasks, [dead])
-    refused(town, "invalid_request", admin.dismiss_tasks, [""])
-    refused(town, "invalid_request", admin.requeue_tasks, "t")
-    refused(town, "invalid_request", admin.cancel_tasks, [dead], "x" * 9_000)
-    refused(town, "invalid_request", admin.change, "c_1")
+def test_only_operators_change_many(one_attempt: StoreHarness) -> None:
+    """Bulk changes need an admin key that holds the tasks' effect classes."""
+    dead = dead_task(one_attempt, "no", "other")
+    key, admin = one_attempt.key(), one_attempt.key(scopes=["admin"], queues=["q"])
+    refused(one_attempt, "scope_denied", key.requeue_tasks, [dead])
+    refused(one_attempt, "scope_denied", key.cancel_tasks, [dead], "why")
+    refused(one_attempt, "scope_denied", key.change, NOBODY)
+    refused(one_attempt, "scope_denied", key.dismiss_tasks, [dead])
+    refused(one_attempt, "invalid_request", admin.dismiss_tasks, [""])
+    refused(one_attempt, "invalid_request", admin.requeue_tasks, "t")
+    refused(one_attempt, "invalid_request", admin.cancel_tasks, [dead], "x" * 9_000)
+    refused(one_attempt, "invalid_request", admin.change, "c_1")
     assert admin.requeue_tasks([dead]).passed_over == {
         dead: "the API key does not grant access to this queue"
     }
-    assert town.store.change(NOBODY).requeued == {}
+    assert one_attempt.store.change(NOBODY).requeued == {}
 
 
-def test_who_works_on_what(town: StoreHarness) -> None:
-    """Each worker is told with the tasks that it holds and its last sign of life; one that fell silent stays
-    for an hour.
+def test_who_works_on_what(one_attempt: StoreHarness) -> None:
+    """Workers are listed with their tasks and last heartbeat. An unresponsive one stays listed for an
+    hour.
     """
-    lease = town.leased(brief={"title": "dig"})
-    town.world.pass_seconds(LAPSE / 2)
-    [worker] = town.store.workers()
+    lease = one_attempt.leased(brief={"title": "dig"})
+    one_attempt.world.pass_seconds(LAPSE / 2)
+    [worker] = one_attempt.store.workers()
     [task] = worker.tasks
     assert (worker.worker, worker.lapsed_at, task.title) == ("w", None, "dig")
     assert task.claimed_at == task.heard_at == lease.claimed_at
-    town.world.pass_seconds(LAPSE)
-    town.store.reap()
-    lapsed_at = town.now()
-    [worker] = town.store.workers()
+    one_attempt.world.pass_seconds(LAPSE)
+    one_attempt.store.reap()
+    lapsed_at = one_attempt.now()
+    [worker] = one_attempt.store.workers()
     assert (worker.tasks, worker.lapsed_at, worker.lapses) == ([], lapsed_at, 1)
-    town.world.pass_seconds(3_601)
-    assert town.store.workers() == []
+    one_attempt.world.pass_seconds(3_601)
+    assert one_attempt.store.workers() == []
 
 
-def test_what_jobs_cost(town: StoreHarness) -> None:
-    """Costs are added up by queue, worker, model and day, for jobs whose lease lives and for others."""
+def test_what_jobs_cost(one_attempt: StoreHarness) -> None:
+    """Costs are grouped by queue, worker, model and day, for both live and ended leases."""
     for worker, queue, cost in (("ann", "q", 0.5), ("ann", "other", 0.25), ("bob", "q", None)):
-        town.enqueue(queue)
-        lease = town.claim(queue, worker)
-        name = town.name("job")
-        town.store.register_job(lease.task_id, lease.fencing_token, name, "m")
+        one_attempt.enqueue(queue)
+        lease = one_attempt.claim(queue, worker)
+        name = one_attempt.name("job")
+        one_attempt.store.register_job(lease.task_id, lease.fencing_token, name, "m")
         usage = {"input_tokens": 7, "output_tokens": 3, "cached_input_tokens": 5}
-        town.store.update_job(name, "completed", usage=usage, cost_usd=cost)
+        one_attempt.store.update_job(name, "completed", usage=usage, cost_usd=cost)
         if worker == "ann":
-            town.ok(lease)
-        town.world.pass_seconds(LAPSE / 2)
-    costs = town.store.costs()
+            one_attempt.ok(lease)
+        one_attempt.world.pass_seconds(LAPSE / 2)
+    costs = one_attempt.store.costs()
     assert (costs.total_usd, costs.tokens, costs.looked, costs.whole) == (0.75, 30, 3, True)
     assert [(one.name, one.cost_usd, one.unpriced) for one in costs.workers] == [
         ("ann", 0.75, 0),
         ("bob", 0, 1),
     ]
     assert [(one.name, one.cost_usd) for one in costs.queues] == [("q", 0.5), ("other", 0.25)]
-    assert [one.name for one in costs.days] == [town.now()[:10]]
-    assert town.store.costs("other").total_usd == 0.25
-    assert town.store.costs(since=town.after(1)).looked == 0
+    assert [one.name for one in costs.days] == [one_attempt.now()[:10]]
+    assert one_attempt.store.costs("other").total_usd == 0.25
+    assert one_attempt.store.costs(since=one_attempt.after(1)).looked == 0
 
 
-def test_finds_tasks_by_id_prefix(town: StoreHarness) -> None:
+def test_finds_tasks_by_id_prefix(one_attempt: StoreHarness) -> None:
     """Matches come in id order, combine with other filters and pages, and respect the key's queues."""
     for task_id, queue in (
         ("a_2", "q"),
@@ -358,14 +373,14 @@ def test_finds_tasks_by_id_prefix(town: StoreHarness) -> None:
         ("A_4", "q"),
         ("a", "q"),
     ):
-        town.enqueue(queue, task_id=task_id)
-    find = town.store.find_tasks
+        one_attempt.enqueue(queue, task_id=task_id)
+    find = one_attempt.store.find_tasks
 
     first = find(id_prefix="a_", limit=2)
     assert ids(first) == ["a_1", "a_2"]
     assert ids(find(id_prefix="a_", after=first.next)) == ["a_3"]
     assert ids(find(id_prefix="a_", queue="other")) == ["a_1"]
     assert ids(find(id_prefix="a_", state="dead")) == []
-    assert town.store.count_tasks(id_prefix="a") == 5
-    limited = town.store.as_key(town.store.issue_key(name="reader", queues=["q"]).key)
+    assert one_attempt.store.count_tasks(id_prefix="a") == 5
+    limited = one_attempt.store.as_key(one_attempt.store.issue_key(name="reader", queues=["q"]).key)
     assert ids(limited.find_tasks(id_prefix="a_")) == ["a_2", "a_3"]

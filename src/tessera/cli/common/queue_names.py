@@ -13,7 +13,7 @@ from tessera.core.limits import PAGE_MAX
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
-_UNKNOWN: Final = re.compile(r"no queue (\S+): define it first")
+_UNKNOWN: Final = re.compile(r"queue (\S+?)(?: does not exist)?: (define it first)")
 
 
 @contextmanager
@@ -26,8 +26,7 @@ def suggesting_queues(store: Tessera) -> Iterator[None]:
         closest = unknown and _nearest(store, unknown[1])
         if not unknown or not closest:
             raise
-        message = f"no queue {unknown[1]}: did you mean {closest}?"
-        raise NotFound(error.detail.replace(unknown[0], message), **error.extra) from error
+        raise NotFound(error.detail.replace(unknown[2], f"did you mean {closest}?"), **error.extra) from error
 
 
 def _nearest(store: Tessera, name: str) -> str | None:

@@ -25,7 +25,7 @@ filter_options = options.combined(
     click.option(
         "--since", type=options.TIMESTAMP, help="Only tasks changed since then: 2h, yesterday, 2026-12-01."
     ),
-    click.option("--until", type=options.TIMESTAMP, help="Only tasks last changed before then."),
+    click.option("--until", type=options.TIMESTAMP, help="Only tasks last changed up to then."),
 )
 
 

@@ -1,4 +1,4 @@
-"""`counts`, `health`, `events`, `reap`, and how answers look."""
+"""`counts`, `health`, `events`, `reap` and output formatting."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tessera.cli.common.text_layout import NATURAL_WIDTH, Facts, Group, Text, is
 
 
 def test_counts(cli, enqueue) -> None:
-    """Counts are the wire's model, and a table for people."""
+    """Counts are printed as the API's JSON or as a table."""
     enqueue()
 
     assert cli.json("counts")["queues"]["q"]["ready"] == 1
@@ -60,13 +60,13 @@ def test_recount_that_disagrees(cli, store, url, enqueue) -> None:
 
 
 def _spoil(url: str, what: str) -> None:
-    """Change the counts behind the store's back."""
+    """Corrupt the counts directly in the database."""
     code = f"import apsw, sys; apsw.Connection(sys.argv[1]).execute('update counts set {what}')"
     subprocess.run([sys.executable, "-c", code, url], check=True)
 
 
 def test_health(cli, enqueue) -> None:
-    """Health exits 0 and tells the queue's state and the reaper's last run."""
+    """Health exits 0 and shows the queue's state and the reaper's last run."""
     enqueue()
     assert cli("health").stdout.startswith("The store is healthy.\n")
     assert "last reaped never" in cli("health").stdout
@@ -79,13 +79,13 @@ def test_health(cli, enqueue) -> None:
 
 
 def test_reap(cli) -> None:
-    """Reaping tells how much was due."""
+    """`reap` prints how many items it processed."""
     assert cli.json("reap") == {"reaped": 0}
     assert cli("reap").stdout == "0 processed.\n"
 
 
 def test_events(cli, enqueue) -> None:
-    """A page of the log after a seq, in JSON and as a table."""
+    """A page of events after a sequence number, as JSON and as a table."""
     task_id = enqueue()
 
     events = cli.json("events", "--after", "1", "--limit", "1")["events"]
@@ -96,7 +96,7 @@ def test_events(cli, enqueue) -> None:
 
 
 def test_follow(cli, enqueue) -> None:
-    """`--follow` prints what was there and what comes, a JSON document a line, and Ctrl-C ends it well."""
+    """`--follow` prints existing and new events as JSON Lines, and exits cleanly on Ctrl-C."""
     first = enqueue()
     with cli.process("events", "--follow", "--after", "1", "--limit", "1", "--json") as follower:
         assert json.loads(follower.stdout.readline())["task_id"] == first
@@ -117,7 +117,7 @@ def test_follow_for_people(cli, enqueue) -> None:
 
 
 def test_text_of_a_task_cannot_drive_the_terminal(cli, store, enqueue) -> None:
-    """Control, direction and markup characters of a worker or an error show as what they are."""
+    """Control, direction and markup characters in a worker name or an error are shown literally."""
     task_id = enqueue(brief={"text": "[red]\u202e"})
     store.claim("q", "w\x1b[31m")
     shown = cli("tasks", "show", task_id).stdout
@@ -128,14 +128,14 @@ def test_text_of_a_task_cannot_drive_the_terminal(cli, store, enqueue) -> None:
 
 
 def test_every_answer_has_a_view() -> None:
-    """What no view knows is an error, not an empty line."""
+    """A result without a view raises an error instead of printing nothing."""
     with pytest.raises(TypeError, match="no view for NoneType"):
         view(None)
     assert view(models.Reaped(1))
 
 
 def test_a_pipe_gets_what_rich_would_write() -> None:
-    """Plain text is written without rich, and looks the same to a character."""
+    """Plain text, written without rich, is identical to rich's output."""
     rows = [("t_1", "done", None, "two\nlines"), ("漢字 é", 3, "a", ""), ("", "", "", "\x1b[1m")]
     content = Group(
         Text("one\n\ntwo", "bold"),
@@ -158,7 +158,7 @@ def test_a_pipe_gets_what_rich_would_write() -> None:
 
 
 def test_lease_shows_its_children(cli, store, enqueue) -> None:
-    """A parent back from a split shows what its children came to."""
+    """A parent's lease shows its children's results."""
     parent = enqueue()
     store.claim("q", "w")
     [child] = store.split(parent, 1, [{"brief": {}}])
@@ -169,13 +169,13 @@ def test_lease_shows_its_children(cli, store, enqueue) -> None:
 
 
 def test_a_removed_schedule_is_never_due(cli, store) -> None:
-    """The answer to `remove` shows what the schedule was."""
+    """`remove` prints the schedule that it removed."""
     store.define_queue("q")
     store.define_schedule("s", every_seconds=900, task={"queue": "q", "kind": "k", "brief": {}})
     assert cli("schedules", "remove", "s").stdout.splitlines()[1].split()[-1] == "never"
 
 
-def test_counts_tell_of_ready_tasks_that_wait_for_a_retry(cli, store, enqueue) -> None:
+def test_counts_explain_ready_tasks_in_backoff(cli, store, enqueue) -> None:
     """A task with a backoff counts as ready. Where no ready task can be claimed, the command says why."""
     store.define_queue("q", backoff_base_seconds=600, backoff_cap_seconds=600)
     enqueue()
