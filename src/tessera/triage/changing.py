@@ -173,7 +173,7 @@ def each_allowed(
         row = known.get(task_id)
         try:
             if row is None or not tasks.in_sight(tx, caller, row):
-                raise NotFound("no such task")
+                raise NotFound("the task does not exist")
             grants.covers_task(caller, tasks.queue_of(tx, row).name, row.kind)
             check(caller, row)
             rows.append(row)
