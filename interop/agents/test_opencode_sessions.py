@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Callable
 
 from tessera.wake import states
-from tessera.wake.endpoints.protocol import Result
 from tessera.wake.message_text import frame
 from tessera.wake.sessions import opencode
+from tessera.wake.states import Result
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
 from tests.system.agents.terminals import READY, Terminal

@@ -90,7 +90,7 @@ def test_a_conversation_that_goes_on(terminal: Terminals, home: Home, model: Mod
     (after,) = sessions(home)
     assert (after.session_id, after.pid != before.pid) == (before.session_id, True)
     assert model.times_seen(wake) == 1
-    assert f"ok  sessions: claude {TRIED['claude']} in {home.project} takes wakes" in home.run(
+    assert f"ok  sessions: claude {TRIED['claude']} in {home.project} can receive wakes" in home.run(
         "tessera", "wake", "doctor"
     )
     screen.leave()

@@ -10,10 +10,10 @@ from collections.abc import Callable
 import pytest
 
 from tessera.wake import states
-from tessera.wake.endpoints.protocol import Result
 from tessera.wake.message_text import frame
 from tessera.wake.sessions import codex
 from tessera.wake.sessions.session import Session
+from tessera.wake.states import Result
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
 from tests.system.agents.scripts import long_turn, say

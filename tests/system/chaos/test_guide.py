@@ -47,9 +47,9 @@ def test_postgres_guide_runs_as_it_stands(tmp_path: Path) -> None:
     assert shell.returncode == 0, said
     assert '"claimed_at"' in said
     assert '"replayed":false' in said
-    assert "tokens handed out before are refused" in said
-    assert said.count("The store is sound.") == 2
-    assert "NOT sound" not in said
+    assert "Earlier tokens are rejected" in said
+    assert said.count("The store passed all checks.") == 2
+    assert "FAILED verification" not in said
 
 
 def test_postgres_deployment_names_what_there_is() -> None:

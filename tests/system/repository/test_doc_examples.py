@@ -45,8 +45,8 @@ PASTED = [
     ("docs/guides/swarm.md", AGENT, ["Merge tessera/do-"], ["Merge tessera/do-"]),
     ("docs/guides/handover.md", "", ["Read b.py, not a.py.", "The board"], ["shown before"]),
     ("docs/guides/tasks.md", "", ['"subject":"Signing keys, again"'], ['"subject":"Signing keys, again"']),
-    ("docs/guides/backup.md", "tessera queues define review", ["is restored from"], ["is restored from"]),
-    ("docs/guides/upgrading.md", "tessera queues define review", ["is restored from"], ["is restored from"]),
+    ("docs/guides/backup.md", "tessera queues define review", ["Restored "], ["Restored "]),
+    ("docs/guides/upgrading.md", "tessera queues define review", ["Restored "], ["Restored "]),
     (
         "docs/guides/lite.md",
         "",
@@ -145,4 +145,4 @@ def test_pages_can_be_pasted_one_after_another(tmp_path: Path) -> None:
 
     said = paste("\n".join(session(page, tmp_path, port) for page in pages), tmp_path)
 
-    assert "Nothing needs you to act." in said
+    assert "No action is needed." in said
