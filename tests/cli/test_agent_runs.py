@@ -77,12 +77,12 @@ def test_a_run_of_claude_code_that_failed(event, error) -> None:
         lines({**CLAUDE, "total_cost_usd": None}),
     ],
 )  # fmt: skip
-def test_what_is_no_report(printed) -> None:
+def test_other_output_is_not_a_report(printed) -> None:
     """Plain text, other JSON, and a report followed by other output are not reports."""
     assert parse_run(printed) is None
 
 
-def test_half_an_emoji_does_not_cost_the_answer() -> None:
+def test_lone_surrogate_is_replaced() -> None:
     """A lone surrogate in the JSON is replaced instead of failing the task."""
     printed = json.dumps({**CLAUDE, "result": "fine \ud83d"}).encode()
     assert parse_run([printed]).answer == "fine ?"
@@ -149,7 +149,7 @@ def test_a_report_over_the_limit_is_noted(cli, store, enqueue, tmp_path) -> None
     assert [job.cost_usd for job in store.jobs(task_id).jobs] == [0.0153] * 2
 
 
-def test_a_run_that_cannot_be_noted_counts(cli, store, enqueue) -> None:
+def test_result_is_submitted_if_the_cost_cannot_be_recorded(cli, store, enqueue) -> None:
     """If the store rejects the job, a warning is printed and the result is still submitted."""
     task_id = enqueue()
 

@@ -19,7 +19,7 @@ def leased(store, enqueue) -> str:
     return task_id
 
 
-def test_register_gives_the_wire_s_job(cli, leased) -> None:
+def test_register_prints_the_job_as_json(cli, leased) -> None:
     """A new job is queued with no usage or cost, and registering it again returns it unchanged."""
     job = cli.json("jobs", "register", leased, "1", "resp_1", "--model", "muse")
 

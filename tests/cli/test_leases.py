@@ -13,7 +13,7 @@ def leased(store, enqueue) -> str:
     return task_id
 
 
-def test_claim_gives_the_wire_s_lease(cli, enqueue) -> None:
+def test_claim_prints_the_lease_as_json(cli, enqueue) -> None:
     """`claim --json` prints the lease itself."""
     task_id = enqueue(brief={"n": 1})
 
@@ -110,7 +110,7 @@ def test_submit_used_wrongly(cli, leased, rest) -> None:
     assert cli.json("tasks", "results", leased) == {"results": []}
 
 
-def test_an_error_alone_is_told_what_it_lacks(cli, leased) -> None:
+def test_error_option_requires_failed(cli, leased) -> None:
     """`--error` alone asks for `--failed` rather than for an output."""
     assert "--error requires --failed" in cli("submit", leased, "1", "--error", "boom", code=2).stderr
 

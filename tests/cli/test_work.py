@@ -87,7 +87,7 @@ def test_a_failure_is_retried(cli, store, enqueue) -> None:
     assert "the task is now ready; boom" in stderr.stderr
 
 
-def test_output_that_is_no_json_fails(cli, store, enqueue) -> None:
+def test_invalid_json_output_fails(cli, store, enqueue) -> None:
     """Plain text on stdout fails the attempt, and the error suggests `--text`."""
     task_id = enqueue()
 
@@ -98,7 +98,7 @@ def test_output_that_is_no_json_fails(cli, store, enqueue) -> None:
     assert "`tessera work --text`" in stderr
 
 
-def test_text_is_handed_in_as_a_string(cli, store, enqueue) -> None:
+def test_text_is_submitted_as_a_string(cli, store, enqueue) -> None:
     """With `--text`, stdout is submitted as a string, which dependents receive unchanged."""
     child = enqueue()
     enqueue(depends_on=[child])
@@ -109,7 +109,7 @@ def test_text_is_handed_in_as_a_string(cli, store, enqueue) -> None:
     assert store.claim("q", "w").dependencies[0].output == "Looks fine.\n\0\nShip it."
 
 
-def test_text_that_is_no_utf8_is_handed_in_and_told(cli, store, enqueue) -> None:
+def test_invalid_utf8_is_submitted_with_a_warning(cli, store, enqueue) -> None:
     """Invalid bytes are replaced, with a warning even in quiet mode."""
     task_id = enqueue()
 
@@ -218,7 +218,7 @@ def test_a_program_that_cannot_start_keeps_the_task_whole(cli, store, enqueue, t
         ("#!/absent\n", "the interpreter in its #! line is installed"),
     ],
 )
-def test_a_script_that_cannot_start_is_told_what_to_do(cli, enqueue, tmp_path, text, hint) -> None:
+def test_script_that_cannot_start_gets_a_hint(cli, enqueue, tmp_path, text, hint) -> None:
     """A script with a missing or broken #! line gets a hint on how to fix it."""
     script = tmp_path / "script"
     script.write_text(text)
@@ -231,7 +231,7 @@ def test_a_script_that_cannot_start_is_told_what_to_do(cli, enqueue, tmp_path, t
     assert hint in failed.stderr
 
 
-def test_a_machine_that_cannot_is_not_the_command_s_fault() -> None:
+def test_system_error_is_not_blamed_on_the_command() -> None:
     """An error that does not name the program, such as a failed fork, is an internal error."""
     error = command_handler.cannot_run(
         "true", BlockingIOError(errno.EAGAIN, "Resource temporarily unavailable")
@@ -327,7 +327,7 @@ def test_json_of_a_lease_is_what_claim_prints(cli, store, enqueue) -> None:
         (("sh", "-c", "absent-program"), "absent-program"),
     ],
 )
-def test_a_wrong_set_up_stops_the_worker_and_spends_no_task(cli, store, enqueue, command, advice) -> None:
+def test_setup_failures_stop_the_worker_without_failing_tasks(cli, store, enqueue, command, advice) -> None:
     """Repeated setup failures stop the worker with advice, and no task has a failure counted."""
     tasks = [enqueue() for _ in range(5)]
 

@@ -154,9 +154,7 @@ def test_a_command_may_finish_after_handing_back(cli, store, enqueue, pipe) -> N
     assert store.task(task_id).parks == 1
 
 
-def test_a_result_that_the_service_does_not_take_is_told_and_counts(
-    cli, store, enqueue, url, tmp_path
-) -> None:
+def test_lost_result_is_reported_and_sets_the_exit_code(cli, store, enqueue, url, tmp_path) -> None:
     """A delayed submit is reported immediately. A second signal discards the result, with exit code 1."""
     task_id = enqueue()
     key = tmp_path / "key"

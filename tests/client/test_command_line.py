@@ -26,7 +26,7 @@ def run(service, key):
     return run
 
 
-def test_a_task_from_its_queue_to_its_receipt(run) -> None:
+def test_task_lifecycle_over_http(run) -> None:
     """Define, enqueue, claim, submit and query give the same output as on a local store."""
     run("queues", "define", "far")
     task_id = json.loads(run("enqueue", "far", "k", '{"n": 1}', "--json").stdout)["task_id"]
@@ -38,14 +38,14 @@ def test_a_task_from_its_queue_to_its_receipt(run) -> None:
     assert "submitted" in run("events", "--limit", "10000").stdout
 
 
-def test_a_refusal_is_a_line_and_an_exit_code(run) -> None:
+def test_service_error_is_one_line_and_an_exit_code(run) -> None:
     """A service error produces the same message and exit code as on a local store."""
     assert run("tasks", "show", "nobody", code=1).stderr == "error: not_found: the task does not exist\n"
     wrong = run("counts", code=1, TESSERA_KEY="wrong")
     assert wrong.stderr.startswith("error: unauthorized: ")
 
 
-def test_no_key_is_told_where_to_put_one(run) -> None:
+def test_missing_key_error_says_how_to_provide_one(run) -> None:
     """A missing key gets advice on how to provide one; a wrong key does not."""
     none = run("counts", code=1, TESSERA_KEY="").stderr
 
@@ -109,7 +109,7 @@ def test_a_program_works_for_a_service(run, service, key, tmp_path: Path) -> Non
     assert json.loads(run("tasks", "show", task_id, "--json").stdout)["park_reason"] == "why"
 
 
-def test_a_service_tells_of_an_id_that_keeps_another_brief(run) -> None:
+def test_service_warns_of_an_existing_id_with_a_different_brief(run) -> None:
     """The warning matches a local store's, because a response header carries it."""
     run("queues", "define", "far")
     run("enqueue", "far", "k", '{"n": 1}', "--task-id", "kept")

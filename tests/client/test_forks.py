@@ -44,7 +44,7 @@ def _output_of(child: tuple[int, int]) -> str:
     return output
 
 
-def test_answers_go_to_who_asked(service: Service, owner: Tessera) -> None:
+def test_forked_processes_get_their_own_responses(service: Service, owner: Tessera) -> None:
     """A parent and its children can share a client without receiving each other's responses."""
     key = owner.issue_key(scopes=["admin", "store"]).key
     with tessera.Client(service.url, key=key) as client:
@@ -62,7 +62,7 @@ def test_answers_go_to_who_asked(service: Service, owner: Tessera) -> None:
         assert client.queues() is not None
 
 
-def test_answers_go_to_who_asked_on_a_loop(service: Service, owner: Tessera) -> None:
+def test_forked_async_clients_get_their_own_responses(service: Service, owner: Tessera) -> None:
     """Children with their own event loops can share their parent's async client."""
     key = owner.issue_key(scopes=["admin", "store"]).key
     client = tessera.AsyncClient(service.url, key=key)
@@ -97,10 +97,10 @@ def test_a_closed_client_stays_closed_in_a_child(service: Service) -> None:
     assert _output_of(_in_child(ask)) == "the client is closed"
 
 
-def test_children_draw_ids_of_their_own() -> None:
+def test_forked_children_generate_distinct_ids() -> None:
     """Forked children generate distinct ids, although they inherit the same random state."""
     new_id = real_runtime().new_id
     new_id("t_")
     tails = [_output_of(_in_child(lambda: new_id("t_")[-15:])) for _ in range(CHILDREN)]
     assert len({*tails, new_id("t_")[-15:]}) == CHILDREN + 1
-    assert all(isinstance(chance, random.Random) for chance in clock_and_chance._chances)
+    assert all(isinstance(source, random.Random) for source in clock_and_chance._generators)

@@ -70,7 +70,7 @@ def test_a_command_loads_what_it_needs(path, owner, service, key, command: tuple
         assert found <= features, found - features
 
 
-def test_the_module_names_what_is_loaded_later() -> None:
+def test_lazy_names_are_importable() -> None:
     """Lazily imported names are still listed and importable."""
     assert {"AsyncClient", "AsyncTessera", "Client"} <= set(dir(tessera.client)) | set(tessera.client.__all__)
     assert tessera.client.AsyncClient.__name__ == "AsyncClient"

@@ -97,7 +97,7 @@ def test_a_connection_is_used_again_while_it_lasts(client: Tessera, service, key
         assert http._idle[0][0] is not second
 
 
-def test_what_does_not_answer_in_time(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_timeouts_and_connect_errors(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """A silent server causes a read timeout, and a closed port a connect error."""
     monkeypatch.setattr("tessera.client.plain_http.READ_SECONDS", 0.05)
     with socket.create_server(("127.0.0.1", 0)) as silent:

@@ -34,7 +34,7 @@ def client(stand_in, world: World):
         yield client
 
 
-def test_a_definite_refusal_is_sent_again_when_it_says(client, stand_in, answer, world) -> None:
+def test_definite_error_is_retried_after_retry_after(client, stand_in, answer, world) -> None:
     """Any operation is retried after a definite `unavailable`, following Retry-After plus a backoff."""
     busy = answer(503, problem(Unavailable(definite=True)), kind="application/problem+json", Retry_After="2")
     stand_in.acts[:] = [busy, answer(201, ENQUEUED)]
@@ -44,7 +44,7 @@ def test_a_definite_refusal_is_sent_again_when_it_says(client, stand_in, answer,
     assert 2_000_000 < world.elapsed_us <= 2_100_000
 
 
-def test_an_event_loop_s_client_does_the_same(stand_in, answer, world) -> None:
+def test_async_client_retries(stand_in, answer, world) -> None:
     """The async client also retries, without blocking its event loop."""
     busy = answer(429, problem(RateLimited()), kind="application/problem+json")
     stand_in.acts[:] = [busy, busy, answer(201, ENQUEUED)]
@@ -77,7 +77,7 @@ def test_an_event_loop_s_client_does_the_same(stand_in, answer, world) -> None:
         (lambda client: client.counts(), 4),
     ],
 )  # fmt: skip
-def test_what_may_have_happened_is_not_done_twice(client, stand_in, act, times) -> None:
+def test_only_idempotent_requests_are_retried_after_a_disconnect(client, stand_in, act, times) -> None:
     """After a disconnect, only idempotent requests are retried, and the error is not definite."""
     stand_in.acts[:] = [None]
 
@@ -88,7 +88,7 @@ def test_what_may_have_happened_is_not_done_twice(client, stand_in, act, times) 
     assert len(set(stand_in.requests)) == 1  # a claim keeps its idempotency key
 
 
-def test_a_claim_goes_out_under_a_key_of_its_own(client, stand_in, answer) -> None:
+def test_each_claim_gets_an_idempotency_key(client, stand_in, answer) -> None:
     """Each claim gets a new idempotency key unless the caller provides one."""
     stand_in.acts[:] = [answer(204, Retry_After="7")]
 
@@ -100,7 +100,7 @@ def test_a_claim_goes_out_under_a_key_of_its_own(client, stand_in, answer) -> No
     assert b"idempotency_key" not in b"".join(stand_in.requests)
 
 
-def test_what_will_not_pass_is_not_asked_again(client, stand_in, answer) -> None:
+def test_permanent_errors_are_not_retried(client, stand_in, answer) -> None:
     """Conflicts, permission errors and internal errors are raised without a retry."""
     for error in (StaleLease("too late"), Forbidden(), TesseraError()):
         stand_in.acts[:] = [answer(error.status, problem(error), kind="application/problem+json")]
@@ -111,7 +111,7 @@ def test_what_will_not_pass_is_not_asked_again(client, stand_in, answer) -> None
         assert len(stand_in.requests) == 1
 
 
-def test_nobody_there_is_definite(world) -> None:
+def test_refused_connection_is_definite(world) -> None:
     """A refused connection certainly changed nothing, so it is retried with increasing backoff."""
     client = tessera.Client("http://127.0.0.1:9", runtime=world.runtime(), retries=3)
     with client, pytest.raises(Unavailable, match=r"at http://127\.0\.0\.1:9 \(") as raised:
@@ -133,7 +133,7 @@ def test_nobody_there_is_definite(world) -> None:
         ((429, b"slow down"), "rate_limited"),
     ],
 )
-def test_somebody_else_may_answer(client, stand_in, answer, reply, code) -> None:
+def test_foreign_responses_are_recognized(client, stand_in, answer, reply, code) -> None:
     """A response that is not from Tessera is reported as such, and redirects are not followed."""
     status, body = reply
     stand_in.acts[:] = [answer(status, body, kind="text/html", Location="http://127.0.0.1:9/")]
@@ -156,7 +156,7 @@ def test_cloudflare_s_origin_errors_are_retried_where_that_is_safe(client, stand
     assert not error.value.definite
 
 
-def test_a_newer_service_may_say_more(client, stand_in, answer) -> None:
+def test_unknown_response_fields_are_ignored(client, stand_in, answer) -> None:
     """Unknown response fields are ignored at any depth, so workers keep running through an upgrade."""
     counts = dict.fromkeys(("ready", "leased", "waiting", "done", "dead", "cancelled"), 0)
     counts_response = {
@@ -169,7 +169,7 @@ def test_a_newer_service_may_say_more(client, stand_in, answer) -> None:
     assert client.counts().queues["q"].ready == 0
 
 
-def test_bytes_that_the_wire_spoilt_are_refused(client, stand_in, answer) -> None:
+def test_corrupt_downloads_are_rejected(client, stand_in, answer) -> None:
     """A downloaded blob is checked against its hash and fetched again on a mismatch."""
     sha256 = hashlib.sha256(b"whole").hexdigest()
     good, bad = (answer(200, body, kind="text/plain", ETag=f'"{sha256}"') for body in (b"whole", b"hole"))
@@ -193,7 +193,7 @@ def test_bytes_that_cannot_be_put_are_not_sent(client, stand_in, data) -> None:
     assert stand_in.requests == []
 
 
-def test_patience_ends() -> None:
+def test_backoff_is_capped_and_retries_are_limited() -> None:
     """The backoff doubles up to a cap. Retry-After is honoured unless it exceeds 30 seconds."""
     retry_policy = RetryPolicy(retries=9)
     most = [
@@ -205,7 +205,7 @@ def test_patience_ends() -> None:
     assert [retry_policy.pause(one, False, 1, lambda low, _: low) for one in asked] == [3.05, None]
 
 
-def test_the_verbs_that_are_the_same_again_exist() -> None:
+def test_idempotent_operations_exist() -> None:
     """The list of idempotent operations names only existing write operations."""
     assert all(not SURFACE[name].reads for name in IDEMPOTENT)
 

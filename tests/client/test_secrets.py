@@ -14,7 +14,7 @@ from tessera.core.errors import InvalidRequest, Unauthorized, Unavailable
 SECRET = "s3cret-of-this-test-and-no-other"
 
 
-def test_a_key_shows_itself_nowhere(service, caplog) -> None:
+def test_key_never_leaks(service, caplog) -> None:
     """The key appears in no `repr`, debug log or traceback."""
     caplog.set_level(logging.DEBUG)
     with tessera.Client(service.url, SECRET) as client, pytest.raises(Unauthorized) as raised:
@@ -50,7 +50,7 @@ def test_the_environment_holds_the_key(service, key, monkeypatch) -> None:
         assert isinstance(opened, tessera.Client)
 
 
-def test_a_file_is_its_owner_s_whatever_the_environment_holds(path, monkeypatch) -> None:
+def test_local_store_ignores_the_environment_key(path, monkeypatch) -> None:
     """TESSERA_KEY applies only to services. A file has all permissions unless a key is passed."""
     monkeypatch.setenv("TESSERA_KEY", SECRET)
 
@@ -75,7 +75,7 @@ def test_a_url_holds_no_secret(url) -> None:
 
 
 @pytest.mark.parametrize("secret", ["", "a b", "x\nHost: evil", "schlüssel", "x" * 513])
-def test_what_no_header_can_carry_is_no_key(secret) -> None:
+def test_malformed_key_is_rejected(secret) -> None:
     """A key that is not visible ASCII is rejected without being echoed."""
     with pytest.raises(InvalidRequest) as raised:
         tessera.Client("http://host", secret)

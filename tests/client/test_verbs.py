@@ -28,7 +28,7 @@ def verbs(kind: type) -> dict[str, inspect.Signature]:
     }
 
 
-def test_the_async_verbs_are_the_library_s() -> None:
+def test_async_operations_match_the_library() -> None:
     """The async client has exactly the operations of `Tessera`, as coroutines with the same signatures."""
     assert verbs(AsyncVerbs) == verbs(Tessera)
     assert all(inspect.iscoroutinefunction(getattr(AsyncVerbs, name)) for name in verbs(Tessera))
@@ -87,7 +87,7 @@ async def scenario(store: Any, owner: Tessera, queue: str) -> list[Any]:
     return observed
 
 
-def test_each_tells_the_same_story(service, key, owner) -> None:
+def test_library_and_clients_respond_alike(service, key, owner) -> None:
     """The library, the client and the async client give the same responses."""
 
     async def remotely() -> list[Any]:
@@ -155,7 +155,7 @@ def _fields(model: Any) -> dict[str, Any]:
     return {name: getattr(model, name) for name in model.__struct_fields__}
 
 
-def test_refusals_are_the_library_s_classes(client, owner) -> None:
+def test_service_errors_use_the_library_classes(client, owner) -> None:
     """A service error is raised with the same class, code and detail as in the library."""
     owner.define_queue("mine")
     task_id = owner.enqueue(queue="mine", kind="k", brief={})
@@ -168,11 +168,11 @@ def test_refusals_are_the_library_s_classes(client, owner) -> None:
     with pytest.raises(InvalidRequest, match="kind"):
         client.enqueue(queue="mine", kind="No Kind", brief={})
     assert (stale.value.code, stale.value.status, stale.value.definite) == ("stale_lease", 409, True)
-    assert stale.value.detail == StaleLease.__doc__
+    assert stale.value.detail == StaleLease().detail
 
 
 @pytest.mark.parametrize("task_id", ["", "a/b", "..", "?", "%2e", "ü", "x" * 200, 5, None])
-def test_ids_that_are_none_are_refused_as_the_library_does(client, owner, task_id) -> None:
+def test_malformed_ids_are_rejected_as_in_the_library(client, owner, task_id) -> None:
     """A malformed id gets the same error code as on a local store."""
     with pytest.raises(tessera.TesseraError) as local:
         owner.task(task_id)
@@ -189,7 +189,7 @@ def test_without_a_key_there_is_health(service) -> None:
             client.counts()
 
 
-def test_what_is_for_the_store_s_machine_stays_there(client) -> None:
+def test_local_only_operations_are_rejected(client) -> None:
     """Approving a `public` key is rejected before any request is sent."""
     with pytest.raises(InvalidRequest, match="not available over HTTP"):
         client.issue_approval(queues=["q"], effect_classes=["public"])
@@ -212,7 +212,7 @@ def test_a_claim_waits_for_its_task(client, owner) -> None:
 
 
 @pytest.mark.parametrize("near", [True, False])
-def test_a_task_s_end_is_waited_for(client, owner, near) -> None:
+def test_task_query_waits_for_the_end(client, owner, near) -> None:
     """A waiting query returns when the task ends, or returns the unchanged task on timeout."""
     owner.define_queue("ends")
     task_id = owner.enqueue(queue="ends", kind="k", brief={})
@@ -227,7 +227,7 @@ def test_a_task_s_end_is_waited_for(client, owner, near) -> None:
     assert asyncio.run(both()).state == "cancelled"
 
 
-def test_upkeep_stays_on_the_store_s_machine(client, tmp_path) -> None:
+def test_maintenance_needs_direct_access(client, tmp_path) -> None:
     """`verify` and `backup` are rejected on a client, and nothing is written."""
     with pytest.raises(InvalidRequest, match="needs direct access to the store"):
         client.verify()

@@ -153,7 +153,7 @@ def uploads(tx: Any, runtime: Any) -> bool:
     return tx.one("upload_left_behind", now=tx.now + 10**12) is not None
 
 
-def test_an_act_is_plain_steps() -> None:
+def test_multi_step_operation_runs_without_an_engine() -> None:
     """A multi-step operation can be driven without an engine: it yields requests and receives results."""
     act = put_blob(PutBlob())
     assert isinstance(next(act), TakeBytes)

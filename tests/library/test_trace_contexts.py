@@ -51,7 +51,7 @@ def test_tasks_keep_the_trace_that_they_name() -> None:
 
 
 @pytest.mark.parametrize("text", [None, "", "00-0-0-0", GIVEN.upper(), f"{GIVEN}\n", f" {GIVEN}"])
-def test_what_is_malformed_counts_as_none(text: str | None) -> None:
+def test_malformed_trace_context_is_ignored(text: str | None) -> None:
     """A value that is not a W3C `traceparent` is ignored."""
     assert trace_context.well_formed(text) is None
     assert trace_context.well_formed(GIVEN) == GIVEN

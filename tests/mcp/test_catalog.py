@@ -54,7 +54,7 @@ def test_the_sets_are_what_the_surface_says() -> None:
 
 
 @pytest.mark.parametrize("name", sorted(GOOD))
-def test_schemas_and_verbs_take_the_same(name: str) -> None:
+def test_schemas_and_operations_accept_the_same_arguments(name: str) -> None:
     """The schema and the operation both accept valid arguments and reject unknown or missing ones."""
     tool = catalog(True)[name]
     validator = jsonschema_rs.validator_for(tool.takes)
@@ -71,7 +71,7 @@ def test_schemas_and_verbs_take_the_same(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", sorted(GOOD))
-def test_no_schema_allows_what_its_model_has_not(name: str) -> None:
+def test_schemas_allow_no_additional_properties(name: str) -> None:
     """No object allows additional properties, and every description belongs to an existing field."""
     tool = catalog(True)[name]
     closed = [node for node in nodes([tool.takes, tool.gives]) if isinstance(node.get("properties"), dict)]
@@ -84,7 +84,7 @@ def test_no_schema_allows_what_its_model_has_not(name: str) -> None:
     assert "$ref" not in json.dumps([tool.takes, tool.gives])
 
 
-def test_waits_are_shorter_than_a_clients_patience() -> None:
+def test_waits_are_limited_to_25_seconds() -> None:
     """The schema and the operation both limit waits to 25 seconds."""
     for name, field in (("claim", "wait_seconds"), ("task", "wait"), ("poll_feed", "wait")):
         tool = catalog(True)[name]
@@ -97,26 +97,26 @@ def test_waits_are_shorter_than_a_clients_patience() -> None:
 def test_a_claim_answers_in_an_object() -> None:
     """An empty claim is a null lease with a retry delay."""
     claim = catalog(False)["claim"]
-    answer = json.loads(claim.answer(Empty(7)))
+    answer = json.loads(claim.encode(Empty(7)))
     assert answer == {"lease": None, "retry_after_seconds": 7}
     assert jsonschema_rs.validator_for(claim.gives).is_valid(answer)
 
 
-def test_a_misspelt_argument_is_told_with_the_one_that_was_meant() -> None:
+def test_misspelt_argument_gets_a_suggestion() -> None:
     """The error for a misspelt argument suggests the correct name."""
     with pytest.raises(InvalidRequest, match=r"^Unknown field 'wroker': did you mean 'worker'\?$"):
         catalog(False)["claim"].ask({"queue": "q", "wroker": "w"})
 
 
 @pytest.mark.parametrize("code", sorted(set(REGISTRY) - {"method_not_allowed", "range_not_satisfiable"}))
-def test_every_refusal_says_what_next(code: str) -> None:
+def test_every_error_has_a_next_step(code: str) -> None:
     """Every error code that a tool can return has its own next step."""
     document = json.loads(problem(REGISTRY[code]()))
     assert document["code"] == code
     assert document["next"] == tool_texts.NEXT[code]
 
 
-def test_what_is_unforeseen_stays_inside() -> None:
+def test_internal_error_detail_is_hidden() -> None:
     """The detail of an internal error is hidden; that of other errors is shown."""
     assert "secret" not in problem(TesseraError("secret")).decode()
     assert json.loads(problem(StaleLease("it is over")))["detail"] == "it is over"

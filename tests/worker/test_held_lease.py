@@ -42,7 +42,7 @@ def test_heartbeats_come_at_half_their_interval(held) -> None:
     assert now(held.heartbeat()) == (LeaseStatus.LIVE, 2)
 
 
-def test_a_lease_is_believed_in_until_its_deadline_less_a_margin(world, held, outage) -> None:
+def test_lease_counts_as_live_until_just_before_its_deadline(world, held, outage) -> None:
     """During an outage, the lease counts as live until a fifth of a heartbeat interval before its expiry."""
     world.pass_seconds(6)
     assert now(held.heartbeat())[0] is LeaseStatus.LIVE
@@ -54,7 +54,7 @@ def test_a_lease_is_believed_in_until_its_deadline_less_a_margin(world, held, ou
     assert now(held.heartbeat())[0] is LeaseStatus.EXPIRED
 
 
-def test_a_lapse_is_not_the_holder_s_word(world, held) -> None:
+def test_expired_lease_was_not_handed_back(world, held) -> None:
     """An expired lease is lost, not handed back."""
     world.pass_seconds(8)
 
@@ -62,7 +62,7 @@ def test_a_lapse_is_not_the_holder_s_word(world, held) -> None:
     assert not now(held.was_handed_back())
 
 
-def test_a_cancel_is_not_the_holder_s_word(store, held) -> None:
+def test_cancelled_lease_was_not_handed_back(store, held) -> None:
     """A cancelled task's lease was not handed back."""
     store.cancel(held.lease.task_id, "why not")
 
@@ -70,7 +70,7 @@ def test_a_cancel_is_not_the_holder_s_word(store, held) -> None:
 
 
 @pytest.mark.parametrize("resumed", [False, True])
-def test_a_park_is_the_holder_s_word(store, held, resumed) -> None:
+def test_parked_lease_was_handed_back(store, held, resumed) -> None:
     """A parked task counts as handed back, even if another worker has claimed it since."""
     store.park(held.lease.task_id, 1, "why")
     if resumed:
@@ -81,21 +81,21 @@ def test_a_park_is_the_holder_s_word(store, held, resumed) -> None:
     assert now(held.was_handed_back())
 
 
-def test_a_failed_submit_is_the_holder_s_word(store, held) -> None:
+def test_failed_submit_was_handed_back(store, held) -> None:
     """A failure submitted under the lease's token counts as handed back."""
     store.submit(held.lease.task_id, 1, None, "key", ok=False)
 
     assert now(held.was_handed_back())
 
 
-def test_nobody_to_ask_means_lost(held, outage) -> None:
+def test_unavailable_store_means_lost(held, outage) -> None:
     """If the store is unavailable, the lease does not count as handed back."""
     outage.times = 1
 
     assert not now(held.was_handed_back())
 
 
-def test_handing_in_outlasts_an_outage(held, outage, store) -> None:
+def test_submit_is_retried_through_an_outage(held, outage, store) -> None:
     """A submit whose response was lost is retried while the lease may be live, and is stored once."""
     outage.times, outage.answers_get_lost = 30, True
 
@@ -105,7 +105,7 @@ def test_handing_in_outlasts_an_outage(held, outage, store) -> None:
     assert len(store.results(held.lease.task_id)) == 1
 
 
-def test_handing_in_gives_up_with_the_lease(world, held, outage) -> None:
+def test_submit_gives_up_when_the_lease_expires(world, held, outage) -> None:
     """An outage that outlasts the lease raises `Unavailable` after a minimum number of tries."""
     outage.times = 9
     world.pass_seconds(8)
@@ -115,7 +115,7 @@ def test_handing_in_gives_up_with_the_lease(world, held, outage) -> None:
     assert outage.times == 9 - 5
 
 
-def test_giving_back_counts_no_failure(held, store) -> None:
+def test_release_counts_no_failure(held, store) -> None:
     """A released task is ready again, with no failure counted."""
     now(held.release(Release()))
 
@@ -123,9 +123,7 @@ def test_giving_back_counts_no_failure(held, store) -> None:
     assert (task.state, task.failures) == ("ready", 0)
 
 
-def test_a_worker_that_is_told_to_stop_keeps_its_result_while_the_lease_lives(
-    store, outage, monkeypatch
-) -> None:
+def test_stopping_worker_still_submits_its_result(store, outage, monkeypatch) -> None:
     """A delayed submit is reported immediately, and is still completed during shutdown."""
     monkeypatch.setattr("tessera.worker.attempt.SHUTDOWN_SECONDS", 0.01)
     monkeypatch.setattr("tessera.worker.held_lease.WARN_AFTER_SECONDS", 0.01)
@@ -148,7 +146,7 @@ def test_a_worker_that_is_told_to_stop_keeps_its_result_while_the_lease_lives(
     assert store.results(task_id)[0].output == "an hour's work"
 
 
-def test_work_that_shows_life_outlasts_the_longest_lease(world, store, held, outage) -> None:
+def test_active_work_gets_a_renewed_lease(world, store, held, outage) -> None:
     """Only work that reported progress gets a renewal, and its result is accepted even if the renewal's
     response was lost.
     """

@@ -54,7 +54,7 @@ def test_text_is_the_output_as_it_stands(stdout, output) -> None:
     assert judge(0, stdout, b"noise", text=True) == Verdict(ok=True, output=output)
 
 
-def test_text_that_is_no_utf8_is_kept_and_told() -> None:
+def test_invalid_utf8_is_replaced_with_a_warning() -> None:
     """An invalid UTF-8 byte is replaced with a warning, and the task still succeeds."""
     verdict = judge(0, b"gr\xfcn\n", b"", text=True)
 
@@ -92,7 +92,7 @@ def test_a_silent_failure_says_how_it_ended(code, words) -> None:
     assert judge(code, b"", b"\n").error == f"{words} and printed nothing"
 
 
-def test_a_failure_told_on_stdout_is_the_error() -> None:
+def test_stdout_is_the_error_if_stderr_is_empty() -> None:
     """If stderr is empty, stdout is the error, as with Claude Code."""
     assert judge(1, b"Credit balance is too low\n", b"\n").error == "Credit balance is too low\n"
 

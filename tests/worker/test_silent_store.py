@@ -70,7 +70,7 @@ def key(path: Path, service: Service) -> str:
         return owner.issue_key(queues=["q"], effect_classes=["read"]).key
 
 
-def test_a_handler_hears_of_the_end_of_its_lease_at_that_instant(service: Service, key: str) -> None:
+def test_handler_learns_of_expiry_without_the_service(service: Service, key: str) -> None:
     """The handler learns of the three-second lease's expiry without any response from the service."""
     work = Work(service.url, key, grace_seconds=0.1)
     assert work.at_work.wait(TIMEOUT_SECONDS)
@@ -81,7 +81,7 @@ def test_a_handler_hears_of_the_end_of_its_lease_at_that_instant(service: Servic
     assert not work.thread.is_alive()
 
 
-def test_a_worker_that_is_told_to_stop_ends_though_the_service_is_silent(service: Service, key: str) -> None:
+def test_worker_stops_although_the_service_is_frozen(service: Service, key: str) -> None:
     """The worker exits shortly after its grace period. A lease that it could not release just expires."""
     work = Work(service.url, key, grace_seconds=0.5)
     assert work.at_work.wait(TIMEOUT_SECONDS)

@@ -49,7 +49,7 @@ def begun(directory: Path, *task_ids: str) -> None:
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 @pytest.mark.parametrize("kind", ["wait", "deaf"])
-def test_a_signal_gives_the_task_back(backend, tmp_path, kind, number) -> None:
+def test_signal_releases_the_task(backend, tmp_path, kind, number) -> None:
     """The task is released without a failure and the process exits cleanly, even if the handler ignores the
     stop.
     """
@@ -64,7 +64,7 @@ def test_a_signal_gives_the_task_back(backend, tmp_path, kind, number) -> None:
     assert (task.state, task.failures, task.attempts) == ("ready", 0, 1)
 
 
-def test_what_is_finished_in_time_is_handed_in(backend, tmp_path) -> None:
+def test_result_within_the_grace_period_is_submitted(backend, tmp_path) -> None:
     """A handler that finishes within the grace period has its output stored."""
     task_id = backend.enqueue(kind="finish")
     with program(backend, tmp_path) as process:
@@ -95,7 +95,7 @@ def test_an_idle_worker_ends_at_once(backend) -> None:
 
 
 @pytest.mark.parametrize("backend", ["service"], indirect=True)
-def test_a_worker_that_is_told_to_stop_claims_nothing_on_its_way_out(backend, monkeypatch) -> None:
+def test_stopping_worker_claims_nothing_new(backend, monkeypatch) -> None:
     """The check for a lease obtained by the cancelled claim does not claim a newly enqueued task."""
     asked, late = threading.Event(), []
     claim, clear = WorkerRun._claim, WorkerRun._release_orphan
@@ -125,7 +125,7 @@ def test_a_worker_that_is_told_to_stop_claims_nothing_on_its_way_out(backend, mo
     assert (backend.owner.task(task_id).state, backend.owner.task(task_id).attempts) == ("ready", 0)
 
 
-def test_a_second_call_gives_back_at_once(backend) -> None:
+def test_stop_at_once_skips_the_grace_period(backend) -> None:
     """`stop(at_once=True)` skips the grace period."""
     task_id, at_work = backend.enqueue(), threading.Event()
     worker = backend.worker(grace_seconds=600)
@@ -147,7 +147,7 @@ def test_a_second_call_gives_back_at_once(backend) -> None:
     assert backend.owner.task(task_id).state == "ready"
 
 
-def test_a_cancelled_worker_gives_back(backend) -> None:
+def test_cancelled_worker_releases_its_tasks(backend) -> None:
     """Cancelling `serve` interrupts the handlers and releases their tasks."""
     task_id = backend.enqueue()
 
@@ -170,7 +170,7 @@ def test_a_cancelled_worker_gives_back(backend) -> None:
     assert (task.state, task.failures) == ("ready", 0)
 
 
-def test_a_worker_is_at_one_work_only(backend) -> None:
+def test_worker_cannot_run_twice_concurrently(backend) -> None:
     """A running worker cannot be started again until it has finished."""
     backend.enqueue()
     worker = backend.worker()

@@ -43,7 +43,7 @@ def test_work_that_comes_is_taken_at_once(backend) -> None:
     assert min(took - at for at, took in zip(came, taken[1:], strict=True)) < 1
 
 
-def test_an_outage_is_told_and_outlasted(store, outage) -> None:
+def test_claim_outage_is_reported_and_retried(store, outage) -> None:
     """An unanswered claim is retried with the same idempotency key and costs no attempt."""
     outage.only, outage.times, outage.answers_get_lost = "claim", 2, True
     store.define_queue("q", heartbeat_seconds=600)
@@ -128,7 +128,7 @@ def test_a_deadline_counts_from_before_the_request(world, store, sent, deadline)
     assert deadline_us(clock, lease) == int(deadline * 1_000_000)
 
 
-def test_the_best_look_at_the_clock_counts(world, store) -> None:
+def test_fastest_response_sets_the_clock_offset(world, store) -> None:
     """The fastest response determines the clock offset, so a long poll does not distort it."""
     store.enqueue(queue="q", kind="k", brief={})
     lease = store.claim("q", "w")

@@ -13,7 +13,7 @@ from tessera.core.limits import ERROR_BYTES_MAX
 from tessera.worker import Failed, Park, Release, Split, Unfit, Worker
 
 
-def test_an_output_is_handed_in(backend) -> None:
+def test_output_is_submitted(backend) -> None:
     """The return value is submitted with the idempotency key TASK:TOKEN and the worker's name."""
     task_id = backend.enqueue(brief={"n": 2})
     worker = backend.worker()
@@ -65,7 +65,7 @@ def test_only_kinds_with_a_handler_are_claimed(backend) -> None:
     assert backend.owner.results(other)[0].output == "any"
 
 
-def test_what_cannot_work_is_refused(backend) -> None:
+def test_invalid_configuration_is_rejected(backend) -> None:
     """A missing handler, a duplicate handler and `parallel=0` each raise `ValueError`."""
     worker = backend.worker()
     with pytest.raises(ValueError, match="has no handler"):
@@ -113,7 +113,7 @@ def test_a_task_is_parked_and_resumed(backend) -> None:
     assert backend.owner.results(task_id)[0].output is True
 
 
-def test_a_task_is_given_back(backend) -> None:
+def test_task_is_released(backend) -> None:
     """A `Release` counts no failure and delays the next claim."""
     task_id = backend.enqueue()
     worker = backend.worker()
@@ -164,7 +164,7 @@ def test_an_exception_fails_the_attempt(backend, error, text) -> None:
     ],
     ids=["large", "no children", "no queue", "no schema", "no delay", "no JSON", "no number"],
 )
-def test_an_answer_that_the_store_refuses_fails_the_attempt(backend, answer, why) -> None:
+def test_rejected_outcome_fails_the_attempt(backend, answer, why) -> None:
     """An outcome that the store rejects fails the attempt with the store's message."""
     task_id = backend.enqueue()
     worker = backend.worker()
@@ -189,7 +189,7 @@ def test_a_handler_may_end_its_lease_itself(backend, answer) -> None:
     assert [result.output for result in backend.owner.results(task_id)] == ["mine"]
 
 
-def test_a_machine_that_cannot_work_ends_the_worker(backend) -> None:
+def test_unfit_stops_the_worker(backend) -> None:
     """`Unfit` releases the task without a failure, stops the worker and is re-raised."""
     one, two = backend.enqueue(), backend.enqueue()
     worker = backend.worker()
@@ -214,7 +214,7 @@ def test_a_refused_claim_ends_the_worker(backend) -> None:
         worker.run()
 
 
-def test_a_refusal_is_told_without_the_way_it_took(served) -> None:
+def test_claim_error_has_a_short_traceback(served) -> None:
     """An invalid key raises `Unauthorized` with a short traceback that omits the key."""
     _, url = served
     worker = Worker("q", url, key="tessera_none")
@@ -241,7 +241,7 @@ def test_handlers_work_at_the_same_time(backend) -> None:
     assert [backend.owner.task(task_id).state for task_id in ids] == ["done"] * 3
 
 
-def test_a_lost_lease_is_told_to_a_thread(backend) -> None:
+def test_lost_lease_interrupts_a_waiting_thread(backend) -> None:
     """When the task is cancelled, `Context.wait` raises and the handler's result is discarded."""
     task_id, seen = backend.enqueue(), []
     worker = backend.worker()

@@ -160,7 +160,7 @@ class StructuredOnlyTool(Tool, frozen=True):
     async def run(self, arguments: dict[str, Any], execute: Execute) -> Result:
         """Call the tool."""
         try:
-            return tool_results.structured_only(self.answer(await execute(self, arguments)))
+            return tool_results.structured_only(self.encode(await execute(self, arguments)))
         except TesseraError as error:
             return error_result(error)
 

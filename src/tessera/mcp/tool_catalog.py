@@ -72,7 +72,7 @@ class Tool(Struct, frozen=True):
         output schema.
         """
         try:
-            return tool_results.structured_and_text(self.answer(await execute(self, arguments)))
+            return tool_results.structured_and_text(self.encode(await execute(self, arguments)))
         except TesseraError as error:
             return Result(problem(error).decode(), is_error=True)
 
@@ -92,17 +92,17 @@ class Tool(Struct, frozen=True):
             },
         }
 
-    def answer(self, answer: Any) -> bytes:
+    def encode(self, response: Any) -> bytes:
         """Encode a response as over HTTP, except that a claim is wrapped so that its lease can be null."""
         if issubclass(self.row.ask, Claim):
-            if isinstance(answer, Empty):
-                answer = Claimed(None, answer.retry_after_seconds)
+            if isinstance(response, Empty):
+                response = Claimed(None, response.retry_after_seconds)
             else:
-                answer = Claimed(answer)
-        if isinstance(answer, TaskView):
-            newer = self.hidden.intersection(answer.__struct_fields__)
-            answer = structs.replace(answer, **dict.fromkeys(newer, UNSET))
-        return _encode(answer)
+                response = Claimed(response)
+        if isinstance(response, TaskView):
+            newer = self.hidden.intersection(response.__struct_fields__)
+            response = structs.replace(response, **dict.fromkeys(newer, UNSET))
+        return _encode(response)
 
 
 def problem(error: TesseraError) -> bytes:
