@@ -100,7 +100,11 @@ def test_retry_takes_tasks_or_a_queue(cli: Cli, failed: Tessera, words: str, exp
 def test_retry_prefers_a_task_to_a_queue_of_the_same_name(cli: Cli, failed: Tessera) -> None:
     """An exact id always wins, even if that task cannot be requeued."""
     failed.enqueue(queue="q", kind="k", brief={}, task_id="code")
-    assert cli.json("retry", "code")["requeued"] == {}
+    assert (
+        cli.json("retry", "code", code=1)["requeued"]
+        == cli.json("tasks", "requeue", "code")["requeued"]
+        == {}
+    )
     assert "1 task to requeue" in cli("retry", "docs", "--dry-run").stderr
     assert failed.count_tasks(state="dead", unresolved=True) == 4
 

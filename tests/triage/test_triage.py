@@ -200,7 +200,10 @@ def test_requeues_many_and_undoes_it(one_attempt: StoreHarness) -> None:
     dead = [task.task_id for task in one_attempt.store.find_tasks(state="dead", limit=1_000).tasks]
     done = one_attempt.store.requeue_tasks([*dead, "nobody", one_attempt.enqueue("other")])
     assert list(done.requeued) == dead
-    assert sorted(done.passed_over.values()) == ["no such task", "the task is ready, not dead or cancelled"]
+    assert sorted(done.passed_over.values()) == [
+        "the task does not exist",
+        "the task is ready, not dead or cancelled",
+    ]
     again = one_attempt.store.requeue_tasks(dead[:1])
     assert again.passed_over == {dead[0]: f"already requeued as {done.requeued[dead[0]]}"}
     assert one_attempt.store.failures() == []

@@ -135,13 +135,6 @@ def complete_queues(ctx: click.Context, _param: click.Parameter, prefix: str) ->
     return completion.queues(ctx, prefix)
 
 
-def complete_tasks(ctx: click.Context, _param: click.Parameter, prefix: str) -> list[Any]:
-    """Return shell completions for a task id."""
-    from tessera.cli.common import completion
-
-    return completion.tasks(ctx, prefix)
-
-
 def takes_url(body: Body) -> Body:
     """Add `--store`, and pass its URL as the command's first argument without opening the store."""
 
@@ -365,7 +358,9 @@ class TaskId(click.types.StringParamType):
 
     def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list[Any]:
         """Return the recent task ids that start with `incomplete`."""
-        return complete_tasks(ctx, param, incomplete)
+        from tessera.cli.common import completion
+
+        return completion.tasks(ctx, incomplete)
 
 
 class State(click.Choice[str]):

@@ -152,13 +152,11 @@ def costs(
       tessera costs --day yesterday
       tessera costs --since 7d --queue builds
     """
-    from tessera.core.canonical_json import strict_json
-
     if day and (since or until):
         raise click.UsageError("--day cannot be combined with --since or --until")
     if day := day or (since if since == until else None):
         since, until = _local_day(day)
-    say(store.door.call("costs", strict_json(options.given(queue=queue, since=since, until=until))))
+    say(store.costs(queue, since, until))
 
 
 def _local_day(time: str) -> tuple[str, str]:

@@ -50,6 +50,8 @@ def requeue_many(store: Tessera, say: Any, downstream: bool, from_scratch: bool,
     been requeued or dismissed. `--state cancelled` selects cancelled tasks instead. Each task gets a
     successor with a new id. In a terminal, it asks for confirmation unless you name tasks.
 
+    `tessera retry` exits 1 if a task that you named was skipped.
+
     \b
     Example:
       tessera retry t_0198c2 t_0198c3
@@ -198,7 +200,10 @@ def _change(
     elif result is None:
         _announce(len(task_ids), action)
     else:
-        _report(say, _apply(action, apply, _take_prefixes(store, result.passed_over), result))
+        result = _apply(action, apply, _take_prefixes(store, result.passed_over), result)
+        _report(say, result)
+        if result.passed_over and click.get_current_context().info_name == "retry":
+            raise click.exceptions.Exit(1)  # only here: scripts rely on `tasks requeue` exiting 0
 
 
 def _apply(action: str, apply: Callable[..., Any], task_ids: Sequence[str], result: Any = None) -> Any:
