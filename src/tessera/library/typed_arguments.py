@@ -1,5 +1,6 @@
-"""What the library's methods take by name where a model has the rules: a type checker and an editor know
-these names, the model checks the values. Made by `make docs` from the models. Change it there.
+"""Types of the library's keyword arguments, for editors and type checkers.
+
+The request models validate the values. Generated from those models by `make docs`; do not edit.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from typing import Any, TypedDict
 
 
 class QueueSettings(TypedDict, total=False):
-    """The settings of a queue. (Specification §4.)"""
+    """The settings of a queue."""
 
     heartbeat_seconds: int
     miss_limit: int
@@ -22,7 +23,7 @@ class QueueSettings(TypedDict, total=False):
 
 
 class TaskFields(TypedDict, total=False):
-    """A task to enqueue; `queue`, `kind` and `brief` are always needed. (Specification §5.2.)"""
+    """A task to enqueue; `queue`, `kind` and `brief` are required."""
 
     queue: str
     kind: str
@@ -43,7 +44,7 @@ class TaskFields(TypedDict, total=False):
 
 
 class ScheduleSettings(TypedDict, total=False):
-    """When a schedule makes which task."""
+    """The settings of a schedule: its task and when it runs."""
 
     task: Mapping[str, Any]
     cron: str | None
@@ -55,7 +56,7 @@ class ScheduleSettings(TypedDict, total=False):
 
 
 class LiteTaskFields(TypedDict, total=False):
-    """A task for a workspace's agents; the first five are always needed. (Contract §8.)"""
+    """A task for a workspace's agents; the first five fields are required."""
 
     workspace_id: str
     queue_id: str
@@ -70,7 +71,7 @@ class LiteTaskFields(TypedDict, total=False):
 
 
 class GrantFields(TypedDict, total=False):
-    """What a key may do. (Specification §7.)"""
+    """The permissions of an API key."""
 
     queues: Sequence[str]
     kinds: Sequence[str]
@@ -81,14 +82,14 @@ class GrantFields(TypedDict, total=False):
 
 
 class KeyFields(GrantFields, total=False):
-    """A key to make."""
+    """The permissions, name and approval of a new API key."""
 
     name: str | None
     approval: str | None
 
 
 class TaskFilterFields(TypedDict, total=False):
-    """Which tasks are meant; what is left out matches every task."""
+    """Task search filters. An omitted filter matches every task."""
 
     queue: str | None
     kind: str | None
@@ -103,3 +104,4 @@ class TaskFilterFields(TypedDict, total=False):
     unresolved: bool
     min_priority: int | None
     max_priority: int | None
+    id_prefix: str | None
