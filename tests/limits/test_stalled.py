@@ -35,13 +35,13 @@ RULES = Rules(
 def on_the_overview(scene: Scene) -> list[str]:
     """Return the queues that the web UI lists as stalled."""
 
-    async def look(_visit: object, what: Any, ask: object) -> Any:
+    async def read(_request: object, what: Any, ask: object) -> Any:
         run = SURFACE[what].run() if isinstance(what, str) else what
         return scene.store._door._engine.read(run, OWNER, ask)
 
-    desk: Any = SimpleNamespace(look=look, runtime=scene.world.runtime())
-    visit: Any = SimpleNamespace(caller=OWNER)
-    return [one.name for one in asyncio.run(Watch(desk).trouble(visit)).still]
+    actions: Any = SimpleNamespace(read=read, runtime=scene.world.runtime())
+    request: Any = SimpleNamespace(caller=OWNER)
+    return [queue.name for queue in asyncio.run(Watch(actions).summary(request)).stalled_queues]
 
 
 def is_stalled(scene: Scene) -> bool:
