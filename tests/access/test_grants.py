@@ -107,7 +107,7 @@ def test_whether_a_key_counts(
     expires: int, revoked: int | None, now: int, expected: type[TesseraError] | None
 ) -> None:
     """A key counts until the instant it expires at, and not at all once it is revoked."""
-    assert verdict(grants.stands, expires, revoked, now) is expected
+    assert verdict(grants.require_unexpired, expires, revoked, now) is expected
 
 
 @pytest.mark.parametrize(

@@ -10,8 +10,8 @@ from tessera.core.errors import VersionConflict
 
 def test_the_next_version() -> None:
     """The first is 1, each other is one more than the one that its writer expects."""
-    assert compare_and_set.following(None, None, "record") == 1
-    assert compare_and_set.following(7, 7, "record") == 8
+    assert compare_and_set.next_version(None, None, "record") == 1
+    assert compare_and_set.next_version(7, 7, "record") == 8
 
 
 @pytest.mark.parametrize(
@@ -21,5 +21,5 @@ def test_the_next_version() -> None:
 def test_another_version(current: int | None, expected: int | None, words: str) -> None:
     """Any other is a conflict that says which version there is."""
     with pytest.raises(VersionConflict, match=words) as caught:
-        compare_and_set.following(current, expected, "record")
+        compare_and_set.next_version(current, expected, "record")
     assert caught.value.extra == {"current_version": current}

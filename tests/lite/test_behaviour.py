@@ -222,7 +222,7 @@ def test_a_dependency_elsewhere_is_named_by_its_place(store: Tessera) -> None:
     furnish(store)
     store.define_queue("plain")
     first, outside = put(store), store.enqueue(queue="plain", kind="k", brief={})
-    with pytest.raises(NotFound, match=r"^depends_on\[1\]: no such task: enqueue it first$"):
+    with pytest.raises(NotFound, match=r"^depends_on\[1\]: the task does not exist: enqueue it first$"):
         put(store, depends_on=[first, outside])
 
 

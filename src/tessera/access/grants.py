@@ -130,7 +130,7 @@ def is_owner(caller: Caller) -> None:
         raise ScopeDenied("only the store's owner may do this: open the store directly, without an API key")
 
 
-def stands(expires_at: int, revoked_at: int | None, now: int) -> None:
+def require_unexpired(expires_at: int, revoked_at: int | None, now: int) -> None:
     """Raise `Unauthorized` if an API key has expired or was revoked."""
     if revoked_at is not None or expires_at <= now:
         raise Unauthorized

@@ -41,7 +41,7 @@ class Guarded:
         self.__name__ = verb.__name__
 
     def __call__(self, tx: Transaction, runtime: Runtime, caller: Caller, request: Model) -> Any:
-        key_lookup.standing(tx, caller)
+        key_lookup.require_valid_key(tx, caller)
         return self.verb(tx, runtime, caller, request)
 
     @property
@@ -57,7 +57,9 @@ class Guarded:
     ) -> list[Any]:
         assert self._many is not None
         callers = {caller.key_id: caller for caller, _ in requests}
-        errors = {key_id: refusal_or(key_lookup.standing, tx, caller) for key_id, caller in callers.items()}
+        errors = {
+            key_id: refusal_or(key_lookup.require_valid_key, tx, caller) for key_id, caller in callers.items()
+        }
         if not any(errors.values()):
             return list(self._many(tx, runtime, requests))
         authorized = [(caller, request) for caller, request in requests if errors[caller.key_id] is None]

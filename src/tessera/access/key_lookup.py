@@ -20,14 +20,14 @@ def digest(secret: str) -> str:
     return hashlib.sha256(secret.encode(errors="surrogatepass")).hexdigest()
 
 
-def standing(tx: Transaction, caller: Caller) -> None:
+def require_valid_key(tx: Transaction, caller: Caller) -> None:
     """Raise `Unauthorized` if the caller's API key is unknown, expired or revoked as of this transaction."""
     if caller.key_id is None:
         return
     key: KeyValidityRow | None = tx.one("key_standing", key_id=caller.key_id)
     if key is None:
         raise Unauthorized
-    grants.stands(key.expires_at, key.revoked_at, tx.now)
+    grants.require_unexpired(key.expires_at, key.revoked_at, tx.now)
 
 
 def grant_of(key: KeyRow) -> ApprovalBody:

@@ -107,7 +107,7 @@ def caller_for(tx: Transaction, runtime: Runtime, key_sha256: str) -> Caller:
     key: KeyRow | None = tx.one("key_hashed", key_sha256=key_sha256)
     if key is None:
         raise Unauthorized
-    grants.stands(key.expires_at, key.revoked_at, tx.now)
+    grants.require_unexpired(key.expires_at, key.revoked_at, tx.now)
     return grants.caller_of(key.key_id, key_lookup.grant_of(key))
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from tessera.core.errors import VersionConflict
 
 
-def following(current: int | None, expected: int | None, what: str) -> int:
+def next_version(current: int | None, expected: int | None, what: str) -> int:
     """Return the next version number, or raise `VersionConflict` if `current` is not the expected version.
 
     None means that the item does not exist yet. `what` names the item in the error message.

@@ -26,7 +26,7 @@ def check_version(
     Raises `VersionConflict` if the latest version is not the expected one.
     """
     head: ObjectRow | None = tx.one("object_head", bucket=bucket.bucket, key=key)
-    return head, compare_and_set.following(None if head is None else head.version, expected, "object")
+    return head, compare_and_set.next_version(None if head is None else head.version, expected, "object")
 
 
 def require_version(tx: Transaction, bucket: BucketRow, key: str, version: int | None) -> ObjectRow:

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import os
 from functools import partial
+from typing import TYPE_CHECKING
 
 from tessera.core.clock_and_chance import Runtime
 from tessera.lite.ordered_log import LazyLog, OrderedLog
 
+if TYPE_CHECKING:
+    from tessera.core.settings import LogSettings
+
 
 def chosen(runtime: Runtime) -> OrderedLog:
     """Open the configured log. Raises `InvalidRequest` if its settings are invalid."""
-    from tessera.core.settings import log_from_environ
-
-    settings = log_from_environ(os.environ)
+    settings = _settings()
     if settings.lite_log == "local":
         return the_stores_own()
     from tessera.lite.open_log import log_of  # imported lazily: the local log does not need it
@@ -30,16 +32,10 @@ def the_stores_own() -> OrderedLog:
 
 def later(runtime: Runtime) -> LazyLog:
     """Return a proxy that opens the configured log on first use."""
-    return LazyLog(partial(chosen, runtime), _is_local, _contests)
+    return LazyLog(partial(chosen, runtime), _settings)
 
 
-def _is_local() -> bool:
+def _settings() -> LogSettings:
     from tessera.core.settings import log_from_environ
 
-    return log_from_environ(os.environ).lite_log == "local"
-
-
-def _contests() -> int:
-    from tessera.core.settings import log_from_environ
-
-    return log_from_environ(os.environ).lite_contests
+    return log_from_environ(os.environ)

@@ -13,7 +13,7 @@ from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.limits import CONTESTS_PER_CLAIM, MIRROR_PAGE_MAX, PAGE_MAX
 from tessera.core.proxies import proxy_for
 from tessera.lite.local_log import LOCAL
-from tessera.lite.models import Proof, TopicMessage
+from tessera.lite.models import TopicMessage
 from tessera.lite.ordered_log import AppendResult
 from tessera.storage.operations import Operation, Work
 
@@ -103,11 +103,6 @@ class MirrorLog:
     def __init__(self, url: str, account: str | None) -> None:
         self._mirror = Mirror(url)
         self._account = account
-
-    def append(self, topic_id: str, message: bytes) -> Operation[Proof]:
-        """Raise `InvalidRequest`, because this log is read-only."""
-        yield from ()
-        raise InvalidRequest("cannot append messages: a mirror node is read-only")
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
         """Raise `InvalidRequest`, because this log is read-only."""

@@ -1,4 +1,4 @@
-"""Create the ordered log described by the settings. Network connections are opened on first use."""
+"""Create the Hedera log described by the settings. Network connections are opened on first use."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.names import HOW_TO_GET_HEDERA
 from tessera.core.settings import LogSettings
 from tessera.lite.hedera_mirror import Mirror
-from tessera.lite.local_log import LOCAL
 from tessera.lite.ordered_log import OrderedLog
 
 PUBLIC_MIRRORS: Final = {
@@ -20,9 +19,7 @@ PUBLIC_MIRRORS: Final = {
 
 
 def log_of(settings: LogSettings, runtime: Runtime) -> OrderedLog:
-    """Create the configured log. Raises `InvalidRequest` if a required setting or the SDK is missing."""
-    if settings.lite_log == "local":
-        return LOCAL
+    """Create the Hedera log. Raises `InvalidRequest` if a required setting or the SDK is missing."""
     if settings.hedera_account is None or settings.hedera_key_file is None:
         raise InvalidRequest("a log on Hedera needs TESSERA_HEDERA_ACCOUNT and TESSERA_HEDERA_KEY_FILE")
     try:

@@ -12,6 +12,7 @@ from tessera.lite.running_hash import entity
 from tessera.storage.operations import Operation, PauseStep
 
 if TYPE_CHECKING:
+    from tessera.core.settings import LogSettings
     from tessera.lite.models import Proof, TopicMessage
 
 AppendResult: TypeAlias = "tuple[Proof, list[TopicMessage] | None]"
@@ -32,18 +33,14 @@ class OrderedLog(Protocol):
     def contests(self) -> int:
         """The number of tasks that one `claim_next` may compete for. Each attempt costs a message."""
 
-    def append(self, topic_id: str, message: bytes) -> Operation[Proof]:
-        """Durably append a message to a topic and return its proof.
+    def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
+        """Durably append a claim message, and return its proof and the messages that decide its contest.
+
+        These are the topic's messages after `after`, up to and including the new one. They are None if the
+        append succeeded but the log does not show them yet.
 
         Raises `InvalidRequest` unless the message has 1 to 1,024 bytes. Raises `Unavailable` with `definite`
         false if the outcome is unknown, in which case the message may be in the topic or arrive later.
-        """
-
-    def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
-        """Append a claim message, and return its proof and the messages that decide its contest.
-
-        These are the topic's messages after `after`, up to and including the new one. They are None if the
-        append succeeded but the log does not show them yet. Raises the same errors as `append`.
         """
 
     def read(self, topic_id: str, after: int = 0, limit: int = PAGE_MAX) -> Operation[list[TopicMessage]]:
@@ -65,28 +62,21 @@ class OrderedLog(Protocol):
 class LazyLog:
     """An `OrderedLog` that is opened on first use, because most commands never need it."""
 
-    def __init__(
-        self, open_log: Callable[[], OrderedLog], is_local: Callable[[], bool], contests: Callable[[], int]
-    ) -> None:
+    def __init__(self, open_log: Callable[[], OrderedLog], settings: Callable[[], LogSettings]) -> None:
         self._open_log = open_log
-        self._is_local = is_local
-        self._contests = contests
+        self._settings = settings
         self._opened: OrderedLog | None = None
         self._lock = threading.Lock()
 
     @property
     def is_local(self) -> bool:
         """True if the log is kept in the store. Reading this does not open the log."""
-        return self._is_local()
+        return self._settings().lite_log == "local"
 
     @property
     def contests(self) -> int:
         """The configured number of tasks that one `claim_next` may compete for."""
-        return self._contests()
-
-    def append(self, topic_id: str, message: bytes) -> Operation[Proof]:
-        """Append a message to a topic."""
-        return self._log().append(topic_id, message)
+        return self._settings().lite_contests
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
         """Append a claim message, and return its proof and the messages that decide its contest."""

@@ -104,7 +104,7 @@ def _loss_reason(
     if not is_wanted or task.due is not None or queue.paused:
         return "gone"
     try:
-        key_lookup.standing(tx, Caller(claim.key_id))
+        key_lookup.require_valid_key(tx, Caller(claim.key_id))
     except Unauthorized:
         return "unauthorized"
     agent: AgentRow | None = tx.one("agent_named", workspace_id=claim.workspace_id, agent_id=claim.agent_id)

@@ -135,7 +135,7 @@ def _prepare(
 def _row(tx: Transaction, write: PutRecord, current: int | None) -> RecordRow:
     versions.refuse_reserved(write.store)
     value = canonical(write.value, "value", RECORD_BYTES_MAX)
-    version = compare_and_set.following(current, write.expected_version, "record")
+    version = compare_and_set.next_version(current, write.expected_version, "record")
     return RecordRow(write.store, write.key, version, value, tx.now)
 
 

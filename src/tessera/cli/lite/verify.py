@@ -37,8 +37,8 @@ def verify(store: Tessera, say: Any, topic_id: str | None, mirror: str | None) -
     Example:
       tessera lite verify --topic 0.0.4711
     """
-    with progress() as tell:
-        verified = store.verify_topics(topic_id, mirror=mirror, tell=tell)
+    with progress() as report:
+        verified = store.verify_topics(topic_id, mirror=mirror, tell=report)
     say(verified)
     if not verified.ok:
         raise click.exceptions.Exit(1)
