@@ -242,5 +242,7 @@ def test_maintenance_rejects_a_service_url() -> None:
             lambda: tessera.restore("b.db", url),
             lambda: tessera.doctor(url),
         ):
-            with pytest.raises(InvalidRequest, match="machine"):
+            with pytest.raises(
+                InvalidRequest, match=r"open its file instead of a URL|run it on the service's machine"
+            ):
                 act()
