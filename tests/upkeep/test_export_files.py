@@ -119,7 +119,8 @@ def test_a_key_without_the_store_scope(source: Tessera, store: Tessera) -> None:
     assert (types(lines), lines[-1]["left_out"].keys()) == (set(), {"feeds", "buckets", "blobs", "objects"})
     imported = limited(store).import_lines(source.export())
     assert imported.passed_over == dict.fromkeys(
-        ("feed news", "bucket docs", "all blobs", "object docs/a"), "this needs a key with the store scope"
+        ("feed news", "bucket docs", "all blobs", "object docs/a"),
+        "this operation needs an API key with the store scope",
     )
 
 
