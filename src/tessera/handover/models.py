@@ -21,12 +21,7 @@ from tessera.core.models import (
     Token,
     Worker,
 )
-from tessera.queue.models import Handover as Handover
-from tessera.queue.models import Instructions as Instructions
-from tessera.queue.models import Note as Note
-from tessera.queue.models import Progress as Progress
-from tessera.queue.models import Question as Question
-from tessera.queue.models import Title as Title
+from tessera.queue.models import Instructions, Note, Progress, Question
 
 NoteText = Annotated[str, Meta(min_length=1, max_length=limits.NOTE_BYTES_MAX)]
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from importlib import import_module
 
 from msgspec import Struct, field, structs
 
@@ -279,10 +278,3 @@ def _empty(
         for due in (earliest, slot, group.assignments.first_expiry(queue)):
             seconds = min(seconds, retry_after.seconds_until(due, tx.now))
     return Empty(retry_after_seconds=seconds)
-
-
-def __getattr__(name: str) -> object:
-    """Forward the operations that have moved to `tessera.schedules.claim`."""
-    if name not in ("claim", "claim_batch", "claims"):
-        raise AttributeError(name)
-    return getattr(import_module("tessera.schedules.claim"), name)
