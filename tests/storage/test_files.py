@@ -272,7 +272,7 @@ def test_time_never_runs_backwards(tmp_path: Path, world: World) -> None:
         world.pass_seconds(3_600)
         store.define_queue("other")
         world.pass_seconds(-3_000)
-        with pytest.raises(tessera.TesseraError, match="not live"):
+        with pytest.raises(tessera.TesseraError, match="lease has expired"):
             store.heartbeat(task, lease.fencing_token)
     world.pass_seconds(-500)
     with tessera.open(path, runtime=world.runtime()) as store:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import threading
 
+from tessera.storage.jobs import Job
 from tessera.storage.sqlite.group_commit import GroupCommit, Waiter
-from tessera.storage.verb_jobs import Job
 
 PATIENCE = 10.0  # seconds; more than any of these threads needs
 

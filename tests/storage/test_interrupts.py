@@ -129,7 +129,7 @@ class Round:
     def _enqueue(self) -> None:
         try:
             self.outcomes.append(self._engine.submit(enqueue, OWNER, SPEC).result())
-        except Unavailable:
+        except Unavailable as error:
             self.outcomes.append(error)
 
 

@@ -13,6 +13,7 @@ import tessera
 from tessera.core.clock_and_chance import Runtime, real_runtime
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.limits import NEWS_BYTES_MAX, SECOND_US
+from tessera.storage.jobs import Job
 from tessera.storage.port import LostRace, News, Transaction
 from tessera.storage.postgres.commit_status import committed
 from tessera.storage.postgres.connection import ENGINE, Dsn
@@ -22,7 +23,6 @@ from tessera.storage.postgres.notifications import EVERYTHING, decoded, encoded
 from tessera.storage.postgres.workers import Runner
 from tessera.storage.postgres.writer import Writer
 from tessera.storage.remote_clock import Clock
-from tessera.storage.verb_jobs import Job
 from tessera.testing import World
 from tessera.testing_postgres import Server, database
 

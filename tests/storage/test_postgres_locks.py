@@ -14,12 +14,12 @@ from tessera.access.grants import OWNER
 from tessera.core.clock_and_chance import real_runtime
 from tessera.queue.models import Claim, Empty, Lease
 from tessera.schedules.claim import claim
+from tessera.storage.jobs import Job
 from tessera.storage.postgres.connection import ENGINE, SESSION, Dsn, connect
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.engine import PostgresEngine
 from tessera.storage.postgres.workers import Runner, WorkerPool
 from tessera.storage.postgres.writer import Writer
-from tessera.storage.verb_jobs import Job
 from tessera.surface import SURFACE
 from tessera.testing import World
 from tests.storage.sound import QUEUE, until_one_waits

@@ -8,13 +8,13 @@ import pytest
 import tessera
 from tessera.core.clock_and_chance import Runtime, real_runtime
 from tessera.core.errors import Unavailable
+from tessera.storage.jobs import Job
 from tessera.storage.port import LostRace, Transaction
 from tessera.storage.postgres.array_parameters import arrays_of
 from tessera.storage.postgres.connection import Dsn
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.statements import PendingResult, Pipeline
 from tessera.storage.postgres.writer import Writer
-from tessera.storage.verb_jobs import Job
 from tests.storage.pooler import Pooler
 
 
@@ -150,4 +150,4 @@ def test_a_transaction_mode_pooler_is_rejected(dsn: str, store: tessera.Tessera)
             tessera.open(pooler.dsn)
     with Pooler(dsn, by_the_transaction=True) as pooler:
         (advice,) = tessera.doctor(pooler.dsn).advice
-    assert "by the session" in str(advice.do)
+    assert "session mode" in str(advice.do)

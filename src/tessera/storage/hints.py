@@ -18,8 +18,8 @@ from msgspec.structs import astuple
 
 from tessera.core.rows import Row
 from tessera.storage.catalogue import FEATURES, PACKAGE
+from tessera.storage.jobs import Job, grouped, name_of
 from tessera.storage.port import Verb
-from tessera.storage.verb_jobs import Job, grouped, name_of
 
 
 class Read(NamedTuple):

@@ -13,8 +13,8 @@ from tessera.core.errors import Unavailable
 from tessera.core.limits import READERS_MAX
 from tessera.storage.engine_metrics import EngineMetrics
 from tessera.storage.forks import USED_BY_PARENT, keep_alive, register_fork_hooks
+from tessera.storage.jobs import Job, answer, resolve
 from tessera.storage.port import Answer, News, Verb
-from tessera.storage.verb_jobs import Job, answer, resolve
 
 Deliver = Callable[[list[Job]], None]  # passes the outcomes of finished jobs to their callers
 

@@ -19,7 +19,7 @@ SIDECARS = ("-wal", "-shm", "-journal")  # suffixes of the files that SQLite kee
 
 
 @contextmanager
-def told() -> Iterator[None]:
+def translate_os_errors() -> Iterator[None]:
     """Convert `OSError` to a definite `Unavailable`, for code that has changed only temporary files."""
     try:
         yield
@@ -108,7 +108,7 @@ def sync(file: str) -> None:
         os.close(number)
 
 
-def sync_folder_of(file: str) -> None:
+def sync_directory_of(file: str) -> None:
     """Flush the directory that contains `file` to disk."""
     sync(str(folder_of(file)))
 
@@ -128,7 +128,7 @@ def put_in_place(name: str, file: str, *, replace: bool) -> None:
         os.replace(name, file)
     else:
         _link(name, file)
-    sync_folder_of(file)
+    sync_directory_of(file)
 
 
 def refuse_taken(file: str) -> None:

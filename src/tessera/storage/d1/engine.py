@@ -18,9 +18,9 @@ from tessera.storage.d1.readers import look_at
 from tessera.storage.d1.statements import spelled
 from tessera.storage.d1.worker import Unreachable
 from tessera.storage.d1.writer import Writer
+from tessera.storage.jobs import Job, answer, name_of
 from tessera.storage.port import News, NotThereYet, Verb
 from tessera.storage.remote_engine import Deliver, RemoteEngine, RemoteLoopEngine
-from tessera.storage.verb_jobs import Job, answer, name_of
 
 
 class JobQueue:

@@ -29,7 +29,7 @@ from tessera.storage.postgres.statements import PendingResult, Pipeline
 log = logging.getLogger("tessera.storage")
 
 NOT_REPLICATED = "committed, but not confirmed by the synchronous standby: retry the request"
-NOT_SEEN = "the synchronous standby has not confirmed the requested data; try again"
+READ_NOT_REPLICATED = "the synchronous standby has not confirmed the requested data; try again"
 NO_STANDBY = "nothing was changed: no synchronous standby is confirming commits; try again"
 
 

@@ -10,6 +10,7 @@ from typing import Any
 import psycopg
 
 from tessera.core.clock_and_chance import Runtime
+from tessera.storage.jobs import Job, answer
 from tessera.storage.port import News, NotThereYet, Verb
 from tessera.storage.postgres.connection import Dsn, Unreachable, may_be_starting, refusal_of
 from tessera.storage.postgres.database import Database
@@ -18,7 +19,6 @@ from tessera.storage.postgres.migrate import migrate
 from tessera.storage.postgres.readers import Readers
 from tessera.storage.postgres.workers import WorkerPools
 from tessera.storage.remote_engine import Deliver, RemoteEngine, RemoteLoopEngine
-from tessera.storage.verb_jobs import Job, answer
 
 
 def _opened(url: str, runtime: Runtime) -> Database:

@@ -19,7 +19,7 @@ from tessera.core.limits import (
 from tessera.storage.port import Verb
 from tessera.storage.postgres.connection import READ_SESSION, UnknownOutcome, connect, is_lost, refusal_of
 from tessera.storage.postgres.database import Database
-from tessera.storage.postgres.durability import NOT_SEEN
+from tessera.storage.postgres.durability import READ_NOT_REPLICATED
 from tessera.storage.postgres.statements import Pipeline
 from tessera.storage.read_only import ReadOnly
 
@@ -179,7 +179,7 @@ class Readers:
                 pipeline, tx.wal_position, tx.opening, WAITING_LOOK_SECONDS_MAX if disk.is_waiting else None
             )
         except UnknownOutcome:
-            raise Unavailable(NOT_SEEN, definite=True) from None
+            raise Unavailable(READ_NOT_REPLICATED, definite=True) from None
 
     def _rollback(self, pipeline: Pipeline) -> None:
         try:

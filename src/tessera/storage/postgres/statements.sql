@@ -152,7 +152,7 @@ where a.datname = current_database() and a.usename = current_user
   and (a.application_name = current_setting('application_name') or a.pid in (
     select l.pid from pg_locks l where l.locktype = 'advisory' and l.classid = 1413829459 and l.objid = 5 and l.granted));
 
--- name: tell
+-- name: notify
 -- row: Text
 -- Notify the listeners on this database when the transaction commits.
 select pg_notify('tessera', :news)::text as value;

@@ -26,12 +26,12 @@ from tessera.core.limits import (
     POOL_THREADS_MAX,
     SECOND_US,
 )
+from tessera.storage.jobs import AGAIN, Job, name_of
 from tessera.storage.port import LostRace
 from tessera.storage.postgres.connection import Lost, UnknownOutcome, refusal_of
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.writer import Writer
 from tessera.storage.remote_engine import Deliver
-from tessera.storage.verb_jobs import AGAIN, Job, name_of
 
 log = logging.getLogger("tessera.storage")
 

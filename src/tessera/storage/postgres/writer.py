@@ -25,6 +25,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import IDLE_VERB_SECONDS_MAX, RELOCKS_MAX, SECOND_US, SETTLES_PER_TURN_MAX
 from tessera.core.states import STATES
 from tessera.storage.hints import Locks, Read
+from tessera.storage.jobs import AGAIN, Backlog, Job, name_of, run_grouped
 from tessera.storage.pending import Pending
 from tessera.storage.port import LostRace, Overdue
 from tessera.storage.postgres.array_parameters import arrays_of
@@ -37,7 +38,6 @@ from tessera.storage.postgres.notifications import encoded
 from tessera.storage.postgres.rows import Opening
 from tessera.storage.postgres.statements import PendingResult, Pipeline
 from tessera.storage.postgres.transaction import PostgresTransaction
-from tessera.storage.verb_jobs import AGAIN, Backlog, Job, name_of, run_grouped
 
 log = logging.getLogger("tessera.storage")
 
@@ -237,7 +237,7 @@ class Writer(Batching):
                 self.enqueue(self.prepared("lock_log"))
                 self.enqueue(self.prepared("append_event"), arrays_of(events))
             if (text := encoded(news, self.database.node)) is not None:
-                self.enqueue(self.prepared("tell"), (text,))
+                self.enqueue(self.prepared("notify"), (text,))
             if self.database.watch is not None:
                 self.pending.after.append(partial(self.database.watch, news))
         self._end(wrote)

@@ -28,7 +28,7 @@ _IN_USE = "the store is in use: stop every process that has it open, then restor
 def refusals() -> Iterator[None]:
     """Convert SQLite and OS errors to `Unavailable`. Backup and restore never leave a file half changed."""
     try:
-        with store_files.told():
+        with store_files.translate_os_errors():
             yield
     except apsw.Error as error:
         mapped = refusal_of(error)
@@ -127,7 +127,7 @@ class DamagedTarget(Target):
         for suffix in store_files.SIDECARS:
             with suppress(FileNotFoundError):
                 os.rename(self.path + suffix, aside + suffix)
-        store_files.sync_folder_of(self.path)
+        store_files.sync_directory_of(self.path)
         reach("restore.placing")
         store_files.put_in_place(new_file, self.path, replace=True)
         self.moved_aside = aside

@@ -13,7 +13,7 @@ from __future__ import annotations
 import threading
 from collections import deque
 
-from tessera.storage.verb_jobs import Job
+from tessera.storage.jobs import Job
 
 
 class Waiter:

@@ -34,7 +34,7 @@ from msgspec import Struct
 
 from tessera.core.errors import Unavailable
 from tessera.core.limits import BUSY_SECONDS_MAX
-from tessera.storage.store_files import identity, told
+from tessera.storage.store_files import identity, translate_os_errors
 
 OPEN_ELSEWHERE: Final = (
     "the store is open under another name: a hard link, its file mounted alone into a container, or its "
@@ -300,7 +300,7 @@ def opened(path: str) -> int:
     """Open a file descriptor. Fall back to read-only, so that queries work on a store that is not
     writable.
     """
-    with told():
+    with translate_os_errors():
         try:
             return os.open(path, os.O_RDWR)
         except OSError as error:

@@ -34,13 +34,13 @@ from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import Unavailable
 from tessera.core.limits import BATCH_VERBS_MAX, BUSY_SECONDS_MAX, CLAIMS_PER_TURN_MAX, READERS_MAX, SECOND_US
 from tessera.storage.forks import USED_BY_PARENT, forbid_reopen, register_fork_hooks
+from tessera.storage.jobs import AGAIN, Job, answer, resolve
 from tessera.storage.port import News, Verb
 from tessera.storage.sqlite.checkpoints import Checkpointer
 from tessera.storage.sqlite.connection import Busy
 from tessera.storage.sqlite.readers import Readers
 from tessera.storage.sqlite.run_alone import run_alone
 from tessera.storage.sqlite.writer import Writer
-from tessera.storage.verb_jobs import AGAIN, Job, answer, resolve
 
 BUSY_RETRY_SECONDS = 0.001
 SPOT_SYNC_US_MAX = 2_000  # slower syncs run in the thread, so that they do not stall the loop
@@ -244,7 +244,7 @@ class LoopEngine:
                 for job in jobs:
                     job.number = number
         self._unsynced += jobs
-        self._writer.tell()
+        self._writer.run_callbacks()
 
     def _run_each(self, jobs: list[Job]) -> list[Job]:
         """Roll back after an unexpected error, and rerun each job in its own transaction.

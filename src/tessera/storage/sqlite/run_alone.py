@@ -5,11 +5,11 @@ from __future__ import annotations
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import LOST_RACES_MAX
 from tessera.core.loggers import logger
+from tessera.storage.jobs import AGAIN, Job, name_of
 from tessera.storage.port import LostRace
 from tessera.storage.sqlite.connection import refusal_of
 from tessera.storage.sqlite.migrate import upgraded
 from tessera.storage.sqlite.writer import Writer
-from tessera.storage.verb_jobs import AGAIN, Job, name_of
 
 log = logger("tessera.storage")
 

@@ -12,13 +12,13 @@ from tessera.core.clock_and_chance import Runtime
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import FILES_LOOK_SECONDS, LOOK_SECONDS_MAX, READERS_MAX, SECOND_US
 from tessera.storage.forks import USED_BY_PARENT, abandon, forbid_reopen, register_fork_hooks
+from tessera.storage.jobs import AGAIN, Job
 from tessera.storage.port import Answer, Verb
 from tessera.storage.sqlite.group_commit import GroupCommit, Waiter
 from tessera.storage.sqlite.readers import Reader, Readers
 from tessera.storage.sqlite.run_alone import run_alone
 from tessera.storage.sqlite.writer import Writer
-from tessera.storage.store_files import StoreFiles, told
-from tessera.storage.verb_jobs import AGAIN, Job
+from tessera.storage.store_files import StoreFiles, translate_os_errors
 
 _LOST = (
     "the store's database, -wal or -shm file was removed or replaced while this process had it open, so "
@@ -134,7 +134,7 @@ class DirectEngine:
         """
         now_us = self._elapsed_us()
         if now_us - self._checked_us >= FILES_LOOK_SECONDS * SECOND_US:
-            with told():
+            with translate_os_errors():
                 lost = self._files.are_replaced()
             if lost:
                 raise Unavailable(_LOST, definite=True)
@@ -164,7 +164,7 @@ class DirectEngine:
                 job.outcome = Unavailable(f"interrupted by {type(error).__name__}")
             raise
         finally:
-            self._writer.tell()
+            self._writer.run_callbacks()
 
     def _run(self, jobs: list[Job]) -> None:
         try:

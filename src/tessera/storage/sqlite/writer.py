@@ -20,6 +20,7 @@ from tessera.core.limits import BUSY_SECONDS_MAX, SETTLES_PER_TURN_MAX
 from tessera.core.loggers import logger
 from tessera.core.states import STATES
 from tessera.storage.disk_state import Disk
+from tessera.storage.jobs import AGAIN, Backlog, Job, run_grouped
 from tessera.storage.pending import EVENT_FIELDS, Pending, PendingTransaction
 from tessera.storage.port import LostRace, News, Overdue, Verb
 from tessera.storage.sqlite.checkpoints import AfterCommits
@@ -29,7 +30,6 @@ from tessera.storage.sqlite.lasting_locks import LastingLocks, hold, release_loc
 from tessera.storage.sqlite.migrate import migrate
 from tessera.storage.sqlite.prepared_statements import Remembered, prepare
 from tessera.storage.sqlite.wal import Wal
-from tessera.storage.verb_jobs import AGAIN, Backlog, Job, run_grouped
 
 log = logger("tessera.storage")
 _EVENTS_PER_INSERT: Final = 16  # events per insert; the statement lookup costs a third as much as a row
@@ -219,7 +219,7 @@ class Writer:
         self.runtime.reach("commit.written")
         return self._seen
 
-    def tell(self) -> None:
+    def run_callbacks(self) -> None:
         """Run the after-commit callbacks. They may start another operation, so call this last."""
         for call in self.pending.take_callbacks():
             call()
