@@ -131,7 +131,7 @@ def test_a_store_goes_to_d1_and_comes_back(databases: Iterator[str], tmp_path: P
         with pytest.raises(InvalidRequest, match="exists"):
             store.backup(tmp_path / "backup.db")
     assert tessera.doctor(away).ok
-    with pytest.raises(InvalidRequest, match="holds a store already"):
+    with pytest.raises(InvalidRequest, match="already contains a store"):
         tessera.migrate_store(home, away)
     assert tessera.restore(tmp_path / "backup.db", restored).epoch.leases_ended == 1
     assert tessera.migrate_store(restored, tmp_path / "back.db").verified.ok
@@ -266,11 +266,11 @@ def test_only_the_secret_opens_a_database(databases: Iterator[str], monkeypatch:
         == httpx.codes.FORBIDDEN
     )
     monkeypatch.setenv("TESSERA_D1_SECRET", "another one")
-    with pytest.raises(Unavailable, match="refuses the secret") as refusal:
+    with pytest.raises(Unavailable, match="rejected the secret") as refusal:
         tessera.open(url)
     assert "another one" not in str(refusal.value)
     monkeypatch.delenv("TESSERA_D1_SECRET")
     with pytest.raises(InvalidRequest, match="TESSERA_D1_SECRET"):
         tessera.open(url)
-    with pytest.raises(InvalidRequest, match="names no D1 database"):
+    with pytest.raises(InvalidRequest, match="is not a valid D1 URL"):
         tessera.open("d1://")

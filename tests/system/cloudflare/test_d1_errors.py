@@ -170,7 +170,7 @@ def test_real_contention_is_reported(cloudflare, store, other, queue) -> None:
             other.define_queue(queue, weight=next(weights))
 
     cloudflare.intercept = interfere
-    with pytest.raises(Unavailable, match="the rows kept changing"):
+    with pytest.raises(Unavailable, match="kept conflicting"):
         store.enqueue(queue=queue, kind="k", brief={})
     assert other.counts().queues[queue].ready == 0
 

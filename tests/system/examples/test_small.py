@@ -61,7 +61,7 @@ def test_coding_swarm(tmp_path: Path) -> None:
     )
 
     assert (ran.returncode, ran.stderr) == (0, "")
-    assert "A scout that wants to write: the key lacks" in ran.stdout
+    assert "A scout that wants to write: the API key lacks" in ran.stdout
     assert ran.stdout.count("The merger may not say so itself (scope_denied); the maintainer does.") == 3
     assert ran.stdout.count("\nChore: ") == 3
     assert list(tmp_path.iterdir()) == []

@@ -1,0 +1,13 @@
+"""No module imports itself through other modules, even if one of the imports is inside a function."""
+
+from __future__ import annotations
+
+from graphlib import TopologicalSorter
+
+import grimp
+
+
+def test_modules_have_no_import_cycles() -> None:
+    graph = grimp.build_graph("tessera", exclude_type_checking_imports=True, cache_dir=None)
+    imports = {module: graph.find_modules_directly_imported_by(module) - {module} for module in graph.modules}
+    TopologicalSorter(imports).prepare()  # raises CycleError, which lists the modules of the cycle
