@@ -257,7 +257,7 @@ def test_nothing_across_workspaces(store: Tessera, workspace_id: str) -> None:
 
     assert key.claim_next(queue, "agt_ann", "1") == Rejected("queue_not_found", retryable=False)
     assert key.claim_next("drafts", agent, "2") == Rejected("agent_not_in_workspace", retryable=False)
-    with pytest.raises(NotFound, match=r"^no such task$"):
+    with pytest.raises(NotFound, match=r"^the task does not exist$"):
         key.claim_task(theirs, "agt_ann", "3")
     assert messages(store) == []
     assert list(claims(store)) == []
