@@ -52,7 +52,10 @@ def test_extreme_values(tmp_path: Path, read: Reader, text: str, value: str, mes
 @pytest.mark.parametrize("ending", ["\n", "\r", "\r\n"])
 @pytest.mark.parametrize(
     ("text", "message"),
-    [(ALERTS + 'after = "soon"\n', "line 7: no duration"), ('\nchannels = ["me"]\n', "line 2: write")],
+    [
+        (ALERTS + 'after = "soon"\n', "line 7: invalid duration"),
+        ('\nchannels = ["me"]\n', "line 2: start each channel"),
+    ],
 )
 def test_alert_errors_name_the_line(tmp_path: Path, text: str, message: str, ending: str) -> None:
     path = tmp_path / "alerts.toml"
