@@ -72,7 +72,7 @@ def test_a_task_field_in_a_brief_gets_a_warning(cli, store, rows: str) -> None:
 @pytest.mark.parametrize(
     ("rows", "why"),
     [
-        ([["q", "k", "1.000"]], "row 2, column C (priority): '1.000' is not a whole number"),
+        ([["q", "k", "1.000"]], "row 2, column C (priority): '1.000' is not an integer"),
         ([["q", "k", "", "", "x"]], "row 2, column E: the column has no name in row 1"),
         ([["q", "k", "", "#REF!"]], "row 2, column D (due): #REF! is a formula error"),
         ([["q", "k"], [], ["q"]], "row 4: the kind cell is empty"),
