@@ -206,7 +206,7 @@ def test_revoke_shows_the_key(cli) -> None:
 
 def test_an_empty_list_of_keys(cli) -> None:
     """A store without keys says so."""
-    assert "Make a key" in cli("keys", "list").stdout
+    assert "Create one" in cli("keys", "list").stdout
 
 
 def test_public_needs_an_approval(cli) -> None:
