@@ -42,9 +42,8 @@ def expand(store: Tessera, prefix: str) -> str:
     """
     if not is_unknown(store, prefix):
         return prefix
-    filters: dict[str, Any] = {"id_prefix": prefix}
     try:
-        page = store.find_tasks(limit=_CANDIDATES_MAX, **filters)
+        page = store.find_tasks(limit=_CANDIDATES_MAX, id_prefix=prefix)
     except TesseraError:  # an older service cannot search by prefix
         return prefix
     if not page.tasks:
