@@ -22,9 +22,10 @@ test_cancels_many_and_undoes_it = triage.test_cancels_many_and_undoes_it
 test_dismisses_many_and_undoes_it = triage.test_dismisses_many_and_undoes_it
 test_who_works_on_what = triage.test_who_works_on_what
 test_what_jobs_cost = triage.test_what_jobs_cost
+test_finds_tasks_by_id_prefix = triage.test_finds_tasks_by_id_prefix
 test_pages_of_notes_and_questions = handover.test_pages_and_events
 test_the_short_list = handover.test_the_short_list
-town = triage.town
+one_attempt = triage.one_attempt
 
 
 @pytest.fixture
