@@ -1,4 +1,4 @@
-"""issue_approval: the owner's word for one `public` key. (Specification §7; contract §4.9.)"""
+"""Approvals, which the store's owner issues for API keys with the `public` effect class."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ HOUR = 3_600
 
 
 def approved(harness: StoreHarness, **grant: Any) -> str:
-    """An approval's token."""
+    """Issue an approval and return its token."""
     return harness.store.issue_approval(**{**PUBLIC, **grant}).approval
 
 
 def test_an_approved_key(harness: StoreHarness) -> None:
-    """With its approval a key may be `public`; the approval is shown once and kept as a hash."""
+    """An approval permits a `public` key. Its token is shown once and stored only as a hash."""
     answer = harness.store.issue_approval(**PUBLIC)
     assert answer.expires_at == harness.after(HOUR)
     assert answer.approval not in repr(dump(harness.path)) + repr(harness.log())
@@ -32,7 +32,7 @@ def test_an_approved_key(harness: StoreHarness) -> None:
 
 
 def test_the_log_of_an_approval(harness: StoreHarness) -> None:
-    """One event says that an approval was given, and nothing of it."""
+    """Issuing an approval records one event, which does not contain the token."""
     seq = harness.seq()
     approved(harness)
     (line,) = harness.log(seq)
@@ -55,7 +55,7 @@ def test_no_public_key_without_one(harness: StoreHarness) -> None:
 
 
 def test_an_approval_is_good_once(harness: StoreHarness) -> None:
-    """The second key under one approval is refused, and tells what it would of any wrong token."""
+    """Reusing an approval fails with the same error as any invalid token."""
     token = approved(harness)
     harness.store.issue_key(**PUBLIC, approval=token)
     used = refused(harness, "scope_denied", harness.store.issue_key, **PUBLIC, approval=token)
@@ -64,7 +64,7 @@ def test_an_approval_is_good_once(harness: StoreHarness) -> None:
 
 
 def test_an_approval_is_good_for_an_hour(harness: StoreHarness) -> None:
-    """It serves to its last microsecond and not at the full hour."""
+    """An approval is valid until one microsecond before the hour is up."""
     first, second = approved(harness), approved(harness)
     harness.world.pass_seconds(HOUR - 0.000001)
     harness.store.issue_key(**PUBLIC, approval=first)
@@ -78,14 +78,14 @@ def test_an_approval_is_good_for_an_hour(harness: StoreHarness) -> None:
      {"effect_classes": ["read", "public"]}],
 )  # fmt: skip
 def test_an_approval_is_for_its_grant(harness: StoreHarness, change: dict[str, Any]) -> None:
-    """Any other grant than the one approved, wider or not, is refused; the approval stays good."""
+    """Any grant other than the approved one is rejected, and the approval stays valid."""
     token = approved(harness)
     refused(harness, "scope_denied", harness.store.issue_key, **{**PUBLIC, **change}, approval=token)
     assert harness.store.issue_key(**PUBLIC, approval=token).grant.queues == ["q"]
 
 
 def test_equal_grants_are_equal_however_they_are_written(harness: StoreHarness) -> None:
-    """Order and repetition of names make no other grant, and neither does the key's label."""
+    """The order and repetition of names, and the key's label, do not affect the match."""
     token = approved(harness, queues=["b", "a", "b"], scopes=["store", "admin"])
     issued = harness.store.issue_key(
         **{**PUBLIC, "queues": ["a", "b"], "scopes": ["admin", "store"]}, name="label", approval=token
@@ -94,26 +94,26 @@ def test_equal_grants_are_equal_however_they_are_written(harness: StoreHarness) 
 
 
 def test_a_refused_key_uses_up_nothing(harness: StoreHarness) -> None:
-    """A malformed request for a key leaves its approval good."""
+    """A malformed key request does not use up the approval."""
     token = approved(harness)
     refused(harness, "invalid_request", harness.store.issue_key, **PUBLIC, days=99, approval=token)
     harness.store.issue_key(**PUBLIC, approval=token)
 
 
 def test_only_the_owner_approves(harness: StoreHarness) -> None:
-    """No key, admin or not, gives an approval: it is made on the store's machine only."""
+    """No API key can issue an approval, not even an admin key."""
     for key in (harness.key(), harness.key(scopes=["admin", "store"])):
         refused(harness, "scope_denied", key.issue_approval, **PUBLIC)
 
 
 def test_what_is_no_grant(harness: StoreHarness) -> None:
-    """An approval takes a grant, as a key would have it, and nothing else."""
+    """An approval request accepts only the fields of a grant."""
     for body in [{"days": 15}, {"name": "n"}, {"approval": "x"}, {"effect_classes": []}]:
         refused(harness, "invalid_request", harness.store.issue_approval, **body)
 
 
 def test_eight_at_once(harness: StoreHarness) -> None:
-    """Eight threads with one approval make one key."""
+    """Eight threads that share one approval create exactly one key."""
     token = approved(harness)
     start, made = Barrier(8), []
 

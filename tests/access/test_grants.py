@@ -1,4 +1,4 @@
-"""What a key may do: every rule with its two sides, and which refusal it is. (Contract §4.1.)"""
+"""Each permission check, with the cases that it allows and the error that it raises."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ CHIEF = Caller("k_4", None, None, frozenset({READ, INTERNAL, REPO, PUBLIC}), fro
 
 
 def verdict(rule: Callable[..., Any], *args: Any) -> type[TesseraError] | None:
-    """What the rule refuses with, or None."""
+    """Return the error that a check raises, or None."""
     try:
         rule(*args)
     except TesseraError as refusal:
@@ -65,7 +65,7 @@ def test_who_a_grant_makes() -> None:
     ],
 )  # fmt: skip
 def test_queues_and_kinds(caller: Caller, queue: str, kind: str, expected: type[TesseraError] | None) -> None:
-    """Outside the grant is forbidden; admin grants no queues, and a name must match exactly."""
+    """A queue or kind outside the grant is forbidden, even for an admin key. Names must match exactly."""
     assert verdict(grants.covers_task, caller, queue, kind) is expected
     assert grants.sees_queue(caller, queue) is (verdict(grants.covers_queue, caller, queue) is None)
 
@@ -73,7 +73,7 @@ def test_queues_and_kinds(caller: Caller, queue: str, kind: str, expected: type[
 @pytest.mark.parametrize("effect", [READ, INTERNAL, REPO, PUBLIC])
 @pytest.mark.parametrize("caller", [PLAIN, ADMIN, WIDE, CHIEF, OWNER])
 def test_effect_classes(caller: Caller, effect: int) -> None:
-    """Holding a class needs it on the key; starting broad work needs the admin scope besides."""
+    """An effect class must be in the grant, and starting a broad one also needs the admin scope."""
     holds = caller in (WIDE, CHIEF, OWNER) or effect == READ
     assert verdict(grants.holds_effect, caller, effect) is (None if holds else ScopeDenied)
     starts = holds and (effect in (READ, INTERNAL) or caller.admin)
@@ -81,7 +81,7 @@ def test_effect_classes(caller: Caller, effect: int) -> None:
 
 
 def test_admins_and_the_owner() -> None:
-    """What operators do needs the scope; what only the owner does needs no key at all."""
+    """Admin operations need the admin scope. Owner operations must be called without a key."""
     assert [verdict(grants.is_admin, one) for one in (PLAIN, WIDE, ADMIN, CHIEF, OWNER)] == [
         ScopeDenied,
         ScopeDenied,
@@ -106,7 +106,7 @@ def test_admins_and_the_owner() -> None:
 def test_whether_a_key_counts(
     expires: int, revoked: int | None, now: int, expected: type[TesseraError] | None
 ) -> None:
-    """A key counts until the instant it expires at, and not at all once it is revoked."""
+    """A key is valid until its expiry time, unless it is revoked."""
     assert verdict(grants.require_unexpired, expires, revoked, now) is expected
 
 
@@ -145,7 +145,7 @@ def test_what_a_claim_may_draw_from(
     ],
 )  # fmt: skip
 def test_who_may_resume(caller: Caller, parked_by: str | None, expected: type[TesseraError] | None) -> None:
-    """Anyone but the key that parked; an admin key even then."""
+    """A task can be resumed by any key except the one that parked it, unless that is an admin key."""
     assert verdict(grants.may_resume, caller, parked_by) is expected
 
 
@@ -157,5 +157,5 @@ def test_who_may_resume(caller: Caller, parked_by: str | None, expected: type[Te
     ],
 )  # fmt: skip
 def test_whose_lease_it_is(caller: Caller, key_id: str | None, expected: type[TesseraError] | None) -> None:
-    """The key that claimed, and the owner; no other key, though it be admin."""
+    """Only the claiming key and the store's owner can use a lease. Other admin keys cannot."""
     assert verdict(grants.owns_lease, caller, key_id) is expected

@@ -1,4 +1,4 @@
-"""issue_key, keys, revoke_key: who may do what, and for how long. (Specification §7; contract §3, §4.)"""
+"""Issuing, listing and revoking API keys."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_the_secret_is_nowhere_but_in_the_answer(harness: StoreHarness) -> None:
 
 
 def test_the_log_of_keys(harness: StoreHarness) -> None:
-    """Issuing and revoking are one event each, with the key's id and who did it; again is none."""
+    """Issuing and revoking each record one event with the key's id and the caller. A repeat records none."""
     admin = harness.key(scopes=["admin"])
     acting = harness.key_id()
     seq = harness.seq()
@@ -77,7 +77,7 @@ def test_the_log_of_keys(harness: StoreHarness) -> None:
 
 
 def test_revoking(harness: StoreHarness) -> None:
-    """A revoked key counts no more from that instant; revoking again keeps the first time."""
+    """A revoked key stops working immediately. Revoking it again keeps the first revocation time."""
     issued = harness.store.issue_key()
     key = harness.store.as_key(issued.key)
     harness.world.pass_seconds(1)
@@ -90,7 +90,7 @@ def test_revoking(harness: StoreHarness) -> None:
 
 
 def test_a_key_may_revoke_itself(harness: StoreHarness) -> None:
-    """An admin key that revokes itself is answered, and then counts no more."""
+    """An admin key can revoke itself, and stops working afterwards."""
     admin = harness.key(scopes=["admin"])
     assert admin.revoke_key(harness.key_id()).revoked_at == harness.now()
     refused(harness, "unauthorized", admin.keys)
@@ -104,7 +104,7 @@ def test_an_expired_key_may_be_revoked(harness: StoreHarness) -> None:
 
 
 def test_another_process_revokes(harness: StoreHarness) -> None:
-    """A key issued or revoked beside this process counts or stops here at once."""
+    """A key that another process issues or revokes takes effect here immediately."""
     with harness.beside() as beside:
         issued = beside.issue_key()
         key = harness.store.as_key(issued.key)
@@ -133,7 +133,7 @@ KEYS: list[Any] = [
 
 
 def test_what_a_key_may_be(harness: StoreHarness) -> None:
-    """Each bound itself is allowed, and an approval that nothing needs is not looked at."""
+    """Values at the limits are accepted, and an unnecessary approval is ignored."""
     for body in KEYS:
         assert harness.key(**body).queues()
 
@@ -152,7 +152,7 @@ NO_KEYS: list[Any] = [
 
 
 def test_what_a_key_may_not_be(harness: StoreHarness) -> None:
-    """No empty grant, no unknown word, no longer life, no secret of the caller's choice."""
+    """Empty grants, unknown values, excessive lifetimes and caller-chosen secrets are rejected."""
     for body in NO_KEYS:
         refused(harness, "invalid_request", harness.store.issue_key, **body)
 
@@ -171,7 +171,7 @@ def test_an_unknown_key(harness: StoreHarness) -> None:
 
 
 def test_keys_are_for_admin_keys(harness: StoreHarness) -> None:
-    """A key without the admin scope makes, lists and revokes none, not even itself."""
+    """A key without the admin scope cannot issue, list or revoke keys, including itself."""
     key = harness.key(scopes=["store"], effect_classes=EFFECTS[:3])
     refused(harness, "scope_denied", key.issue_key)
     refused(harness, "scope_denied", key.keys)

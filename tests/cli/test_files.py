@@ -1,4 +1,4 @@
-"""`blobs`, `buckets`, `objects`: files in and out of the store."""
+"""The `blobs`, `buckets` and `objects` commands."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def test_a_range(cli, store, part, expected) -> None:
     ],
 )
 def test_no_range(cli, store, part) -> None:
-    """Anything else is wrong usage and writes nothing."""
+    """A malformed range is a usage error and writes nothing."""
     store.put_blob(DATA)
 
     refused = cli("blobs", "get", SHA256, "--range", part, code=2)
@@ -80,7 +80,7 @@ def test_no_range(cli, store, part) -> None:
 
 
 def test_refusals_reach_the_shell(cli, store, tmp_path) -> None:
-    """Unknown blobs, ranges beyond the end and large files are the store's to refuse; no file is left."""
+    """Unknown blobs, out-of-range requests and oversized files fail without leaving a file behind."""
     store.put_blob(DATA)
     out = tmp_path / "out.bin"
 
@@ -97,7 +97,7 @@ def test_refusals_reach_the_shell(cli, store, tmp_path) -> None:
 
 
 def test_an_existing_file_is_replaced_only_by_whole_bytes(cli, store, tmp_path) -> None:
-    """A file is written beside its name first: a refused get leaves what was there."""
+    """A failed download leaves the existing file unchanged."""
     store.put_blob(DATA)
     store._door._engine._writer.connection.execute("update chunks set bytes = x'00' where chunk = 1")
     out = tmp_path / "out.bin"
@@ -148,7 +148,7 @@ def test_objects(cli, store, file, tmp_path) -> None:
 
 
 def test_a_place_that_cannot_be_written(cli, store) -> None:
-    """A folder that is not there is a line, and names the file that was asked for."""
+    """A missing directory produces a one-line error that names the requested file."""
     store.put_object("nouns", "k", DATA)
     refused = cli("objects", "get", "nouns", "k", "--output", "absent/file", code=1)
     said = "--output: cannot write absent/file: No such file or directory"
@@ -156,7 +156,7 @@ def test_a_place_that_cannot_be_written(cli, store) -> None:
 
 
 def test_list_pages(cli, store) -> None:
-    """A list goes on after a key, of those that begin with a literal prefix."""
+    """Listing supports a cursor and a literal prefix."""
     for key in ("a_b", "axb", "a_c"):
         store.put_object("nouns", key, b"")
 
@@ -170,7 +170,7 @@ def test_list_pages(cli, store) -> None:
 
 @pytest.mark.parametrize("on_terminal", [False, True])
 def test_progress_is_for_terminals(url, store, file, on_terminal) -> None:
-    """On a terminal a bar on stderr runs to its end; elsewhere stderr stays empty."""
+    """A progress bar is shown on stderr only if that is a terminal."""
     ours, theirs = pty.openpty()
     command = [sys.executable, "-m", "tessera.cli.main", "blobs", "put", str(file)]
     env = {**os.environ, "TESSERA_STORE": url, "COLUMNS": "80", "TERM": "xterm"}

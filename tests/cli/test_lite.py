@@ -1,4 +1,4 @@
-"""`tessera lite`: a workspace from its definition to a claim that is won, for people and as JSON."""
+"""The `tessera lite` commands, from defining a workspace to winning a claim, in text and JSON."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ CLAIM = ("--agent", "agt_ann", "--idempotency-key")
 
 @pytest.fixture
 def defined(cli) -> list[str]:
-    """A workspace with all that it takes; what the commands that made it said."""
+    """Define a complete workspace and return the commands' output."""
     return [cli(*command).stdout for command in DEFINE]
 
 
@@ -58,13 +58,13 @@ def test_definitions_say_what_there_is_now(cli, defined) -> None:
 
 
 def test_an_empty_store_says_how_to_begin(cli) -> None:
-    """Without workspaces the lists say so."""
+    """Empty lists print a message."""
     assert "tessera lite workspace define" in cli("lite", "workspace", "list").stdout
     assert cli("lite", "claims").stdout.strip() == "No claims found."
 
 
 def test_a_claim_is_won_and_listed(cli, defined) -> None:
-    """claim-next prints the task, its lease, the proof and the command that hands it in; claims lists it."""
+    """claim-next prints the task, lease, proof and submit command, and `claims` lists the claim."""
     assert cli(*TASK).stdout.strip() == "task_1"
     assert "tessera lite claim-next drafts --agent" in cli("tasks", "show", "task_1").stdout
     answer = cli.json(
@@ -85,7 +85,7 @@ def test_a_claim_is_won_and_listed(cli, defined) -> None:
 
 
 def test_answers_without_a_task(cli, defined) -> None:
-    """No tasks and a rejection are answers, told in words; only the latter exits 1."""
+    """An empty queue and a rejection are both reported in words, but only a rejection exits 1."""
     assert "No tasks for agt_ann in drafts. Try again in 30 s." in cli(
         "lite", "claim-next", "drafts", *CLAIM, "once"
     ).stdout.replace("\n", " ")

@@ -27,7 +27,7 @@ def topic(store: Tessera) -> str:
 
 
 def test_verify(cli: Any, topic: str) -> None:
-    """A topic that holds exits 0, with a line a topic; a topic that is no role's is refused."""
+    """A valid topic exits 0 and prints one line. A topic that no role uses is an error."""
     shown = cli("lite", "verify").stdout
 
     assert shown.splitlines()[-1] == "All claims match the log."
@@ -57,9 +57,7 @@ def test_verify_finds(cli: Any, topic: str, url: str) -> None:
 def test_a_third_party_checks_it(
     cli: Any, topic: str, store: Tessera, tmp_path: Path, language: str, runs: list[str]
 ) -> None:
-    """What the commands print is all that somebody needs who has neither the store nor Tessera: a program,
-    the rows, the claims, the secret. It names each winner, and the row that somebody changes.
-    """
+    """The exported script, rows, claims and secret are enough to find the winners and detect tampering."""
     program = tmp_path / {"python": "verify_topic.py", "javascript": "verify_topic.mjs"}[language]
     program.write_text(cli("lite", "verifier", language).stdout)
     (tmp_path / "rows").write_text(cli("lite", "export", ROLE).stdout)
@@ -87,7 +85,7 @@ def test_a_third_party_checks_it(
 
 
 def test_export_goes_on(cli: Any, topic: str) -> None:
-    """An export goes on after a number, and a role of another workspace is asked for by both names."""
+    """An export can start after a sequence number, and can select a role by workspace."""
     lines = cli("lite", "export", ROLE, "--after", "1").stdout.splitlines()
 
     assert [json.loads(line)["sequence_number"] for line in lines] == [2, 3]
@@ -96,7 +94,7 @@ def test_export_goes_on(cli: Any, topic: str) -> None:
 
 
 def test_export_is_whole(cli: Any, topic: str, store: Tessera, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Rows and claims are exported to the last, however many pages they are, and a topic's claims alone."""
+    """Exports follow pagination to the end and include only the given topic's claims."""
     furnish(store, "ws_b", "letters")
     put(store, "ws_b", "letters")
     won(store, "letters")
@@ -111,5 +109,5 @@ def test_export_is_whole(cli: Any, topic: str, store: Tessera, monkeypatch: pyte
 
 
 def test_topic_needs_a_network(cli: Any) -> None:
-    """The store's own log makes its topics by itself."""
+    """`lite topic` fails with the local log, which creates topics automatically."""
     assert "local log" in cli("lite", "topic", code=1).stderr

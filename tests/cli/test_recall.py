@@ -1,10 +1,10 @@
-"""`nouns` and `reflex`: found, looked at, read in parts, learned and recalled."""
+"""The `nouns` and `reflex` commands."""
 
 from __future__ import annotations
 
 
 def test_search_show_and_read(cli, store) -> None:
-    """A hit shows ref, score, title and summary; show tells versions, read prints a part and how to go on."""
+    """`search` prints ref, score, title and summary, `show` lists versions, and `read` prints a slice."""
     store.put_object("nouns", "k.md", b"# Signing keys\n\nRotate them monthly.", content_type="text/markdown")
     store.put_record("facts", "k", {"title": "Keys", "n": 1})
     said = cli("nouns", "search", "rotate keys").stdout
@@ -31,7 +31,7 @@ def test_search_show_and_read(cli, store) -> None:
 
 
 def test_what_is_found_cannot_drive_a_terminal(cli, store) -> None:
-    """Control characters of a title or a text are not printed as such."""
+    """Control characters in titles and text are not printed raw."""
     store.put_record("s", "k", {"title": "bell \x07 \x1b[2J", "body": "found\x1b]0;x\x07"})
     for said in (cli("nouns", "search", "found").stdout, cli("nouns", "read", "s/k").stdout):
         assert "\x1b" not in said
@@ -39,7 +39,7 @@ def test_what_is_found_cannot_drive_a_terminal(cli, store) -> None:
 
 
 def test_learn_and_match(cli, store) -> None:
-    """A step that was learned is recalled, exactly or nearly; a dead end is told under it."""
+    """A learned step matches exact and similar queries, and similar dead tasks are listed below it."""
     assert "No matching reflexes" in cli("reflex", "match", "rotate keys").stdout
     cli("reflex", "learn", "rotate", "rotate the signing keys", '{"run": "make rotate"}')
     said = cli("reflex", "match", "Rotate the signing keys").stdout

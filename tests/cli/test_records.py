@@ -1,4 +1,4 @@
-"""`records` and `feeds`: documents kept under a key, and documents followed."""
+"""The `records` and `feeds` commands."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def test_put_and_get(cli, store) -> None:
 
 
 def test_lists(cli, store) -> None:
-    """Lists and histories show a line for each version, and how to go on."""
+    """Lists and histories print one line per version, and the cursor for the next page."""
     assert "No records found" in cli("records", "list", "s").stdout
     assert "Write a record" in cli("records", "stores").stdout
     for n in range(3):
@@ -44,7 +44,7 @@ def test_lists(cli, store) -> None:
 
 
 def test_a_batch(cli, store, tmp_path) -> None:
-    """A file of writes, one a line or in an array, is written all or none."""
+    """A batch file, as JSON Lines or an array, is written atomically."""
     writes = [{"store": "s", "key": f"k{n}", "value": n} for n in range(3)]
     lines = tmp_path / "writes.jsonl"
     lines.write_text("\n".join(map(json.dumps, writes)))
@@ -55,7 +55,7 @@ def test_a_batch(cli, store, tmp_path) -> None:
 
 
 def test_feeds(cli, store) -> None:
-    """A publication prints its cursor; a poll shows what follows a cursor, or that there is nothing."""
+    """Publishing prints the cursor. Polling prints the items after a cursor, or says that there are none."""
     assert "No feeds" in cli("feeds", "list").stdout
     assert cli("feeds", "publish", "f", '{"a": 1}').stdout == "1\n"
     assert cli("feeds", "publish", "f", "2").stdout == "2\n"

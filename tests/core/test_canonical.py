@@ -33,7 +33,7 @@ def document_of(vector: dict[str, Any]) -> bytes:
 
 
 def node(*arguments: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
-    """Runs the JavaScript check; without Node the claim of this file cannot be tested, so that fails."""
+    """Run the JavaScript implementation. Fails if Node is not installed."""
     program = shutil.which("node")
     if program is None:
         pytest.fail("Node.js (20 or newer) is needed: put `node` on PATH")
@@ -42,7 +42,7 @@ def node(*arguments: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
 
 
 def refused(document: bytes, where: str = "output", bytes_max: int = MIB) -> str:
-    """The detail of the refusal that this document must get."""
+    """Return the error message for a document that must be rejected."""
     with pytest.raises(InvalidRequest) as caught:
         canonical(document, where, bytes_max)
     return caught.value.detail
@@ -59,7 +59,7 @@ def test_a_valid_vector_has_its_text(vector: dict[str, Any]) -> None:
 
 @pytest.mark.parametrize("vector", VECTORS["refused"], ids=lambda vector: vector["why"])
 def test_a_refused_vector_is_refused(vector: dict[str, Any]) -> None:
-    """Every refused vector is an invalid request whose detail begins with the field and stays short."""
+    """Every invalid vector is rejected with a short message that starts with the field's name."""
     detail = refused(document_of(vector))
     assert detail.startswith("output")
     assert len(detail) <= DETAIL_CHARS_MAX
@@ -136,7 +136,7 @@ def random_text(chance: random.Random) -> str:
 
 
 def random_document(chance: random.Random) -> str:
-    """JSON text of a random value, in one case of four with a character lost or put in."""
+    """Generate random JSON text, with a character dropped or inserted one time in four."""
     ascii_only = chance.random() < 0.5
     text = json.dumps(random_value(chance, 3), ensure_ascii=ascii_only, indent=chance.choice((None, 1)))
     if chance.random() < 0.25:
@@ -155,7 +155,7 @@ def canonical_or_none(document: str) -> str | None:
 
 
 def test_python_and_javascript_agree_on_random_documents() -> None:
-    """Of thousands of random documents, broken ones too, both give one text or both refuse."""
+    """Python and JavaScript agree on thousands of random documents, including invalid ones."""
     chance = random.Random(20_250_101)
     documents = [random_document(chance) for _ in range(6_000)]
     answer = node("--batch", stdin=json.dumps(documents))
@@ -185,12 +185,12 @@ def test_python_and_javascript_agree_on_random_documents() -> None:
     ],
 )  # fmt: skip
 def test_a_refusal_names_the_path(document: bytes, path: str) -> None:
-    """What is refused inside a document is named by its path, in printable ASCII."""
+    """An error gives the invalid value's path in printable ASCII."""
     assert refused(document).startswith(f"{path}: ")
 
 
 def test_a_refusal_names_nothing_that_a_later_member_replaced() -> None:
-    """A number that a second member of the same name replaces is neither refused nor named."""
+    """An invalid number is ignored if a duplicate key overrides it."""
     assert canonical(b'{"a":1e400,"a":[]}', "output", MIB) == '{"a":[]}'
     assert refused(b'{"a":1e400,"a":1,"b":1e400}').startswith("output.b: ")
 
@@ -230,7 +230,7 @@ def nested(levels: int, opening: bytes = b"[", core: bytes = b"", closing: bytes
     ],
 )
 def test_a_document_nested_too_deeply_is_refused(document: bytes) -> None:
-    """Too many levels are an invalid request that says so, or names what else is wrong; never a crash."""
+    """Excessive nesting raises `InvalidRequest` and never crashes."""
     detail = refused(document)
     assert "nested too deeply" in detail or detail.startswith("output[")
 
@@ -246,7 +246,7 @@ def test_the_deepest_document_allowed_is_allowed_on_any_stack() -> None:
 
 
 def test_a_wide_document_is_not_a_deep_one() -> None:
-    """Many shallow lists and objects are no deep nesting."""
+    """Many shallow lists and objects do not count as deep nesting."""
     document = b"[" + b",".join([b'{"a":[[]]}'] * 5_000) + b"]"
     assert canonical(document, "output", MIB) == document.decode()
 
@@ -265,7 +265,7 @@ def test_size_counts_canonical_bytes(character: str, spelled: str) -> None:
 
 
 def test_raw_and_bytes_are_one() -> None:
-    """A piece of a decoded request is read like the same bytes."""
+    """A `Raw` field of a decoded request is treated like the same bytes."""
     assert canonical(Raw(b'{"b":1.0,"a":2}'), "output", 99) == canonical(b'{"b":1.0,"a":2}', "output", 99)
 
 
@@ -287,7 +287,7 @@ def test_a_receipt_tells_every_part_apart() -> None:
 
 @pytest.mark.parametrize("field", ["task_id", "error"])
 def test_a_receipt_of_a_lone_surrogate_is_refused(field: str) -> None:
-    """Text that is no Unicode has no receipt, and the refusal names the field."""
+    """Invalid Unicode cannot be hashed, and the error names the field."""
     outcome: dict[str, Any] = {
         "task_id": "t_1",
         "fencing_token": 1,

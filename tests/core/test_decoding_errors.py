@@ -1,4 +1,4 @@
-"""What a request or a setting is refused with, in words."""
+"""Error messages for invalid requests and settings."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tessera.surface import SURFACE
 
 
 def refusal(document: object, model: type[models.Model]) -> str:
-    """What a document is refused with."""
+    """Return the error message for a document."""
     with pytest.raises(InvalidRequest) as raised:
         decode(json.dumps(document).encode(), model)
     return raised.value.detail
@@ -26,7 +26,7 @@ def refusal(document: object, model: type[models.Model]) -> str:
 
 @pytest.mark.parametrize("sent", ["write", "a - at `$.b`", "a\n - at `$.b`"])
 def test_what_is_allowed_is_listed(sent: str) -> None:
-    """Where only some words will do they are listed, also deep inside; what was sent is not."""
+    """An enum error lists the allowed values, at any depth, and omits the submitted value."""
     task = {"queue": "q", "kind": "k", "brief": {}, "effect_class": sent}
     allowed = "must be one of read, write-internal, write-repo, public"
     assert refusal(task, models.TaskSpec) == f"effect_class: {allowed}"
@@ -34,7 +34,7 @@ def test_what_is_allowed_is_listed(sent: str) -> None:
 
 
 def test_a_text_that_is_no_number() -> None:
-    """What came as text and should be a number is told to be none; of JSON it is told which type it had."""
+    """A non-numeric query parameter is reported as such. A JSON error also names the actual type."""
     with pytest.raises(InvalidRequest, match=r"^limit: expected an integer$"):
         convert({"limit": "many"}, models.ListTasks)
     assert refusal({"limit": "many"}, models.ListTasks) == "limit: expected an integer, got a string"
@@ -53,16 +53,14 @@ TAKEN = f"(required: brief, kind, queue; optional: {OPTIONAL})"
     ],
 )  # fmt: skip
 def test_of_an_unknown_field_the_one_that_was_meant_is_told(name: str, meant: str) -> None:
-    """A field that there is not is told with the one that is most like it, also deep inside."""
+    """An unknown field gets a suggestion for the most similar field, at any depth."""
     said = f"unknown field '{name}': did you mean '{meant}'?"
     assert refusal({**TASK, name: "secret"}, models.TaskSpec) == f"U{said[1:]}"
     assert refusal({"tasks": [TASK, {**TASK, name: "secret"}]}, models.TaskBatch) == f"tasks[1]: {said}"
 
 
 def test_of_an_unknown_field_that_is_like_none_all_are_told() -> None:
-    """Where no name is near, those that the object takes are listed, the required ones first; for a field
-    that is missing, too; of a query as of JSON.
-    """
+    """For a missing field, or an unknown one without a suggestion, the accepted fields are listed."""
     assert refusal({**TASK, "colour": 1}, models.TaskSpec) == f"Unknown field 'colour' {TAKEN}"
     assert (
         refusal({"tasks": [{"queue": "q"}]}, models.TaskBatch) == f"tasks[0]: field 'kind' is missing {TAKEN}"
@@ -82,8 +80,8 @@ def test_of_an_unknown_field_that_is_like_none_all_are_told() -> None:
     ],
 )  # fmt: skip
 def test_an_odd_name_is_not_repeated(name: str) -> None:
-    """A field's name that is long, as every key is, empty, not printable, or made to look like a place is
-    not repeated.
+    """An unknown field's name is omitted if it is as long as a key, empty, unprintable or looks like a
+    path.
     """
     assert refusal({name: 1, **TASK}, models.TaskSpec) == f"Unknown field (name omitted) {TAKEN}"
     assert refusal({"tasks": [{name: 1}]}, models.TaskBatch).endswith(f"unknown field (name omitted) {TAKEN}")
@@ -93,13 +91,13 @@ def test_an_odd_name_is_not_repeated(name: str) -> None:
     "end", ["tasks[\x1b]", "tasks[" + "A" * 43 + "]", "tasks[" + "1" * 43 + "]", "tasks\n"]
 )
 def test_no_place_is_made_up_of_a_name(end: str) -> None:
-    """A name that ends like a place, as the decoder writes them, smuggles nothing into the refusal."""
+    """A field name that imitates the decoder's path suffix cannot inject text into the error."""
     said = refusal({f"a` - at `$.{end}": 1}, models.TaskBatch)
     assert said == "Unknown field (name omitted) (required: tasks)"
 
 
 def test_no_request_has_so_many_fields_that_a_refusal_is_cut() -> None:
-    """The fields of every request and the longest name that is repeated fit into a detail."""
+    """Every request's field list, plus the longest repeated name, fits in an error message."""
     for row in SURFACE.values():
         said = refusal({"~" * FIELD_CHARS_SHOWN_MAX: 1}, row.ask)
         assert said.endswith(")")
@@ -121,9 +119,7 @@ def test_no_request_has_so_many_fields_that_a_refusal_is_cut() -> None:
     ],
 )
 def test_half_of_a_pair_is_told_with_its_place(text: str, at: int | None) -> None:
-    """JSON text with an escape for half of a surrogate pair is refused in those words, with the byte at which
-    it stands; what is malformed otherwise, or too long to look through, in the decoder's.
-    """
+    """A lone surrogate escape is reported with its byte offset. Other syntax errors keep msgspec's text."""
     with pytest.raises(InvalidRequest) as raised:
         decode(text.encode(), models.TaskSpec)
     if at is not None:
@@ -153,9 +149,7 @@ PIECES = st.sampled_from(
 
 @given(st.lists(PIECES, max_size=12).map("".join))
 def test_the_first_half_of_a_pair_is_where_python_s_parser_leaves_one(text: str) -> None:
-    """In any string of escapes the place that is told is that of the first surrogate which Python's own
-    parser leaves alone; without one there is nothing to tell.
-    """
+    """The reported offset is that of the first lone surrogate that Python's own parser finds."""
     document = f'"{text}"'.encode()
     try:
         msgspec.json.decode(document)
@@ -172,7 +166,7 @@ def test_the_first_half_of_a_pair_is_where_python_s_parser_leaves_one(text: str)
 
 
 def holds_half(document: bytes) -> bool:
-    """Whether Python's parser finds half of a pair in the text."""
+    """Return True if Python's parser finds a lone surrogate in the text."""
     return any("\ud800" <= character <= "\udfff" for character in json.loads(document))
 
 
@@ -196,5 +190,5 @@ def holds_half(document: bytes) -> bool:
     ],
 )
 def test_bounds_and_types_are_told_in_no_program_s_language(document, model, words) -> None:
-    """What is too much, too little or of another type is told as JSON has it, with the bound."""
+    """Range and type errors use JSON's terms and state the bound."""
     assert refusal(document, model) == words

@@ -1,4 +1,4 @@
-"""Changes to a JSON text that belongs to somebody else."""
+"""Editing a user's JSON text while preserving its formatting."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def test_the_text_says_what_it_should(before: dict[str, Any], after: dict[str, A
     ],
 )  # fmt: skip
 def test_what_was_added_goes_without_a_trace(text: str) -> None:
-    """White space, line ends and the order of names stay, and taking out is the reverse of putting in."""
+    """Whitespace, line endings and key order are preserved, and removing a value undoes adding it."""
     before = json.loads(text)
     after = json.loads(text)
     after.setdefault("g", {})["ours"] = {"command": "c", "args": [1]}

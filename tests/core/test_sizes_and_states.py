@@ -33,13 +33,13 @@ DIAGRAM = {
 
 
 def test_the_transitions_are_those_of_the_specification() -> None:
-    """No pair is missing from the table and none is there too many."""
+    """The transition table has exactly the expected entries."""
     named = {(None if start is None else STATES[start], STATES[end]) for start, end in TASK}
     assert named == DIAGRAM
 
 
 def test_what_has_ended_has_ended() -> None:
-    """From done, dead and cancelled nothing leads on, and everything else leads there."""
+    """Done, dead and cancelled are final, and every other state can reach them."""
     assert {STATES[state] for state in ENDED} == {"done", "dead", "cancelled"}
     assert not any(start in ENDED for start, _ in TASK)
     reachable = {NEW}

@@ -1,4 +1,4 @@
-"""The library's arguments as JSON: nothing is coerced. And values of ours as JSON text."""
+"""Strict JSON encoding of library arguments, and `json_text` for trusted values."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ def test_strict_json_writes_what_json_can_say(value: object, expected: bytes) ->
     ],
 )
 def test_strict_json_refuses_what_json_has_no_word_for(value: object, path: str) -> None:
-    """Nothing is coerced: what JSON cannot say is an invalid request that names the path."""
+    """A value that JSON cannot represent is rejected with its path, never coerced."""
     with pytest.raises(InvalidRequest) as caught:
         strict_json(value)
     assert caught.value.detail.startswith(f"{path}: ")
@@ -90,7 +90,7 @@ def test_strict_json_refuses_what_json_has_no_word_for(value: object, path: str)
 
 
 def test_strict_json_names_the_path_below_its_place() -> None:
-    """The caller may say what the value is called."""
+    """The caller can name the value in error messages."""
     with pytest.raises(InvalidRequest, match=r"^output\.n: "):
         strict_json({"n": NAN}, "output")
 
@@ -103,7 +103,7 @@ def test_strict_json_refuses_more_digits_than_python_prints() -> None:
 
 
 def test_strict_json_refuses_circles_and_towers() -> None:
-    """A value inside itself, or nested beyond what Python can follow, is an invalid request."""
+    """Circular references and excessive nesting are rejected."""
     circle: list[object] = []
     circle.append({"again": (circle,)})
     tower: object = 1
@@ -115,11 +115,11 @@ def test_strict_json_refuses_circles_and_towers() -> None:
 
 
 def test_strict_json_leaves_large_integers_to_canonical() -> None:
-    """A large integer is JSON, so the arguments may hold it; the canonical form is what refuses it."""
+    """`strict_json` accepts a large integer. Only the canonical form rejects it."""
     with pytest.raises(InvalidRequest, match=r"^output\.n\[0\]: "):
         canonical(strict_json({"n": [2**53]}), "output", 99)
 
 
 def test_json_text_is_compact_and_sorted() -> None:
-    """A value of ours has one text, with sorted keys and no spaces."""
+    """`json_text` sorts keys and writes no spaces."""
     assert json_text({"b": [1, "é"], "a": {"d": None, "c": True}}) == '{"a":{"c":true,"d":null},"b":[1,"é"]}'

@@ -1,4 +1,4 @@
-"""Folders among the machine's temporary ones: a killed process's are removed, a living one's are not."""
+"""Temporary directories are swept after their process is killed, but not while it runs."""
 
 from __future__ import annotations
 
@@ -25,15 +25,16 @@ sys.stdin.read()
 
 @pytest.fixture
 def temporary(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """The folder in which this process and its children make theirs."""
+    """The parent directory for this process's and its children's temporary directories."""
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     return tmp_path
 
 
 def test_what_a_killed_process_has_left_is_removed(temporary: Path) -> None:
-    """While a process lives its folders stay, whoever sweeps; once it is killed the next sweep removes them.
-    A cluster for tests sweeps before it makes its folder.
+    """A live process's directories survive a sweep, and a killed process's do not.
+
+    A test cluster sweeps before it creates its own directory.
     """
     with subprocess.Popen([sys.executable, "-c", HOLD], stdin=-1, stdout=-1, text=True) as process:
         assert process.stdout is not None
@@ -53,7 +54,7 @@ def test_what_a_killed_process_has_left_is_removed(temporary: Path) -> None:
 
 
 def test_what_is_no_folder_of_ours_stays(temporary: Path) -> None:
-    """Neither other names nor files and links of that name are touched, nor what a link points to."""
+    """A sweep ignores other names, regular files, and symbolic links and their targets."""
     (temporary / "elsewhere").mkdir()
     (temporary / "mine-file").write_text("x")
     (temporary / "mine-link").symlink_to(temporary / "elsewhere")
@@ -62,7 +63,7 @@ def test_what_is_no_folder_of_ours_stays(temporary: Path) -> None:
 
 
 def test_a_folder_is_for_its_user_and_its_time(temporary: Path) -> None:
-    """Nobody else can enter it; it is gone after its context, and removing it again does nothing."""
+    """The directory is private, is removed on exit, and can safely be removed twice."""
     scratch = Scratch("mine-")
     with scratch as path:
         assert path.stat().st_mode & 0o777 == 0o700

@@ -1,4 +1,4 @@
-"""The one reader of text: encodings, byte order marks, and what an `.env` file leaves around a value."""
+"""Decoding user-supplied text: encodings, byte order marks and `.env` quoting."""
 
 from __future__ import annotations
 
@@ -34,13 +34,13 @@ def test_zeros_alone_are_no_utf_16(text: str) -> None:
 
 
 def test_an_old_code_page_is_refused_with_its_place() -> None:
-    """A byte that no UTF-8 has is named with its line, and what to do about it."""
+    """Invalid UTF-8 is reported with its position and a remedy."""
     with pytest.raises(NotText, match="not UTF-8 at byte 6, in line 2: save the text as UTF-8"):
         decoded(b"one\ngr\xfcn\n")
 
 
 def test_no_more_is_read_than_the_bound() -> None:
-    """A file that is too long is refused after the bound; nobody waits for its end."""
+    """An oversized file is rejected without being read to the end."""
 
     class Endless(io.RawIOBase):
         given = 0
@@ -61,7 +61,7 @@ def test_no_more_is_read_than_the_bound() -> None:
 def test_a_setting_loses_what_an_env_file_leaves_around_it(
     value: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Quotes, Windows line ends and spaces around a value are no part of it, whoever reads it."""
+    """Quotes, Windows line endings and spaces around a variable's value are always stripped."""
     monkeypatch.setenv("TESSERA_STORE", value)
 
     assert chosen_url(None) == setting(value) == "prod.db"
@@ -74,7 +74,7 @@ def test_a_quote_within_a_setting_stays() -> None:
 
 
 def test_a_windows_env_makes_no_second_store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A store named with a carriage return at its end is the one that is there."""
+    """A trailing carriage return in the store's path is ignored."""
     import tessera
 
     monkeypatch.setenv("TESSERA_STORE", f"{tmp_path}/prod.db\r")

@@ -1,4 +1,4 @@
-"""Durations and instants as people type them."""
+"""Parsing the durations and times that users type."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ NOW = 1_798_100_000_000
     ],
 )  # fmt: skip
 def test_a_duration_is_read_as_it_is_typed(text: str, expected: float) -> None:
-    """A number counts seconds; units may be short or long, and several stand from the longest down."""
+    """A bare number means seconds. Units can be short or long, and must be in descending order."""
     assert seconds(text) == expected
 
 
@@ -50,15 +50,13 @@ def test_a_duration_is_read_as_it_is_typed(text: str, expected: float) -> None:
     ],
 )
 def test_what_is_doubtful_is_no_duration(text: str) -> None:
-    """A slip is refused with the forms that there are."""
+    """A malformed duration is rejected with a list of the accepted forms."""
     with pytest.raises(ValueError, match="not a duration: seconds, or units such as 90s, 5m"):
         seconds(text)
 
 
 def test_an_instant_is_read_as_it_is_typed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A date is this machine's midnight, an offset counts, a duration is so long ago, and a Unix time may
-    count seconds or milliseconds.
-    """
+    """Dates are local, offsets are honored, durations count back from now, and Unix times use s or ms."""
     monkeypatch.setenv("TZ", "Europe/Berlin")
     time.tzset()
     try:
@@ -111,7 +109,7 @@ def test_a_current_unix_time_is_never_taken_for_a_compact_date() -> None:
 
 
 def test_a_setting_takes_a_duration_too() -> None:
-    """What an option reads, a variable reads as well."""
+    """Environment variables accept the same durations as options."""
     assert from_environ({"TESSERA_REAP_SECONDS": "1m"}).reap_seconds == 60
     with pytest.raises(InvalidRequest, match="TESSERA_REAP_SECONDS: not a duration"):
         from_environ({"TESSERA_REAP_SECONDS": "soon"})

@@ -1,4 +1,4 @@
-"""put_blob, get_blob, blob_meta: bytes under their hash."""
+"""Storing and reading blobs."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SIZES = (0, 1, MIB - 1, MIB, MIB + 1, 3 * MIB)
 
 
 def some(size: int, seed: int = 0) -> bytes:
-    """Bytes that no other seed gives."""
+    """Generate bytes that are unique to the seed."""
     return hashlib.shake_256(bytes([seed])).digest(size)
 
 
@@ -31,13 +31,13 @@ def sha256(data: bytes) -> str:
 
 
 def spoil(harness: StoreHarness, sql: str) -> None:
-    """What a bad disk does to the chunks."""
+    """Corrupt the stored chunks, as a failing disk would."""
     with closing(apsw.Connection(str(harness.path))) as file:
         file.execute(sql)
 
 
 def chunks(harness: StoreHarness) -> int:
-    """How many chunks are on disk."""
+    """Return the number of stored chunks."""
     return len(dump(harness.path)["chunks"])
 
 
@@ -71,7 +71,7 @@ def test_bytes_come_back(harness: StoreHarness, size: int, given: Callable[[byte
 
 
 def test_chunks_are_at_most_one_mib(harness: StoreHarness) -> None:
-    """Whatever the pieces that bytes come in, they are stored in chunks of 1 MiB and a rest."""
+    """Content is stored in 1 MiB chunks, regardless of the sizes in which it is read."""
     for seed, given in enumerate((bytes, io.BytesIO, Trickle)):
         before = {row[:2] for row in dump(harness.path)["chunks"]}
         harness.store.put_blob(given(some(2 * MIB + 5, seed)))
@@ -80,7 +80,7 @@ def test_chunks_are_at_most_one_mib(harness: StoreHarness) -> None:
 
 
 def test_a_chunk_is_a_transaction_and_so_is_the_end(harness: StoreHarness) -> None:
-    """Each chunk is staged by itself and one small transaction publishes them all."""
+    """Each chunk is staged in its own transaction, and one more transaction publishes them all."""
     harness.world.reached.clear()
     harness.store.put_blob(some(3 * MIB + 1))
 
@@ -103,7 +103,7 @@ def test_a_blob_is_one_line_of_the_log(harness: StoreHarness) -> None:
 
 @pytest.mark.parametrize("size", SIZES)
 def test_the_same_bytes_again(harness: StoreHarness, size: int) -> None:
-    """Bytes that the store has are one blob, however often they are stored: nothing at all is written."""
+    """Storing existing content again writes nothing."""
     data = some(size)
     name = harness.store.put_blob(data)
 
@@ -111,7 +111,7 @@ def test_the_same_bytes_again(harness: StoreHarness, size: int) -> None:
 
 
 def test_the_same_bytes_again_through_a_file(harness: StoreHarness) -> None:
-    """Through a file the hash is known last: what was staged is gone after the next reap, and no event is."""
+    """A duplicate uploaded from a file is staged, then swept by the next reap without an event."""
     data = some(2 * MIB)
     name = harness.store.put_blob(data)
     before, lines = chunks(harness), len(harness.log())
@@ -177,7 +177,7 @@ def test_a_slice(harness: StoreHarness, part: tuple[int | None, int | None]) -> 
 
 
 def test_a_slice_holds_no_more_than_it_gives(harness: StoreHarness) -> None:
-    """What is kept of a blob while it is verified is the slice alone."""
+    """Only the requested slice is kept in memory during verification."""
     name = harness.store.put_blob(some(3 * MIB))
 
     pieces = harness.store.blob_content(name, MIB - 2, MIB + 3).pieces
@@ -185,9 +185,7 @@ def test_a_slice_holds_no_more_than_it_gives(harness: StoreHarness) -> None:
 
 
 def test_slices_that_are_refused(harness: StoreHarness) -> None:
-    """A slice that begins at the end or later is `range_not_satisfiable` with the size; one that cannot be
-    asked for is `invalid_request`.
-    """
+    """A slice past the end is `range_not_satisfiable`, and an inexpressible one is `invalid_request`."""
     name, empty = harness.store.put_blob(b"0123456789"), harness.store.put_blob(b"")
     for start, stop in ((10, None), (10, 11), (99, 1_000)):
         refusal = refused(harness, "range_not_satisfiable", harness.store.get_blob, name, start, stop)
@@ -200,7 +198,7 @@ def test_slices_that_are_refused(harness: StoreHarness) -> None:
 
 
 def test_names_that_are_no_hash(harness: StoreHarness) -> None:
-    """A hash is 64 small hex digits; of another form it is refused, and unknown it is not found."""
+    """A hash must be 64 lowercase hex digits. An unknown hash is not found."""
     for name in ("", "0" * 63, "0" * 65, "A" * 64, "g" * 64, "0" * 64 + "\n", "../" + "0" * 61, 1, None):
         refused(harness, "invalid_request", harness.store.get_blob, name)
         refused(harness, "invalid_request", harness.store.blob_meta, name)
@@ -225,7 +223,7 @@ def test_bytes_need_the_store_scope(harness: StoreHarness) -> None:
 
 
 def test_a_key_that_is_revoked_while_it_stores(harness: StoreHarness) -> None:
-    """A put goes no further once its key counts no more, and nothing can be read of it."""
+    """An upload stops when its key becomes invalid, and none of it becomes readable."""
     keyed, key_id = harness.key(scopes=["store"]), harness.key_id()
     data = some(3 * MIB)
 
@@ -262,9 +260,7 @@ SPOILED = {
 def test_damage_is_found_and_never_given_out(
     harness: StoreHarness, caplog: pytest.LogCaptureFixture, damage: str
 ) -> None:
-    """Whatever happens to the bytes on disk, no read gives any of them, not even a slice that is whole; the
-    damage is `unavailable`, and logged with the blob's name.
-    """
+    """No part of a damaged blob is returned. The read fails with `unavailable` and logs the blob's hash."""
     name = harness.store.put_blob(b"\xff" + some(2 * MIB + 4))
     harness.store.get_blob(name)
     spoil(harness, SPOILED[damage])

@@ -1,4 +1,4 @@
-"""define_bucket, buckets: where objects are, and what they add up to."""
+"""Defining and listing buckets, and their totals."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ AT_THE_START = ["cases", "kits", "nouns", "provisions", "traces", "verbs"]
 
 
 def totals(harness: StoreHarness) -> dict[str, tuple[int, int]]:
-    """Objects and bytes of each bucket, as kept; counted from the objects themselves they are the same."""
+    """Return each bucket's stored totals, after checking them against its objects."""
     kept = {one.name: (one.objects, one.bytes) for one in harness.store.buckets()}
     with closing(apsw.Connection(str(harness.path))) as file:
         counted = file.execute(
@@ -30,7 +30,7 @@ def totals(harness: StoreHarness) -> dict[str, tuple[int, int]]:
 
 
 def test_six_buckets_are_there_from_the_start(harness: StoreHarness) -> None:
-    """A new store has the six buckets of the specification, empty, as old as itself."""
+    """A new store has six empty built-in buckets with the store's creation time."""
     found = harness.store.buckets()
 
     assert [one.name for one in found] == AT_THE_START
@@ -41,7 +41,7 @@ def test_six_buckets_are_there_from_the_start(harness: StoreHarness) -> None:
 
 
 def test_a_new_bucket(harness: StoreHarness) -> None:
-    """A bucket is made with its description, now, and is one line of the log without it."""
+    """Creating a bucket stores its description and records one event without the description."""
     keyed, key_id = harness.key(scopes=["store"]), harness.key_id()
     harness.world.pass_seconds(5)
     made = keyed.define_bucket("drafts", "secret words")
@@ -55,9 +55,7 @@ def test_a_new_bucket(harness: StoreHarness) -> None:
 
 
 def test_defining_again(harness: StoreHarness) -> None:
-    """Defined again, a bucket gets the description that is given and keeps all else; nothing new writes
-    nothing.
-    """
+    """Redefining a bucket changes only its description. If nothing changes, nothing is written."""
     harness.store.define_bucket("drafts", "one")
     harness.store.put_object("drafts", "k", b"xyz")
     harness.world.pass_seconds(5)
@@ -73,7 +71,7 @@ def test_defining_again(harness: StoreHarness) -> None:
 
 @pytest.mark.parametrize("bad", ["", "Drafts", "a b", "a/b", "a\n", "x" * 65, "é", "..", 1, None])
 def test_the_form_of_a_bucket(harness: StoreHarness, bad: object) -> None:
-    """Bucket names have the form of names."""
+    """Bucket names must be valid names."""
     refused(harness, "invalid_request", harness.store.define_bucket, bad)
     assert harness.store.define_bucket("x" * 64).name == "x" * 64
 

@@ -1,4 +1,4 @@
-"""Which bytes a Range header asks for."""
+"""Parsing and building `Range` headers."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ REFUSED = "refused"
 
 
 def outcome(header: str | None, size: int) -> object:
-    """What the rule says, a refusal as a word."""
+    """Return the parsed range, or a marker if the range is rejected."""
     try:
         return parse_range(header, size)
     except RangeNotSatisfiable as error:
@@ -58,12 +58,12 @@ def test_one_range_of_ten_bytes(header: str, first_and_length: object) -> None:
     ids=lambda value: repr(value)[:30],
 )  # fmt: skip
 def test_what_is_ignored(header: str | None) -> None:
-    """Another unit, another form, several ranges: the whole is meant, of any size."""
+    """Other units, malformed headers and multiple ranges select the whole content."""
     assert [outcome(header, size) for size in (0, 1, 10)] == [None] * 3
 
 
 def test_nothing_has_no_ranges() -> None:
-    """Of no bytes there is none to begin at; the last ones of them are all there are."""
+    """For empty content, no start offset is valid and a suffix range selects everything."""
     assert [outcome(header, 0) for header in ("bytes=0-", "bytes=0-0", "bytes=-0")] == [REFUSED] * 3
     assert outcome("bytes=-5", 0) is None
 
@@ -99,13 +99,13 @@ HEADERS = st.tuples(st.sampled_from(["bytes=", "BYTES=", "byte=", "bytes", ""]),
 @given(HEADERS, st.integers(0, 40))
 @example("bytes=-99", 0)
 def test_any_header_against_the_words_of_the_rfc(header: str, size: int) -> None:
-    """An oracle that lists the bytes one by one says the same of any header."""
+    """The parser agrees with a reference implementation that lists the bytes one by one."""
     assert outcome(header, size) == _by_listing(header, size)
 
 
 @given(st.text(max_size=40), st.integers(0, 100))
 def test_any_text_is_answered(header: str, size: int) -> None:
-    """No text breaks the rule, and what it gives lies within the bytes there are."""
+    """No header crashes the parser, and every result lies within the content."""
     answer = outcome(header, size)
     if isinstance(answer, tuple):
         first, length = answer
@@ -114,7 +114,7 @@ def test_any_text_is_answered(header: str, size: int) -> None:
 
 @given(st.binary(max_size=30), st.none() | st.integers(-40, 40), st.none() | st.integers(-40, 40))
 def test_slices_as_python_writes_them(data: bytes, start: int | None, stop: int | None) -> None:
-    """A slice that has a header asks by it for exactly the bytes that Python's slice gives."""
+    """The header for a slice selects exactly the bytes that the Python slice would."""
     try:
         header = header_for(start, stop)
     except ValueError:

@@ -1,4 +1,4 @@
-"""put_object, get_object, object_meta, list_objects, object_history: bytes under a key, with versions."""
+"""Storing, reading and listing versioned objects."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def keys_of(harness: StoreHarness, prefix: str = "", **page: Any) -> list[str]:
 
 
 def test_a_new_object(harness: StoreHarness) -> None:
-    """The first version of an object is 1; its bytes come back with their type, its line has no bytes."""
+    """An object's first version is 1. Its content and type are returned, and its event has no content."""
     keyed, key_id = harness.key(scopes=["store"]), harness.key_id()
     meta = keyed.put_object("nouns", "plan.md", b"# Plan", content_type="text/markdown")
 
@@ -81,7 +81,7 @@ def test_history_pages(harness: StoreHarness) -> None:
 
 
 def test_a_lost_comparison(harness: StoreHarness) -> None:
-    """Another version than the latest is a conflict that names the latest; nothing is staged for it."""
+    """A wrong expected version is a conflict that reports the current one, and nothing is staged."""
     put = harness.store.put_object
     refusal = refused(harness, "version_conflict", put, "nouns", "k", bytes(3 * MIB), 1)
     assert refusal.extra == {"current_version": None}
@@ -99,9 +99,7 @@ def test_a_lost_comparison(harness: StoreHarness) -> None:
 
 
 def test_a_comparison_lost_on_the_way(harness: StoreHarness) -> None:
-    """Somebody else's version that comes while the bytes do wins; what was staged is gone with the next
-    reap.
-    """
+    """A version written during an upload wins, and the next reap removes the staged chunks."""
 
     class Overtaken(io.BytesIO):
         def read(self, size: int | None = -1) -> bytes:
@@ -163,7 +161,7 @@ KEYS = ["a", "A", "a_b", "a.b", "a:b", "axb", "A_b", "a-b", "b", "0", "aa", "z" 
     "prefix", ["", "a", "A", "a_", "a_b", "a.", "z" * 256, "%", "_", "a%", "á", "\x7f", "c"]
 )
 def test_a_prefix_is_literal(harness: StoreHarness, prefix: str) -> None:
-    """A prefix stands for itself, case and all, and keys come in byte order, whatever the page."""
+    """Prefixes are literal and case-sensitive, and keys are listed in byte order across pages."""
     for key in KEYS:
         harness.store.put_object("nouns", key, key.encode())
     harness.store.put_object("kits", "elsewhere", b"")
@@ -180,7 +178,7 @@ def test_a_prefix_is_literal(harness: StoreHarness, prefix: str) -> None:
 
 
 def test_the_form_of_an_object(harness: StoreHarness) -> None:
-    """Keys, versions, types, prefixes and limits have their forms; the refusal names the field."""
+    """Invalid keys, versions, types, prefixes and limits are rejected with the field's name."""
     store = harness.store
     for key in ("", ".", "..", "a/b", "a b", "a\n", "é", "%61", "-a", "x" * 257, 1, None):
         said = refused(harness, "invalid_request", store.put_object, "nouns", key, b"")
@@ -205,7 +203,7 @@ def test_the_form_of_an_object(harness: StoreHarness) -> None:
 
 
 def test_what_is_not_there(harness: StoreHarness) -> None:
-    """Unknown buckets, keys and versions are not found, by any verb."""
+    """Every operation reports unknown buckets, keys and versions as not found."""
     store = harness.store
     store.put_object("nouns", "k", b"")
     refused(harness, "not_found", store.put_object, "absent", "k", bytes(2 * MIB))

@@ -1,4 +1,4 @@
-"""What a put has staged: unseen until it is published, and swept when nobody publishes it."""
+"""Staged uploads are invisible until published, and are swept if they are abandoned."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ MIB = 1 << 20
 
 
 def staged(harness: StoreHarness, chunks: int) -> Iterator[int]:
-    """Begin a put through a file and stage so many chunks; yields after each, and publishes at the end."""
+    """Start an upload from a file, yield after each staged chunk, and publish at the end."""
     act = put_blob(PutBlob())
     step, taken = next(act), 0
     engine = harness.store._door._engine
@@ -50,13 +50,13 @@ def staged(harness: StoreHarness, chunks: int) -> Iterator[int]:
 
 
 def left(harness: StoreHarness) -> tuple[int, int]:
-    """How many uploads and chunks there are."""
+    """Return the numbers of uploads and chunks."""
     tables = dump(harness.path)
     return len(tables["uploads"]), len(tables["chunks"])
 
 
 def begun(harness: StoreHarness, chunks: int) -> Iterator[int]:
-    """A put that has staged all its chunks and is about to end."""
+    """Return an upload that has staged all its chunks but is not published yet."""
     put = staged(harness, chunks)
     for taken in put:
         if taken == chunks:
@@ -65,9 +65,7 @@ def begun(harness: StoreHarness, chunks: int) -> Iterator[int]:
 
 
 def test_an_abandoned_put_is_swept_after_an_hour(harness: StoreHarness) -> None:
-    """Chunks that nobody publishes stay for an hour after the last of them, then the next reap deletes them
-    all, in several transactions, and does not count them as reaped.
-    """
+    """Abandoned chunks are kept for an hour, then deleted in batches without counting as reaped."""
     begun(harness, 10)
     harness.world.pass_seconds(UPLOAD_SECONDS - 0.000001)
     harness.store.reap()
@@ -93,7 +91,7 @@ def test_every_chunk_gives_another_hour(harness: StoreHarness) -> None:
 
 @pytest.mark.parametrize("ended", [False, True])
 def test_a_put_that_comes_back_after_the_sweep(harness: StoreHarness, ended: bool) -> None:
-    """A put whose chunks were swept is refused, whether it goes on or ends, and can be read nowhere."""
+    """An upload whose chunks were swept can neither continue nor be published."""
     put = staged(harness, 8)
     for taken in put:
         if taken == (8 if ended else 5):
@@ -122,7 +120,7 @@ def test_a_sweep_that_was_cut_off_lets_nobody_publish(harness: StoreHarness) -> 
 
 
 def test_two_that_put_the_same(harness: StoreHarness) -> None:
-    """Two puts of the same bytes in turns are one blob; what the second staged is left to the sweep."""
+    """Two interleaved uploads of the same content create one blob, and the second upload is swept."""
     first, second = begun(harness, 2), begun(harness, 2)
     list(first)
     list(second)
@@ -134,7 +132,7 @@ def test_two_that_put_the_same(harness: StoreHarness) -> None:
 
 
 def test_two_that_mend_the_same(harness: StoreHarness) -> None:
-    """Two puts that both found a blob damaged mend it once; the other's chunks and the damaged ones go."""
+    """Two uploads that both find a blob damaged repair it once, and the surplus chunks are swept."""
     data = b"x" * MIB * 2
     name = harness.store.put_blob(data)
     engine = harness.store._door._engine
@@ -150,7 +148,7 @@ def test_two_that_mend_the_same(harness: StoreHarness) -> None:
 
 
 def test_sweeping_reaches_no_blob(harness: StoreHarness) -> None:
-    """A published blob has no time limit, whoever reaps."""
+    """A published blob is never swept."""
     name = harness.store.put_blob(io.BytesIO(b"kept"))
     harness.world.pass_seconds(10 * UPLOAD_SECONDS)
     harness.store.reap()
@@ -160,7 +158,7 @@ def test_sweeping_reaches_no_blob(harness: StoreHarness) -> None:
 
 @pytest.mark.parametrize("piece", ["text", None, 5])
 def test_a_file_that_gives_no_bytes(harness: StoreHarness, piece: Any) -> None:
-    """A file of text, or one that has nothing yet, is refused, at the start and in the middle."""
+    """A text file, or a non-blocking file without data, is rejected at any point of the upload."""
 
     class Odd(io.BytesIO):
         def read(self, size: int | None = -1) -> Any:

@@ -1,4 +1,4 @@
-"""A network that misbehaves only when told, and a log on it."""
+"""Fixtures for a stand-in Hedera network with injectable faults, and a log on it."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from tests.lite.on_network import log_of
 
 @pytest.fixture(scope="module")
 def beside() -> Iterator[Network]:
-    """The network, one for all tests of this file."""
+    """The stand-in network, shared between tests."""
     with running() as network:
         yield network
 
 
 @pytest.fixture
 def network(beside: Network) -> Iterator[Network]:
-    """The network, behaving."""
+    """The stand-in network with all faults cleared."""
     beside.behave()
     yield beside
     beside.behave()

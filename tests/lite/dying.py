@@ -1,4 +1,4 @@
-"""A day of lite claims, told to a process that may die at any point of it.
+"""Run a scenario of lite claims in a process that may crash at any point.
 
 python dying.py STORE ANSWERS
 """
@@ -26,8 +26,10 @@ Say = Callable[[str, Any], None]
 
 
 def day(store: Tessera, world: World, say: Say) -> None:
-    """Everything that the room's verbs do, each step such that it may be taken again: a win, a lost contest,
-    a claim that is left before its message and one that is left before its settle, and their recovery.
+    """Run every lite operation in repeatable steps.
+
+    The scenario has a win, a lost contest, a claim interrupted before its message, a claim interrupted before
+    it is settled, and their recovery.
     """
     furnish(store)
     first, second, third = (put(store, task_id=f"task_{n}", priority=-n) for n in range(3))
@@ -56,7 +58,7 @@ def day(store: Tessera, world: World, say: Say) -> None:
 
 
 def main(path: str, answers: str) -> None:
-    """Tell the day; each answer is on disk before the next step."""
+    """Run the scenario, writing each response to disk before the next step."""
     world = World()
     runtime = replace(world.runtime(), reach=real_runtime().reach, new_id=real_runtime().new_id)
     with open(answers, "a", encoding="utf-8") as file, tessera.open(path, runtime=runtime) as store:

@@ -1,6 +1,4 @@
-"""What the tests of the log stand on: claims that anybody could have made, rows as a mirror shows them, and
-an engine that carries acts out.
-"""
+"""Helpers for tests of the log: sample claims, rows in a mirror's format, and an operation runner."""
 
 from __future__ import annotations
 
@@ -37,12 +35,12 @@ IDS = dict(
 
 
 def message(secret: bytes = SECRET, **ids: Any) -> bytes:
-    """The message of a claim, except as told the same one each time."""
+    """Build a claim message from fixed defaults and the given overrides."""
     return claim_message(Commitments(secret), **{**IDS, **ids})
 
 
 def claim(**ids: Any) -> LiteClaim:
-    """That message, decoded."""
+    """Build a decoded claim from fixed defaults and the given overrides."""
     found = decode(message(**ids))
     assert found is not None
     return found
@@ -51,7 +49,7 @@ def claim(**ids: Any) -> LiteClaim:
 def rows(
     messages: Iterable[bytes], payer: str = PAYER, begin_us: int = NOON_US, payers: Sequence[str] = ()
 ) -> list[TopicMessage]:
-    """A topic of these messages, one a second, its running hashes right; `payers` may name each one's."""
+    """Build a valid topic from messages, one second apart. `payers` optionally sets each message's payer."""
     topic, previous = [], GENESIS
     for number, content in enumerate(messages, 1):
         payer = payers[number - 1] if payers else payer
@@ -62,7 +60,7 @@ def rows(
 
 
 def chained(topic: Iterable[TopicMessage]) -> bool:
-    """Whether each row's running hash follows from the row before it."""
+    """Return True if every row's running hash follows from the previous row."""
     previous = GENESIS
     for row in topic:
         previous = running_hash(
@@ -79,10 +77,10 @@ def chained(topic: Iterable[TopicMessage]) -> bool:
 
 
 def done(engine: DirectEngine, act: Operation[Answer]) -> Answer:
-    """What comes of an act, its steps taken by the store's owner."""
+    """Run an operation as the store's owner and return its result."""
     return carry_out(act, engine, OWNER, partial(bytes))
 
 
 def changed(row: TopicMessage, **fields: Any) -> TopicMessage:
-    """A row with something else in it."""
+    """Return a copy of a row with some fields replaced."""
     return msgspec.structs.replace(row, **fields)

@@ -1,7 +1,7 @@
-"""A network of two consensus nodes and one mirror node on the loopback, that Hedera's own SDK talks to.
+"""A stand-in Hedera network on loopback for the real SDK: two consensus nodes and a mirror node.
 
-It keeps what a topic promises: one order, numbers from 1, consensus times that rise, running hashes; it
-checks signatures, submit keys, fees, valid times and repeated transactions. And it fails when told.
+It orders and numbers messages and computes consensus times and running hashes. It checks signatures, submit
+keys, fees, validity periods and duplicate transactions. Tests can inject faults.
 """
 
 from __future__ import annotations
@@ -42,13 +42,13 @@ FIRST_TOPIC = 5_001
 
 
 def code(name: str) -> int:
-    """The number of a response."""
+    """Return the number of a response code."""
     return response_code_pb2.ResponseCodeEnum.Value(name)
 
 
 @dataclass
 class Topic:
-    """A topic: who may write, and what was written."""
+    """A topic's submit key and messages."""
 
     submit_key: bytes
     fee: int = 0  # of the topic's own, in tinybars, for each message
@@ -58,7 +58,7 @@ class Topic:
 
 @dataclass
 class Network:
-    """What the nodes know, and how they misbehave."""
+    """The state shared by the nodes, and the faults to inject."""
 
     key: PrivateKey = field(default_factory=PrivateKey.generate_ed25519)
     submit_key: PrivateKey = field(default_factory=PrivateKey.generate_ed25519)
@@ -83,28 +83,28 @@ class Network:
     last_ns: int = 0
 
     def behave(self) -> None:
-        """No fault any more, and nothing counted."""
+        """Clear all faults and counters."""
         self.faults.clear()
         self.busy, self.hidden, self.page_rows_max = set(), set(), 100
         self.mute, self.shown, self.mirror_status, self.stuck = False, 1 << 60, 200, False
         self.submits = self.charged = self.unready = 0
 
     def add_topic(self) -> str:
-        """A topic that takes what the submit key has signed."""
+        """Create a topic that accepts messages signed with the submit key."""
         topic_id = f"0.0.{FIRST_TOPIC + len(self.topics)}"
         self.topics[topic_id] = Topic(self.submit_key.public_key().to_bytes_raw())
         return topic_id
 
     def shows(self, number: int) -> bool:
-        """Whether the mirror has a row already."""
+        """Return True if the mirror already shows a row."""
         return number <= self.shown and number not in self.hidden
 
     def rows(self, topic_id: str) -> list[dict[str, Any]]:
-        """What stands in a topic."""
+        """Return a topic's rows."""
         return self.topics[topic_id].rows
 
     def put(self, topic_id: str, message: bytes, payer: str = ACCOUNT, chunk: Any = None) -> Any:
-        """Order a message."""
+        """Append a message to a topic."""
         topic = self.topics[topic_id]
         self.last_ns = max(time.time_ns(), self.last_ns + 1)
         number = len(topic.rows) + 1
@@ -131,7 +131,7 @@ class Network:
         )
 
     def take(self, request: Any) -> int:
-        """A transaction, as a node takes it: the answer of its check before consensus."""
+        """Process a transaction as a node would, and return its precheck result."""
         signed = transaction_contents_pb2.SignedTransaction.FromString(request.signedTransactionBytes)
         body = transaction_pb2.TransactionBody.FromString(signed.bodyBytes)
         start = body.transactionID.transactionValidStart
@@ -178,13 +178,13 @@ def _entity(thing: Any, number: str) -> str:
 
 
 def _node_of(request: Any) -> str:
-    """The node that a transaction was signed for."""
+    """Return the node that a transaction was signed for."""
     signed = transaction_contents_pb2.SignedTransaction.FromString(request.signedTransactionBytes)
     return _entity(transaction_pb2.TransactionBody.FromString(signed.bodyBytes).nodeAccountID, "accountNum")
 
 
 def _signers(signed: Any) -> Iterator[bytes]:
-    """The keys whose signatures of a transaction are good."""
+    """Return the keys that have validly signed a transaction."""
     for pair in signed.sigMap.sigPair:
         try:
             Ed25519PublicKey.from_public_bytes(pair.pubKeyPrefix).verify(pair.ed25519, signed.bodyBytes)
@@ -194,19 +194,19 @@ def _signers(signed: Any) -> Iterator[bytes]:
 
 
 class Consensus(consensus_service_pb2_grpc.ConsensusServiceServicer):
-    """The node's side of a topic."""
+    """A node's consensus service."""
 
     def __init__(self, network: Network) -> None:
         self._network = network
 
     def createTopic(self, request: Any, context: Any) -> Any:  # noqa: N802 - the protocol's name
-        """Make a topic."""
+        """Create a topic."""
         return transaction_response_pb2.TransactionResponse(
             nodeTransactionPrecheckCode=self._network.take(request)
         )
 
     def submitMessage(self, request: Any, context: Any) -> Any:  # noqa: N802 - the protocol's name
-        """Take a message, or fail as told: before it is taken, or after."""
+        """Accept a message, or inject a failure before or after accepting it."""
         network = self._network
         with network.lock:
             network.submits += 1
@@ -227,13 +227,13 @@ class Consensus(consensus_service_pb2_grpc.ConsensusServiceServicer):
 
 
 class Crypto(crypto_service_pb2_grpc.CryptoServiceServicer):
-    """The node's side of receipts."""
+    """A node's receipt service."""
 
     def __init__(self, network: Network) -> None:
         self._network = network
 
     def getTransactionReceipts(self, request: Any, context: Any) -> Any:  # noqa: N802 - the protocol's name
-        """A receipt, if there is one."""
+        """Return a transaction's receipt if there is one."""
         named = request.transactionGetReceipt.transactionID
         start = named.transactionValidStart
         name = f"{_entity(named.accountID, 'accountNum')}@{start.seconds}.{start.nanos:09d}"
@@ -255,17 +255,17 @@ class Crypto(crypto_service_pb2_grpc.CryptoServiceServicer):
 
 
 class MirrorPages(BaseHTTPRequestHandler):
-    """The mirror's REST interface, of which a page of messages is all that is asked."""
+    """The mirror node's REST API for listing a topic's messages."""
 
     network: Network
     protocol_version = "HTTP/1.1"
     COMPARED = {"gt": int.__gt__, "gte": int.__ge__, "lt": int.__lt__, "lte": int.__le__, "eq": int.__eq__}
 
     def log_message(self, format: str, *args: Any) -> None:
-        """Tests are silent."""
+        """Suppress request logging."""
 
     def do_GET(self) -> None:
-        """Answer a page."""
+        """Serve a page of messages."""
         address = urlsplit(self.path)
         query = parse_qs(address.query)
         *_, topics, topic_id, messages = address.path.split("/")
@@ -310,7 +310,7 @@ def _as_number(text: str) -> int:
 
 @contextmanager
 def running() -> Iterator[Network]:
-    """The network, up and reachable."""
+    """Run the network for the duration of the block."""
     network = Network()
     node = grpc.server(ThreadPoolExecutor(8))
     consensus_service_pb2_grpc.add_ConsensusServiceServicer_to_server(Consensus(network), node)

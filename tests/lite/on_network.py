@@ -1,4 +1,4 @@
-"""A log on the network that the tests start, what comes of its acts, and a store whose claims go there."""
+"""Helpers that create logs and stores on the stand-in Hedera network."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ from tests.lite.workshop import furnish
 
 
 def log_of(network: Network, world: World, **more: Any) -> HederaLog:
-    """A log on the network, with its own connections; no second of waiting is real."""
+    """Create a log on the network, with its own connections and a simulated clock."""
     keys = {"key": network.key.to_string_raw(), "submit_key": network.submit_key.to_string_raw(), **more}
     nodes = Nodes(network.nodes, ACCOUNT, **keys)
     return HederaLog(nodes, Mirror(network.mirror_url), world.runtime())
 
 
 def done(act: Operation[Answer]) -> Answer:
-    """What comes of an act whose every step is work outside the store."""
+    """Run an operation that needs no store and return its result."""
     try:
         step = next(act)
         while True:
@@ -73,5 +73,5 @@ def store_on(
 
 
 def topic_of(store: Tessera) -> str:
-    """Where the role's claims go."""
+    """Return the role's topic id."""
     return store.workspace("ws_a").roles[0].topic_id

@@ -1,4 +1,4 @@
-"""What claim-next does, sentence by sentence of its contract."""
+"""The specified behavior of claim-next."""
 
 from __future__ import annotations
 
@@ -47,9 +47,7 @@ def test_claimed_for_an_eligible_agent(store: Tessera) -> None:
 
 
 def test_a_won_claim_is_a_lease(store: Tessera, world: World) -> None:
-    """Its holder keeps it alive, splits, parks, releases and hands in like any other; no heartbeat shortens
-    it.
-    """
+    """A lite lease supports heartbeat, split, park, release and submit. A heartbeat never shortens it."""
     furnish(store)
     put(store)
     agent = agents_key(store)
@@ -103,7 +101,7 @@ REJECTED: list[tuple[dict[str, Any], dict[str, Any], str]] = [
 def test_rejected_without_a_write(
     store: Tessera, agent: dict[str, Any], ask: dict[str, Any], reason: str
 ) -> None:
-    """Whom policy refuses is told why, by claim-next and by a direct claim, and the log is not written to."""
+    """Both kinds of claim give the reason for a rejection, and write nothing to the log."""
     furnish(store)
     store.define_queue("plain")
     store.define_role("ws_a", "role_other", "Other")
@@ -121,7 +119,7 @@ def test_rejected_without_a_write(
 
 
 def test_a_key_without_the_scope(store: Tessera) -> None:
-    """A key without `agent:runtime`, or whose grant leaves the queue or the kind out, is told that alone."""
+    """A key without `agent:runtime`, or without the queue or kind, gets only `unauthorized_scope`."""
     furnish(store)
     task_id = put(store)
     lacking = Rejected("unauthorized_scope", retryable=False)
@@ -133,7 +131,7 @@ def test_a_key_without_the_scope(store: Tessera) -> None:
 
 
 def test_the_next_candidate_after_a_missed_race(store: Tessera) -> None:
-    """Who loses the first candidate between reserve and the log's order wins the second, without noticing."""
+    """An agent that loses its first candidate wins the second within the same call."""
     furnish(store)
     first, second = put(store, priority=1), put(store)
     ann = Steps(store, next_of()).until("append_message")
@@ -148,7 +146,9 @@ def test_the_next_candidate_after_a_missed_race(store: Tessera) -> None:
 
 
 def test_no_more_than_three_candidates(store: Tessera) -> None:
-    """Three lost candidates end the call: no_tasks, to come back in a second, though a fourth was there."""
+    """After three lost candidates the call returns `no_tasks` with a one-second delay, even if more
+    remain.
+    """
     furnish(store)
     tasks = [put(store, priority=10 - place) for place in range(4)]
     ann = Steps(store, next_of())
@@ -164,7 +164,7 @@ def test_no_more_than_three_candidates(store: Tessera) -> None:
 
 
 def test_a_direct_claim_may_miss(store: Tessera) -> None:
-    """A direct claim that loses, or comes for a task that is not to be had, says so and tries no other."""
+    """A direct claim that loses, or whose task is unavailable, reports a miss and tries no other task."""
     furnish(store)
     task_id, other = put(store), put(store)
     bob = Steps(store, one_of(task_id)).until("append_message")
@@ -193,7 +193,7 @@ def test_order_of_candidates(store: Tessera, world: World) -> None:
 
 
 def test_asked_roles_narrow_the_choice(store: Tessera) -> None:
-    """Of the roles asked for only those that the agent has count."""
+    """Requested roles that the agent does not have are ignored."""
     furnish(store)
     store.define_role("ws_a", "role_b", "B")
     store.define_agent("ws_a", "agt_ann", [ROLE, "role_b"])
@@ -204,7 +204,7 @@ def test_asked_roles_narrow_the_choice(store: Tessera) -> None:
 
 
 def test_what_is_not_ready_is_no_candidate(store: Tessera) -> None:
-    """A task that waits for another, and every task of a paused queue, is not contended for."""
+    """Tasks with unfinished dependencies and tasks in a paused queue cannot be claimed."""
     furnish(store)
     first = put(store)
     put(store, depends_on=[first])
@@ -218,7 +218,7 @@ def test_what_is_not_ready_is_no_candidate(store: Tessera) -> None:
 
 
 def test_a_dependency_elsewhere_is_named_by_its_place(store: Tessera) -> None:
-    """A dependency outside the workspace is not found, and named by its place, counted from 0."""
+    """A dependency outside the workspace is not found, and the error gives its zero-based index."""
     furnish(store)
     store.define_queue("plain")
     first, outside = put(store), store.enqueue(queue="plain", kind="k", brief={})
@@ -227,7 +227,7 @@ def test_a_dependency_elsewhere_is_named_by_its_place(store: Tessera) -> None:
 
 
 def test_a_lease_as_long_as_asked(store: Tessera, world: World) -> None:
-    """A claim's lease lasts what it asks for, else what the role says, else what the queue says."""
+    """The lease duration comes from the request, or else the role, or else the queue."""
     furnish(store)
     store.define_queue("drafts", lease_seconds=700)
     for asked, seconds in ((1, 1), (3_600, 3_600), (None, 700)):
@@ -245,9 +245,7 @@ def test_a_lease_as_long_as_asked(store: Tessera, world: World) -> None:
 
 @pytest.mark.parametrize("workspace_id", ["ws_b", "ws_none"])
 def test_nothing_across_workspaces(store: Tessera, workspace_id: str) -> None:
-    """Another workspace's queue, agent and task are refused before the log is written to, in the very words
-    for what does not exist.
-    """
+    """Another workspace's queue, agent and task are rejected exactly like missing ones, with no log write."""
     furnish(store, "ws_a", "drafts", "agt_ann")
     furnish(store, "ws_b", "letters", "agt_zoe")
     theirs = put(store, "ws_b", "letters") if workspace_id == "ws_b" else "task_none"

@@ -1,4 +1,4 @@
-"""A topic followed from its first row: what breaks it is named."""
+"""Checking a topic's hash chain."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ TOPIC_OF_NINE = rows([b"message %d" % n for n in range(9)])
 
 
 def broken(topic: Rows) -> Break | None:
-    """Where a topic breaks."""
+    """Return the first break in a topic's chain."""
     return Chain(TOPIC).follow(topic)
 
 
 def test_a_right_topic() -> None:
-    """A topic holds, in one piece, in several, and from any place on whose hash one has kept."""
+    """A valid topic passes in one page, in several pages, and from any saved hash."""
     chain = Chain(TOPIC)
     assert [chain.follow(part) for part in (TOPIC_OF_NINE[:4], [], TOPIC_OF_NINE[4:])] == [None, None, None]
     assert (chain.sequence_number, chain.running_hash) == (9, TOPIC_OF_NINE[8].running_hash)
@@ -35,7 +35,7 @@ def test_a_right_topic() -> None:
 @given(place=st.integers(0, 8), field=st.sampled_from(["message", "running_hash"]), bit=st.integers(0, 71))
 @settings(max_examples=60, deadline=None)
 def test_a_flipped_bit_is_named(place: int, field: str, bit: int) -> None:
-    """One bit of a message or of a running hash, and its row is named."""
+    """A flipped bit in a message or running hash is reported with its row."""
     row = TOPIC_OF_NINE[place]
     content = bytearray(getattr(row, field))
     content[bit // 8] ^= 1 << bit % 8
@@ -63,7 +63,7 @@ def test_a_flipped_bit_is_named(place: int, field: str, bit: int) -> None:
     ],
 )
 def test_whatever_is_changed_is_named(fields: dict[str, object], says: str) -> None:
-    """Every other field of a row counts as well."""
+    """A change to any other field of a row is detected too."""
     found = broken([*TOPIC_OF_NINE[:4], changed(TOPIC_OF_NINE[4], **fields), *TOPIC_OF_NINE[5:]])
 
     assert found is not None
@@ -83,7 +83,7 @@ def test_whatever_is_changed_is_named(fields: dict[str, object], says: str) -> N
     ],
 )
 def test_missing_and_swapped_rows_are_named(change: Callable[[Rows], Rows], number: int, says: str) -> None:
-    """A row that is not there, stands twice or is swapped with another is named."""
+    """Missing, duplicated and swapped rows are reported."""
     found = broken(change(TOPIC_OF_NINE))
 
     assert found is not None

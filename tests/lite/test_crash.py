@@ -1,4 +1,4 @@
-"""A death at every point of the room: nothing that was answered is lost, nothing is won twice."""
+"""A crash at any point of a lite claim loses no acknowledged response and creates no second winner."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ AROUND = ("commit.before", "commit.written", "commit.synced")
 
 @cache
 def passed() -> Counter[str]:
-    """How often a day without a death passes each point."""
+    """Count how often the scenario reaches each crash point when it does not crash."""
     world = World()
     with tempfile.TemporaryDirectory() as folder:
         runtime = replace(world.runtime(), new_id=real_runtime().new_id)
@@ -44,9 +44,7 @@ def passed() -> Counter[str]:
 
 
 def walk() -> Iterator[str]:
-    """Each point of the room the last time, in the long form every time; and two commits, or all of the later
-    ones.
-    """
+    """Choose the crashes to test: each point's last occurrence and two commits, or more in the long run."""
     for point in sorted(named_in(SOURCE / "lite")):
         times = passed()[point]
         yield from (f"{point}:{nth}" for nth in (range(1, times + 1) if LONG else [times]))
@@ -56,15 +54,13 @@ def walk() -> Iterator[str]:
 
 
 def test_the_day_passes_every_point() -> None:
-    """A point that the room has and the day never passes is one that nobody has died at."""
+    """The scenario reaches every lite crash point."""
     assert {point for point in named_in(SOURCE / "lite") if not passed()[point]} == set()
 
 
 @pytest.mark.parametrize("stop", list(walk()))
 def test_crash(tmp_path: Path, stop: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """After a death and a recovery the day is told again to its end: every answer that was given stands, and
-    the log, the claims and the leases tell one story.
-    """
+    """After a crash and recovery, earlier responses still hold and the log, claims and leases agree."""
     monkeypatch.setenv("PYTHONPATH", ENV)
     path, answers = str(tmp_path / "s.db"), tmp_path / "answers"
     die_at(stop, [sys.executable, SCRIPT, path, str(answers)])

@@ -1,4 +1,4 @@
-"""Who may win what."""
+"""The role and capability checks for claims."""
 
 from __future__ import annotations
 
@@ -12,9 +12,7 @@ from tessera.lite.eligibility import eligible_roles, unmet_requirement
     [(None, {"a", "b"}), ([], set()), (["a"], {"a"}), (["c"], set()), (["b", "c", "b"], {"b"})],
 )
 def test_eligible_roles(asked: list[str] | None, found: set[str]) -> None:
-    """An agent claims in the roles that it has and asks for; asking for none means all, for an empty list
-    none.
-    """
+    """An agent claims in the requested roles that it has. None means all roles, and an empty list none."""
     assert eligible_roles(["a", "b"], asked) == found
 
 

@@ -1,4 +1,4 @@
-"""The log on a network, through Hedera's own SDK: what goes there, and what comes back."""
+"""The ordered log on a stand-in Hedera network, through the real SDK."""
 
 from __future__ import annotations
 
@@ -22,9 +22,7 @@ from tests.lite.on_network import done, log_of
 
 
 def test_a_message_goes_there_and_comes_back(network: Network, log: HederaLog) -> None:
-    """A claim's message stands in the topic once, unchanged and in one chunk; its proof is pending and says
-    what the mirror's row says; the mirror's rows follow from each other.
-    """
+    """A message is appended once and unchanged, its pending proof matches the mirror, and the chain holds."""
     topic = network.add_topic()
     proofs = [done(log.append(topic, message(fencing_token=n))) for n in (1, 2, 3)]
     rows = done(rows_through(log, topic, 0, 3))
@@ -57,7 +55,7 @@ def test_a_topic_is_made(network: Network, log: HederaLog) -> None:
 
 
 def test_many_at_once(network: Network, log: HederaLog) -> None:
-    """Claims that race through one log each get a place of their own."""
+    """Concurrent appends get distinct sequence numbers."""
     topic = network.add_topic()
     places: list[int] = []
     crew = [
@@ -78,7 +76,7 @@ def test_many_at_once(network: Network, log: HederaLog) -> None:
 
 
 def test_more_than_a_page(network: Network, log: HederaLog) -> None:
-    """Of a topic with more rows than a mirror gives at once all are read, in order, up to the limit."""
+    """Reading follows the mirror's pagination in order, up to the limit."""
     topic = network.add_topic()
     for n in range(250):
         network.put(topic, b"%d" % n)
@@ -90,7 +88,7 @@ def test_more_than_a_page(network: Network, log: HederaLog) -> None:
 
 @pytest.mark.parametrize("content", [b"", b"x" * 1_025])
 def test_one_chunk(network: Network, log: HederaLog, content: bytes) -> None:
-    """What does not fit one chunk is refused before anything is sent."""
+    """A message larger than one chunk is rejected before it is sent."""
     topic = network.add_topic()
     with pytest.raises(InvalidRequest):
         done(log.append(topic, content))
@@ -100,7 +98,7 @@ def test_one_chunk(network: Network, log: HederaLog, content: bytes) -> None:
 
 
 def test_settings(tmp_path: Any) -> None:
-    """A network is named or its nodes listed; a key is read from a file, and no refusal repeats it."""
+    """The network setting accepts a name or a list of nodes. Errors never include the private key."""
     (tmp_path / "key").write_text("no key at all\n")
 
     assert parse_network("testnet") == "testnet"

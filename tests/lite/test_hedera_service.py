@@ -1,4 +1,4 @@
-"""A service whose lite claims go to a network: claims over HTTP, proofs verified behind them."""
+"""Lite claims over HTTP with the log on a Hedera network."""
 
 from __future__ import annotations
 

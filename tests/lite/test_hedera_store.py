@@ -1,4 +1,4 @@
-"""A store whose lite claims go to a network: won there, proved there, and verified from its mirror."""
+"""A store whose lite claims are decided on a Hedera network and verified from its mirror."""
 
 from __future__ import annotations
 
@@ -29,9 +29,7 @@ def on_hedera(
 
 
 def test_claims_are_won_on_the_network(on_hedera: Tessera, network: Network) -> None:
-    """A claim's message stands in the topic, its proof says where and is pending; once the rows have been
-    followed it is verified, and so is the whole topic, from the log and from a mirror by its URL.
-    """
+    """A claim's proof starts as pending and becomes verified, and the topic verifies from any mirror URL."""
     for _ in range(3):
         put(on_hedera)
     answers = [won(on_hedera) for _ in range(3)]
@@ -53,7 +51,7 @@ def test_claims_are_won_on_the_network(on_hedera: Tessera, network: Network) -> 
 
 
 def test_no_tasks_costs_nothing(on_hedera: Tessera, network: Network) -> None:
-    """Where nothing is contended for, and where policy refuses, nothing is sent."""
+    """No message is sent if there is no task or the claim is rejected."""
     on_hedera.define_agent("ws_a", "agt_off", [ROLE], active=False)
     assert on_hedera.claim_next("drafts", "agt_ann", fresh()).status == "no_tasks"
     put(on_hedera)
@@ -64,9 +62,7 @@ def test_no_tasks_costs_nothing(on_hedera: Tessera, network: Network) -> None:
 
 @pytest.mark.parametrize(("payer", "wins"), [("0.0.77", True), ("0.0.666", False)])
 def test_a_rival_on_the_network(on_hedera: Tessera, network: Network, payer: str, wins: bool) -> None:
-    """A message that stands in the topic first has won if an account that the role lists paid for it, and if
-    no other did.
-    """
+    """An earlier message wins only if one of the role's accounts paid for it."""
     on_hedera.define_role("ws_a", ROLE, "Writer", accounts=[ACCOUNT, "0.0.77"])
     put(on_hedera, task_id="t_1")
     rival = message(bytes.fromhex(on_hedera.workspace_secret("ws_a")), claim_id="clm_ffffffff")
@@ -78,9 +74,7 @@ def test_a_rival_on_the_network(on_hedera: Tessera, network: Network, payer: str
 
 
 def test_a_mirror_that_is_behind(on_hedera: Tessera, network: Network, world: World) -> None:
-    """While the mirror shows nothing, nobody is told that a claim won; later it is settled as the rows say,
-    under the same key.
-    """
+    """No claim wins while the mirror lags. It is settled later and returned for the same idempotency key."""
     task_id = put(on_hedera)
     network.shown = 0
     first = on_hedera.claim_next("drafts", "agt_ann", "once")
@@ -98,8 +92,8 @@ def test_a_mirror_that_is_behind(on_hedera: Tessera, network: Network, world: Wo
 def test_who_does_not_reach_the_network_leaves_it(
     on_hedera: Tessera, network: Network, world: World, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """A process whose settings name the store's own log gives up no claim of a network's topic, whose message
-    it cannot look for, and says of its rows that it cannot read them.
+    """A process configured for the local log leaves network claims alone and reports their topic as
+    unread.
     """
     put(on_hedera)
     network.shown = 0
@@ -117,7 +111,7 @@ def test_who_does_not_reach_the_network_leaves_it(
 
 
 def test_what_a_mirror_does_not_show_yet(on_hedera: Tessera, network: Network) -> None:
-    """A pending proof whose row a mirror does not show yet is no finding, but counted; a verified one is."""
+    """A row that is missing from the mirror is a finding for a verified proof, but not for a pending one."""
     for _ in range(2):
         put(on_hedera)
         won(on_hedera)
@@ -132,7 +126,7 @@ def test_what_a_mirror_does_not_show_yet(on_hedera: Tessera, network: Network) -
 
 
 def test_a_mirror_that_lies(on_hedera: Tessera, network: Network, caplog: pytest.LogCaptureFixture) -> None:
-    """A changed row makes no proof verified: the log of the service names it, and so does verify."""
+    """A changed row leaves proofs pending, and is reported in the log and by `verify`."""
     for _ in range(2):
         put(on_hedera)
         won(on_hedera)
@@ -148,8 +142,8 @@ def test_a_mirror_that_lies(on_hedera: Tessera, network: Network, caplog: pytest
 
 
 def test_settings_that_lack_something(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A store opens whatever the settings of a network are; a claim refuses those that lack something, and a
-    topic is made on a network alone.
+    """Incomplete network settings fail a claim but not opening the store. Only a network can create
+    topics.
     """
     with tessera.open(str(tmp_path / "store.db")) as store, pytest.raises(InvalidRequest, match="local log"):
         store.make_topic()
@@ -170,7 +164,7 @@ def test_settings_that_lack_something(tmp_path: Path, monkeypatch: pytest.Monkey
 def test_what_a_network_lacks(
     network: str, names: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A name that is no network's, and nodes without a mirror, are refused by the variable's name."""
+    """An unknown network, or a node list without a mirror, is rejected with the variable's name."""
     (tmp_path / "key").write_text("11" * 32)
     for name, value in (
         ("LITE_LOG", "hedera"),
@@ -203,7 +197,7 @@ def test_a_hole_in_the_mirror_s_rows_makes_no_winner(
 
 
 def test_who_won_a_task_is_one_request(on_hedera: Tessera) -> None:
-    """The claims of one task, with their proofs."""
+    """Claims can be listed by task, with their proofs."""
     tasks = [put(on_hedera) for _ in range(3)]
     for _ in tasks:
         won(on_hedera)
@@ -215,7 +209,7 @@ def test_who_won_a_task_is_one_request(on_hedera: Tessera) -> None:
 def test_how_many_tasks_one_call_contends_for(
     on_hedera: Tessera, network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A setting: each contest that is lost costs a message."""
+    """The number of contests per claim is configurable, because each one costs a message."""
     on_hedera.define_role("ws_a", ROLE, "Writer", accounts=[ACCOUNT, "0.0.77"])
     secret, take = bytes.fromhex(on_hedera.workspace_secret("ws_a")), network.take
     rivals = [

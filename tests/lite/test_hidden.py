@@ -1,4 +1,4 @@
-"""What is a workspace's exists for nobody else, on any door, and what its work is never enters the log."""
+"""A workspace is invisible to other keys on every interface, and its content never enters the log."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ ASKS: dict[str, Ask] = {
 
 
 def said(ask: Ask, key: Tessera, queue: str, task: str) -> str:
-    """What a key is answered or refused, with the names that it gave itself taken out."""
+    """Return a key's response or error, with the names from its own request removed."""
     try:
         answer: Any = ask(key, queue, task)
     except TesseraError as refusal:
@@ -79,7 +79,7 @@ def said(ask: Ask, key: Tessera, queue: str, task: str) -> str:
 
 
 @pytest.fixture
-def town(store: Tessera) -> Tessera:
+def populated(store: Tessera) -> Tessera:
     """A plain queue, and two workspaces with a leased task each, whose holder has a model job."""
     store.define_queue("plain")
     for name, queue, agent in (("ws_a", "drafts", "agt_ann"), ("ws_b", "letters", "agt_zoe")):
@@ -91,37 +91,35 @@ def town(store: Tessera) -> Tessera:
 
 
 @pytest.mark.parametrize("ask", ASKS)
-def test_what_is_anothers_does_not_exist(town: Tessera, ask: str) -> None:
-    """A plain key, and another workspace's, are answered about a workspace's queue and task, to the letter,
-    like about a queue and a task that there are not.
-    """
-    plain = town.as_key(town.issue_key(scopes=["store"]).key)
-    for key in (plain, agents_key(town, "ws_b")):
+def test_what_is_anothers_does_not_exist(populated: Tessera, ask: str) -> None:
+    """To other keys, a workspace's queue and task look exactly like ones that do not exist."""
+    plain = populated.as_key(populated.issue_key(scopes=["store"]).key)
+    for key in (plain, agents_key(populated, "ws_b")):
         theirs = said(ASKS[ask], key, "drafts", "task_of_ws_a")
         assert theirs == said(ASKS[ask], key, "no-such", "task_that_is_not")
         assert "not_found" in theirs or "unauthorized_scope" in theirs
 
 
 @pytest.mark.parametrize("ask", ["enqueue", "enqueue_batch", "claim", "claim_queues", "claim_batch"])
-def test_the_log_is_the_only_way_in(town: Tessera, ask: str) -> None:
-    """A workspace's queue gives and takes tasks by lite claims alone, also for those who know of it."""
-    admin = town.as_key(town.issue_key(scopes=["admin"]).key)
-    town.define_queue("plain")
-    for key in (town, admin):
+def test_the_log_is_the_only_way_in(populated: Tessera, ask: str) -> None:
+    """A workspace's queue accepts only lite operations, even from keys that can see it."""
+    admin = populated.as_key(populated.issue_key(scopes=["admin"]).key)
+    populated.define_queue("plain")
+    for key in (populated, admin):
         assert "'forbidden'" in said(ASKS[ask], key, "drafts", "task_of_ws_a")
 
 
-def test_lists_and_numbers(town: Tessera) -> None:
-    """Queues, counts, recounts, health, tasks and jobs show each key its own side and nothing beyond."""
-    plain = town.as_key(town.issue_key(scopes=["store"]).key)
-    admin = town.as_key(town.issue_key(scopes=["admin"]).key)
+def test_lists_and_numbers(populated: Tessera) -> None:
+    """Queues, counts, health, tasks and jobs show each key only its own workspace."""
+    plain = populated.as_key(populated.issue_key(scopes=["store"]).key)
+    admin = populated.as_key(populated.issue_key(scopes=["admin"]).key)
     everything = ["drafts", "letters", "plain"]
     for key, names in (
         (plain, ["plain"]),
-        (agents_key(town), ["drafts"]),
-        (agents_key(town, "ws_b"), ["letters"]),
+        (agents_key(populated), ["drafts"]),
+        (agents_key(populated, "ws_b"), ["letters"]),
         (admin, everything),
-        (town, everything),
+        (populated, everything),
     ):
         counts = key.counts(recount=True)
         assert [queue.name for queue in key.queues()] == names
@@ -132,10 +130,10 @@ def test_lists_and_numbers(town: Tessera) -> None:
         assert len(key.jobs().jobs) == len(found)
 
 
-def test_a_brief_is_shown_under_its_lease(town: Tessera) -> None:
-    """A workspace's key is shown a task's details by its own lease alone; followers see all but those."""
-    task_id = put(town)
-    mine, other = agents_key(town), agents_key(town)
+def test_a_brief_is_shown_under_its_lease(populated: Tessera) -> None:
+    """A workspace's key sees a task's content only through its own lease."""
+    task_id = put(populated)
+    mine, other = agents_key(populated), agents_key(populated)
     assert mine.task(task_id).brief is None
     lease = mine.claim_next("drafts", "agt_ann", fresh())
     assert mine.task(task_id).brief["brief"] == lease.brief
@@ -145,29 +143,29 @@ def test_a_brief_is_shown_under_its_lease(town: Tessera) -> None:
     assert mine.park(task_id, lease.fencing_token, "why").brief is None
     assert other.resume(task_id, 1).brief is None
     assert other.cancel(task_id, "why").brief is None
-    assert town.task(task_id).brief["title"] == SECRETS[0]
+    assert populated.task(task_id).brief["title"] == SECRETS[0]
 
 
-def test_tombstones_say_little(town: Tessera, world: World) -> None:
-    """The tombstone of a workspace's task holds no error and no hash, and the whole store nothing of it for
-    whoever holds the store scope.
+def test_tombstones_say_little(populated: Tessera, world: World) -> None:
+    """A workspace task's tombstone has no error or hash, and the store scope reveals nothing else about
+    it.
     """
-    town.define_queue("drafts", max_attempts=1)
-    lease = agents_key(town).claim_next("drafts", "agt_ann", fresh())
-    put(town)
-    lease = won(town)
-    town.submit(lease.task_id, lease.fencing_token, None, "k", ok=False, error="because of the secret")
-    tomb = town.get_record("negative.knowledge", lease.task_id).value
+    populated.define_queue("drafts", max_attempts=1)
+    lease = agents_key(populated).claim_next("drafts", "agt_ann", fresh())
+    put(populated)
+    lease = won(populated)
+    populated.submit(lease.task_id, lease.fencing_token, None, "k", ok=False, error="because of the secret")
+    tomb = populated.get_record("negative.knowledge", lease.task_id).value
     assert (tomb["last_error"], tomb["brief_sha256"], tomb["failures"]) == (None, None, 1)
     assert "secret" not in repr(tomb)
 
 
-def test_children_stay_in_the_workspace(town: Tessera) -> None:
+def test_children_stay_in_the_workspace(populated: Tessera) -> None:
     """A workspace's task has children of its kind, form and workspace, or none."""
-    town.define_queue("more")
-    town.assign_queue("ws_a", "more")
-    task_id = put(town)
-    lease = won(town)
+    populated.define_queue("more")
+    populated.assign_queue("ws_a", "more")
+    task_id = put(populated)
+    lease = won(populated)
     part = {"title": "T", "brief": "B"}
     for child in (
         {"brief": part, "queue": "plain"},
@@ -178,28 +176,26 @@ def test_children_stay_in_the_workspace(town: Tessera) -> None:
         {"brief": {"title": 1, "brief": "B"}},
     ):
         with pytest.raises(TesseraError) as refusal:
-            town.split(task_id, lease.fencing_token, [child])
+            populated.split(task_id, lease.fencing_token, [child])
         assert refusal.value.code == "invalid_request"
-    ids = town.split(task_id, lease.fencing_token, [{"brief": part}, {"brief": part, "queue": "more"}])
-    assert won(town).task_id == ids[0]
-    assert won(town, "more").task_id == ids[1]
-    assert_sound(town)
+    ids = populated.split(task_id, lease.fencing_token, [{"brief": part}, {"brief": part, "queue": "more"}])
+    assert won(populated).task_id == ids[0]
+    assert won(populated, "more").task_id == ids[1]
+    assert_sound(populated)
 
 
-def test_a_requeued_task_is_won_again(town: Tessera) -> None:
-    """A dead task that is requeued asks of its agent what it asked before."""
-    town.define_queue("drafts", max_attempts=1)
-    put(town, required_capabilities=["english"])
-    lease = won(town)
-    town.submit(lease.task_id, lease.fencing_token, None, "k", ok=False)
-    again = town.requeue(lease.task_id)
-    assert won(town, agent="agt_ann").task_id == again
+def test_a_requeued_task_is_won_again(populated: Tessera) -> None:
+    """A requeued task keeps its role and capability requirements."""
+    populated.define_queue("drafts", max_attempts=1)
+    put(populated, required_capabilities=["english"])
+    lease = won(populated)
+    populated.submit(lease.task_id, lease.fencing_token, None, "k", ok=False)
+    again = populated.requeue(lease.task_id)
+    assert won(populated, agent="agt_ann").task_id == again
 
 
 def test_no_word_of_the_work_is_in_the_log(store: Tessera) -> None:
-    """Whatever the work is called, says, gives and comes to, and whatever ids and keys are used: none of it
-    is in the bytes of the log, in the claims or in the events.
-    """
+    """No title, brief, input, output, id or key appears in the log, the claims or the events."""
     words = [f"word{number}xyz" for number in range(12)]
     furnish(store, "ws_" + words[0], "q" + words[1], "agt_" + words[2])
     ws, queue, agent = "ws_" + words[0], "q" + words[1], "agt_" + words[2]
@@ -242,9 +238,7 @@ def test_equal_ids_look_unrelated(store: Tessera) -> None:
 
 
 def test_details_come_after_claim_and_proof(store: Tessera) -> None:
-    """Before the settle's transaction no step of a claim hands out the task's details; with them, claim
-    state, lease and proof are in the store.
-    """
+    """A task's content is returned only after the claim, lease and proof are stored."""
     furnish(store)
     task_id = put(store)
     ann = Steps(store, next_of())

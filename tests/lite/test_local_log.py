@@ -1,4 +1,4 @@
-"""The log in the store: its order, its rows, its limits, and what a death leaves of it."""
+"""The local log: ordering, limits and crash safety."""
 
 from __future__ import annotations
 
@@ -40,8 +40,8 @@ def engine(tmp_path: Path, world: World) -> Iterator[DirectEngine]:
 
 
 def test_what_is_appended_is_read(engine: DirectEngine) -> None:
-    """Messages come back in the order of their appending, whole, each row's hash following from the last, and
-    a proof says where its message stands.
+    """Messages are read back in order with a valid hash chain, and each proof gives its message's
+    position.
     """
     account = done(engine, LOG.payer())
     proofs = [done(engine, LOG.append(TOPIC, message(fencing_token=n))) for n in (1, 2, 3)]
@@ -75,7 +75,7 @@ def test_no_two_have_one_time(engine: DirectEngine, world: World) -> None:
 
 
 def test_pages(engine: DirectEngine) -> None:
-    """A read goes on after a number, ends at its limit, and an unknown topic is empty."""
+    """A read starts after a sequence number and stops at its limit. An unknown topic is empty."""
     for n in range(7):
         done(engine, LOG.append(TOPIC, b"%d" % n))
     pages = [
@@ -93,7 +93,7 @@ def test_pages(engine: DirectEngine) -> None:
 
 @pytest.mark.parametrize("content", [b"", b"x" * 1_025])
 def test_a_message_has_its_size(engine: DirectEngine, content: bytes) -> None:
-    """Nothing and more than a chunk are refused, and nothing is written."""
+    """Empty and oversized messages are rejected, and nothing is written."""
     with pytest.raises(InvalidRequest):
         done(engine, LOG.append(TOPIC, content))
     assert done(engine, LOG.read(TOPIC)) == []
@@ -101,7 +101,7 @@ def test_a_message_has_its_size(engine: DirectEngine, content: bytes) -> None:
 
 
 def test_a_topic_has_its_form(engine: DirectEngine) -> None:
-    """What is no topic's id is refused with the field's name."""
+    """A malformed topic id is rejected with the field's name."""
     for name in ("", "topic", "0.0.x", "0.0.1\n"):
         with pytest.raises(InvalidRequest, match="topic_id"):
             done(engine, LOG.append(name, b"x"))
@@ -139,7 +139,7 @@ def test_many_append_at_once(tmp_path: Path) -> None:
 
 
 async def no_body() -> bytes:
-    """An act of the log takes no bytes."""
+    """A body reader for operations that must not read a body."""
     return b""
 
 
@@ -176,7 +176,7 @@ def test_the_account_is_the_stores(tmp_path: Path, world: World) -> None:
 
 
 def plan_of(connection: apsw.Connection, name: str) -> list[str]:
-    """How a statement is run."""
+    """Return a statement's query plan."""
     statement = catalogue.load()[name]
     asked = connection.execute(f"explain query plan {statement.text}", (None,) * len(statement.params))
     return [row[3] for row in asked]
@@ -191,7 +191,7 @@ def test_the_newest_place_is_sought(engine: DirectEngine, tmp_path: Path) -> Non
 
 
 def test_pending_proofs_are_few(engine: DirectEngine, tmp_path: Path) -> None:
-    """What looks for proofs to verify reads the index of those, and no claim besides."""
+    """The search for pending proofs uses their index and scans no other claims."""
     connection = apsw.Connection(str(tmp_path / "store.db"))
     for name in ("topics_pending", "proofs_pending"):
         (line,) = plan_of(connection, name)
@@ -199,9 +199,7 @@ def test_pending_proofs_are_few(engine: DirectEngine, tmp_path: Path) -> None:
 
 
 def test_a_message_comes_with_its_contest(engine: DirectEngine) -> None:
-    """Whoever enters a contest is told every message since it began, the own one last, whether that was a
-    moment ago or hundreds of messages.
-    """
+    """`enter` returns every message since the contest began, however many, with its own message last."""
     for number in range(ROWS_AT_HAND_MAX):
         done(engine, LOG.append(TOPIC, b"%d" % number))
     for after in (ROWS_AT_HAND_MAX, 200, 1, 0):
@@ -213,9 +211,7 @@ def test_a_message_comes_with_its_contest(engine: DirectEngine) -> None:
 
 
 def test_those_who_meet_are_put_in_order(tmp_path: Path) -> None:
-    """Messages to two topics that come in one turn share their reads and writes: each topic is one chain, in
-    the order of their coming, no two have one time, and each is told what was before it and no more.
-    """
+    """Batched appends to two topics keep each chain in order, with unique times and no later messages."""
 
     async def meet() -> list[Any]:
         engine = LoopEngine(str(tmp_path / "store.db"), World().runtime(), asyncio.get_running_loop())

@@ -1,4 +1,4 @@
-"""The message of a claim: what it holds, what it cannot, and what is none."""
+"""The claim message format."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ TEXTS = ["type", *MADE]
 
 
 def with_fields(**fields: Any) -> bytes:
-    """The bytes of a claim with other or more fields."""
+    """Encode a claim with fields replaced or added."""
     return msgspec.json.encode({**json.loads(message()), **fields})
 
 
@@ -47,9 +47,7 @@ def test_a_claim_comes_back() -> None:
 
 @pytest.mark.parametrize("name", FORBIDDEN)
 def test_no_such_field(name: str) -> None:
-    """A message with a field of the task's content, also in another case or inside an allowed one, is no
-    claim; nor can one be made.
-    """
+    """A message with task content in any field can be neither decoded nor encoded."""
     assert decode(with_fields()) is not None
     assert decode(with_fields(**{name: "words"})) is None
     assert decode(with_fields(**{name.upper(): "words"})) is None
@@ -61,7 +59,7 @@ def test_no_such_field(name: str) -> None:
 @pytest.mark.parametrize("field", TEXTS)
 @pytest.mark.parametrize("form", ["{}", "task_{}", "{}\n", " {}"])
 def test_no_words_in_an_allowed_field(field: str, form: str) -> None:
-    """No field that is a string takes a text, whatever it is dressed as."""
+    """No string field accepts free text."""
     text = form.format("the quarterly numbers of Acme")
     assert decode(with_fields(**{field: text})) is None
     if field in MADE:
@@ -72,7 +70,7 @@ def test_no_words_in_an_allowed_field(field: str, form: str) -> None:
 
 @pytest.mark.parametrize("field", TEXTS)
 def test_a_value_has_one_form(field: str) -> None:
-    """A right value with a line's end, a blank or in capitals is wrong."""
+    """A valid value becomes invalid with a newline, a space or uppercase letters."""
     right = json.loads(message())[field]
     for wrong in (right + "\n", f" {right}", right.swapcase(), "", None, 7, [right]):
         assert decode(with_fields(**{field: wrong})) is None
@@ -80,13 +78,13 @@ def test_a_value_has_one_form(field: str) -> None:
 
 @pytest.mark.parametrize("field", ["version", "fencing_token", "lease_seconds"])
 def test_numbers_are_whole_and_positive(field: str) -> None:
-    """No field that is a number takes anything else."""
+    """Numeric fields accept only numbers."""
     for wrong in (0, -1, 1.5, "1", True, None, INTEGER_MAX + 1):
         assert decode(with_fields(**{field: wrong})) is None
 
 
 def test_a_message_has_one_form() -> None:
-    """Blanks, other orders, escapes, repeated or missing fields, and anything around it make it no claim."""
+    """Whitespace, reordering, escapes, repeated or missing fields and extra bytes make a message invalid."""
     right = message()
     fields = json.loads(right)
     first = b'{"type":"lite_claim_v1",'
@@ -136,7 +134,7 @@ def test_the_longest_fits_one_chunk() -> None:
 @given(st.binary(max_size=1_100))
 @settings(max_examples=200, deadline=None)
 def test_noise_is_no_claim(noise: bytes) -> None:
-    """Whatever bytes stand in a topic, reading them ends in a claim of exactly them or in none."""
+    """Any bytes decode either to a claim that encodes to the same bytes, or to None."""
     found = decode(noise)
     assert found is None or encode(found) == noise
 
@@ -154,7 +152,7 @@ WORDS = st.text(min_size=12, max_size=60).filter(lambda text: text.strip("012345
 )
 @settings(max_examples=200, deadline=None)
 def test_no_id_is_in_the_message(ids: dict[str, str]) -> None:
-    """Whatever text stands as an id, none of it is in the bytes, plain or escaped."""
+    """An id never appears in the message, plain or escaped."""
     made, without = message(**ids), message()
     for text in ids.values():
         for form in (text.encode(), json.dumps(text)[1:-1].encode()):
@@ -184,7 +182,7 @@ def test_a_secret_is_long() -> None:
 
 
 def test_a_topic_of_its_own() -> None:
-    """Each role of each workspace has its own topic, whose number is an entity's and no text of the role."""
+    """Each role in each workspace has a distinct topic id that reveals nothing about the role."""
     roles = ["role_a", "role_b"]
     topics = {Commitments(secret).topic(role) for secret in (SECRET, SECRET[::-1]) for role in roles}
 

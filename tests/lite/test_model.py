@@ -1,4 +1,4 @@
-"""Any order of any agents' steps, deaths, lapses, cancels and recoveries: one winner each, and one story."""
+"""Any interleaving of claim steps, crashes, expiries, cancellations and recoveries has one winner."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ SETTINGS = settings(
 
 
 class Claims(RuleBasedStateMachine):
-    """Calls under way, each step of which anybody else's may come between."""
+    """A state machine of concurrent claims whose steps can interleave freely."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -40,25 +40,25 @@ class Claims(RuleBasedStateMachine):
 
     @rule(priority=st.integers(-2, 2))
     def more_work(self, priority: int) -> None:
-        """A task."""
+        """Add a task."""
         put(self.store, priority=priority)
 
     @rule(agent=AGENTS, seconds=st.sampled_from([5, 600]))
     def asks(self, agent: str, seconds: int) -> None:
-        """An agent begins to claim."""
+        """Start a claim for the next task."""
         self.calls.append(Steps(self.store, next_of(agent, key=fresh(), lease_seconds=seconds)))
 
     @precondition(lambda self: self.store.tasks().tasks)
     @rule(agent=AGENTS, data=st.data())
     def asks_for_one(self, agent: str, data: Any) -> None:
-        """An agent begins to claim one task."""
+        """Start a claim for a specific task."""
         task = data.draw(st.sampled_from([one.task_id for one in self.store.tasks().tasks]))
         self.calls.append(Steps(self.store, one_of(task, agent)))
 
     @precondition(lambda self: self.calls)
     @rule(data=st.data(), steps=st.integers(1, 4))
     def goes_on(self, data: Any, steps: int) -> None:
-        """A call takes some steps."""
+        """Advance a claim by a few steps."""
         call = data.draw(st.sampled_from(self.calls))
         for _ in range(steps):
             if not call.over:
@@ -68,26 +68,26 @@ class Claims(RuleBasedStateMachine):
     @precondition(lambda self: self.calls)
     @rule(data=st.data())
     def dies(self, data: Any) -> None:
-        """A call takes no further step."""
+        """Abandon a claim, as if its process had crashed."""
         call = data.draw(st.sampled_from(self.calls))
         call.die()
         self.calls.remove(call)
 
     @rule(seconds=st.sampled_from([1, 10, 61, 200]))
     def time_passes(self, seconds: int) -> None:
-        """Leases lapse, claims grow old."""
+        """Advance the clock, so that leases expire and claims age."""
         self.world.pass_seconds(seconds)
         self.store.reap()
 
     @rule()
     def recovers(self) -> None:
-        """What was left is finished."""
+        """Run recovery."""
         self.store.recover_claims()
 
     @precondition(lambda self: self.leases)
     @rule(data=st.data(), end=st.sampled_from(["submit", "release", "cancel"]))
     def a_lease_ends(self, data: Any, end: str) -> None:
-        """A holder hands in or gives back, if it still can, or somebody cancels the task."""
+        """End a lease by submitting, releasing or cancelling."""
         task_id, token = data.draw(st.sampled_from(sorted(self.leases)))
         try:
             if end == "submit":
@@ -101,7 +101,7 @@ class Claims(RuleBasedStateMachine):
 
     @invariant()
     def one_lease_each(self) -> None:
-        """A lease is some claim's, and that claim alone has won its contest."""
+        """Check that each lease belongs to the single winner of its contest."""
         with file_of(self.store) as file:
             leases = file.execute(
                 "select h.serial, h.fencing_token, count(c.claim_id) from leases h left join claims c on"
@@ -111,7 +111,7 @@ class Claims(RuleBasedStateMachine):
         assert all(number == 1 for *_, number in leases)
 
     def teardown(self) -> None:
-        """In the end everything is settled, and the log, the claims and the leases tell one story."""
+        """Settle everything, then check that the log, claims and leases agree."""
         for call in self.calls:
             call.finish()
             self._note(call)
@@ -128,7 +128,7 @@ class Claims(RuleBasedStateMachine):
 
 
 def test_any_order() -> None:
-    """However the steps of claims fall between each other's, nobody is told what another was told."""
+    """No interleaving gives two agents the same lease."""
     from hypothesis.stateful import run_state_machine_as_test
 
     run_state_machine_as_test(Claims, settings=SETTINGS)
@@ -136,9 +136,7 @@ def test_any_order() -> None:
 
 @pytest.mark.parametrize("rivals", [2, 5])
 def test_all_at_one_point(rivals: int) -> None:
-    """Of several agents that reserved one task before any was heard, exactly one has it, whoever is heard
-    last; the others are told that it is not theirs.
-    """
+    """Of several agents that reserved the same task, exactly one wins, in any order of settling."""
     with temporary_store(World()) as store:
         furnish(store)
         task_id = put(store)

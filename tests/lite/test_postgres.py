@@ -1,4 +1,4 @@
-"""Workspaces and their claims on PostgreSQL: the same answers, and one winner however many nodes contend."""
+"""Workspaces and lite claims on PostgreSQL, including contention between nodes."""
 
 from __future__ import annotations
 

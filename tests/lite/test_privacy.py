@@ -1,4 +1,4 @@
-"""What the log's bytes give away: nothing of any field of any entity, whatever stands in it."""
+"""The log's bytes reveal no field of any entity."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _numbers = count(1)
 
 
 def _drawn(seed: bytes, base: str) -> str:
-    """A secret that nothing else could hold by chance: 32 letters of an alphabet, drawn by a seed."""
+    """Generate a distinctive 32-letter secret from a seed."""
     digest = hashlib.sha256(seed).digest()
     return "".join(base[byte % len(base)] for byte in digest)
 
@@ -57,14 +57,14 @@ PUBLIC = (b"lite_claim_v1", b"idempotency_sha256", b"fencing_token", b"lease_sec
 
 
 @pytest.fixture(scope="module")
-def town() -> Iterator[Tessera]:
-    """A store for all examples."""
+def populated() -> Iterator[Tessera]:
+    """A store shared by all examples."""
     with temporary_store() as store:
         yield store
 
 
 def told_everything(store: Tessera, secret: dict[str, str]) -> str:
-    """A workspace in which every field is a secret, and a claim won and handed in there; its topic."""
+    """Fill a workspace's fields with secrets, claim and submit a task, and return the topic."""
     number = next(_numbers)
     ws, role, agent = (
         f"{kind}_x{secret[name]}{number}"
@@ -93,7 +93,7 @@ def told_everything(store: Tessera, secret: dict[str, str]) -> str:
 
 
 def forms(word: str) -> set[bytes]:
-    """How a word may stand in bytes: plain, escaped, in hex, in base64."""
+    """Return a word's plain, escaped, hex and base64 encodings."""
     plain = word.encode()
     found = {plain, json.dumps(word)[1:-1].encode(), msgspec.json.encode(word)[1:-1], plain.hex().encode()}
     return found | {base64.b64encode(plain[shift:])[:-4] for shift in range(3)}
@@ -101,12 +101,10 @@ def forms(word: str) -> set[bytes]:
 
 @given(secret=SECRETS)
 @settings(max_examples=8, deadline=None, phases=[Phase.generate])
-def test_nothing_of_any_field_is_in_the_log(town: Tessera, secret: dict[str, str]) -> None:
-    """Fill every field of every entity with secrets, claim and hand in: no secret is in the log's bytes, in
-    any form, nor is any piece of one, eight characters long.
-    """
-    topic = told_everything(town, secret)
-    with closing(file_of(town)) as file:
+def test_nothing_of_any_field_is_in_the_log(populated: Tessera, secret: dict[str, str]) -> None:
+    """No secret, and no eight-character part of one, appears in the log in any encoding."""
+    topic = told_everything(populated, secret)
+    with closing(file_of(populated)) as file:
         stored: list[Any] = file.execute(
             "select message, payer from topic_messages natural join topics where topic_id = ?", (topic,)
         ).fetchall()

@@ -1,4 +1,4 @@
-"""Claims that were left between two steps: finished or given up, never won twice."""
+"""Interrupted claims are finished or voided, and never won twice."""
 
 from __future__ import annotations
 
@@ -36,15 +36,13 @@ LATER = 61  # seconds after which a claim is taken for abandoned
 
 
 def recovered(store: Tessera) -> tuple[int, int, int]:
-    """How many claims a recovery has settled as claimed, missed and void."""
+    """Run recovery and return the numbers of claimed, missed and void claims."""
     found = store.recover_claims()
     return found.claimed, found.missed, found.void
 
 
 def test_left_before_its_message(store: Tessera, world: World) -> None:
-    """A claim whose message never came is void; its key and everybody else may claim again, under a token
-    that its contest did not have.
-    """
+    """A claim whose message never arrived is voided, and the task can be claimed under a new token."""
     furnish(store)
     task_id = put(store)
     Steps(store, next_of(key="once")).until("append_message").die()
@@ -62,7 +60,7 @@ def test_left_before_its_message(store: Tessera, world: World) -> None:
 
 
 def test_left_before_its_settle(store: Tessera, world: World) -> None:
-    """A claim whose message won has its lease from the recovery on, for its agent to find under its key."""
+    """Recovery gives a winning claim its lease, which the agent retrieves with the same idempotency key."""
     furnish(store)
     task_id = put(store)
     agent = agents_key(store)
@@ -92,8 +90,8 @@ def test_left_by_a_loser(store: Tessera, world: World) -> None:
 
 
 def test_a_rival_of_a_winner_that_was_left(store: Tessera, world: World) -> None:
-    """Until a winner that was left is settled nobody is told that the task is his; the rival comes back for
-    it after the winner's lease.
+    """While an interrupted winner is unsettled, no agent gets the task. A rival can win it after the
+    lease.
     """
     furnish(store)
     task_id = put(store)
@@ -108,7 +106,7 @@ def test_a_rival_of_a_winner_that_was_left(store: Tessera, world: World) -> None
 
 
 def test_a_slow_process_after_the_recovery(store: Tessera, world: World) -> None:
-    """A process that goes on after its claim was given up sends a message that wins nothing, now or later."""
+    """A message sent after its claim was voided never wins."""
     furnish(store)
     task_id = put(store)
     slow = Steps(store, next_of(key="slow")).until("append_message")
@@ -123,7 +121,7 @@ def test_a_slow_process_after_the_recovery(store: Tessera, world: World) -> None
 
 
 def test_a_slow_process_whose_claim_was_finished(store: Tessera, world: World) -> None:
-    """A process that goes on after recovery has settled its win gets that very win."""
+    """A process that resumes after recovery settled its claim gets that same win."""
     furnish(store)
     put(store), put(store)
     slow = Steps(store, next_of(key="slow")).until("settle_claim")
@@ -151,9 +149,7 @@ def _pause(store: Tessera) -> None:
 def test_what_happens_between_log_and_settle(
     store: Tessera, world: World, happens: Callable[[Tessera], None]
 ) -> None:
-    """A winner whose key, agent or queue ended meanwhile gets no lease, and leaves the task to be won in
-    another contest.
-    """
+    """A winner whose key, agent or queue was disabled gets no lease, and a new contest opens."""
     furnish(store)
     task_id = put(store)
     key = store.issue_key(scopes=["agent:runtime"], workspace_id="ws_a").key
@@ -176,7 +172,7 @@ def test_what_happens_between_log_and_settle(
 
 @pytest.mark.parametrize("point", ["append_message", "settle_claim"])
 def test_a_task_that_is_gone_by_then(store: Tessera, point: str) -> None:
-    """A task that was cancelled between reserve and settle is nobody's; the call goes on with the next."""
+    """If a task is cancelled between reserve and settle, the call continues with the next task."""
     furnish(store)
     first, second = put(store, priority=1), put(store)
     ann = Steps(store, next_of()).until(point)
@@ -187,7 +183,7 @@ def test_a_task_that_is_gone_by_then(store: Tessera, point: str) -> None:
 
 
 def test_a_lapse_opens_another_contest(store: Tessera, world: World) -> None:
-    """After a lapse the old message says nothing: the next claim is decided anew, under the next token."""
+    """After a lease expires, the next claim is decided under a new token and ignores old messages."""
     furnish(store)
     task_id = put(store)
     first = won(store, lease_seconds=10)
@@ -201,9 +197,7 @@ def test_a_lapse_opens_another_contest(store: Tessera, world: World) -> None:
 
 
 def test_foreign_and_repeated_messages(store: Tessera, world: World) -> None:
-    """A copy of a claim's message, and a message that somebody made up for a later contest, change nothing:
-    recovery settles each claim by the first message that is its own.
-    """
+    """Copied and forged messages do not affect recovery, which uses each claim's own first message."""
     furnish(store)
     put(store)
     ann = Steps(store, next_of(key="once")).until("append_message")
@@ -220,9 +214,7 @@ def test_foreign_and_repeated_messages(store: Tessera, world: World) -> None:
 
 
 def test_a_role_that_trusts_others_alone(store: Tessera) -> None:
-    """Where a role's accounts leave out the one that the store pays with, no claim could win: that is said,
-    and no message sent.
-    """
+    """If the role's accounts exclude the store's payer, the claim fails without sending a message."""
     furnish(store, accounts=["0.0.7"])
     task_id = put(store)
     with pytest.raises(Unavailable, match="do not include this store's payer account"):
@@ -236,9 +228,7 @@ def test_a_role_that_trusts_others_alone(store: Tessera) -> None:
 
 
 def test_a_damaged_brief(store: Tessera, world: World) -> None:
-    """A task whose stored brief no longer matches its hash is won by nobody: it is dead, and the next is
-    tried.
-    """
+    """A task with a damaged brief is dead-lettered, and the claim continues with the next task."""
     furnish(store)
     first, second = put(store, priority=1), put(store)
     with closing(file_of(store)) as file:
@@ -255,9 +245,7 @@ def _reserved(store: Tessera) -> Iterator[str]:
 
 
 def test_a_log_that_cannot_be_read_now_has_the_message(store: Tessera) -> None:
-    """A contest that began long ago is read beside the writer; if that is refused at first, the claim is not
-    taken for one whose message never came, and wins.
-    """
+    """A claim in a long contest still wins if reading the contest's messages fails at first."""
     furnish(store)
     put(store)
     ann = Steps(store, next_of()).until("append_message")

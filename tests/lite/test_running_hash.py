@@ -1,4 +1,4 @@
-"""The running hash: what public nodes have computed, and what every bit of a row does to it."""
+"""The running hash, checked against values from real Hedera nodes."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_everything_counts(place: int, bit: int, more: int) -> None:
     "name", ["", "1", "0.0", "0.0.1.2", "0.0.01", "0.0.-1", "0.0.1 ", "0.0.¹", "0.0.x", f"0.0.{1 << 63}"]
 )
 def test_what_is_no_entity(name: str) -> None:
-    """An entity has one name: three plain numbers that fit."""
+    """An entity id has exactly one valid spelling."""
     with pytest.raises(ValueError, match="entity"):
         entity(name)
 
@@ -71,5 +71,5 @@ def test_what_is_no_consensus_time(stamp: str) -> None:
 
 @given(st.integers(0, 1 << 62))
 def test_a_time_comes_back(consensus_ns: int) -> None:
-    """To the nanosecond, though no float could hold it."""
+    """Consensus times keep nanosecond precision, which a float would lose."""
     assert nanoseconds(timestamp(consensus_ns)) == consensus_ns

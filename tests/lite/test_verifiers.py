@@ -1,4 +1,4 @@
-"""The verifiers that are one file each, in Python and in JavaScript: they find what the product finds."""
+"""The standalone Python and JavaScript verifiers agree with Tessera's own verification."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ FIELDS = json.loads(RIGHT)
 
 
 def other(**fields: Any) -> bytes:
-    """The message with another value in it."""
+    """Return a message with one value replaced."""
     return msgspec.json.encode({**FIELDS, **fields})
 
 
@@ -53,7 +53,7 @@ LONG = rows(MESSAGES)
 
 
 def said(verifier: str, folder: Path, topic: Rows, *more: str) -> tuple[int, str]:
-    """What a verifier says of a topic, and its exit code."""
+    """Run a verifier on a topic and return its exit code and output."""
     path = folder / "rows.jsonl"
     path.write_bytes(b"\n".join(msgspec.json.encode(row) for row in topic))
     ran = subprocess.run(
@@ -64,7 +64,7 @@ def said(verifier: str, folder: Path, topic: Rows, *more: str) -> tuple[int, str
 
 
 def claims_of(topic: Rows) -> list[dict[str, Any]]:
-    """The claims of a store that lost none and won what the rows say it won."""
+    """Build the stored claims that match a topic's rows."""
     won = {one.claim.claim_id for one in winners(topic, {PAYER}).values()}
     claims = []
     for row in topic:
@@ -95,7 +95,7 @@ def claims_of(topic: Rows) -> list[dict[str, Any]]:
 
 @pytest.mark.parametrize("verifier", COMMANDS)
 def test_they_find_the_winners(verifier: str, tmp_path: Path) -> None:
-    """Each names the winners that the product finds, in a topic full of what is no claim."""
+    """Each verifier finds the same winners as Tessera in a topic with many invalid messages."""
     code, text = said(verifier, tmp_path, LONG, "--payer", PAYER)
     won = winners(LONG, {PAYER}).values()
 
@@ -168,7 +168,7 @@ def test_they_name_the_row(verifier: str, change: Callable[[Rows], Rows], row: i
 
 @pytest.mark.parametrize("verifier", COMMANDS)
 def test_claims_are_compared(verifier: str, tmp_path: Path) -> None:
-    """With the store's claims each says who won what; with the workspace's secret it checks every id."""
+    """Each verifier names the winners given the claims, and checks every id given the secret."""
     topic = rows(
         [
             message(task_id="t_2"),
@@ -222,7 +222,7 @@ def test_claims_are_compared(verifier: str, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("verifier", COMMANDS)
 def test_late_claims_are_no_finding(verifier: str, tmp_path: Path) -> None:
-    """A claim whose message came too late to count is no finding as missed or void, and one as claimed."""
+    """A late message is valid for a missed or void claim, but a failure for a won claim."""
     topic = rows([message(task_id="t_2"), message(task_id="t_2", claim_id="clm_00000002")])
     listed = claims_of(topic)
     late = rows(
@@ -240,9 +240,7 @@ def test_late_claims_are_no_finding(verifier: str, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("verifier", COMMANDS)
 def test_a_kept_hash_must_be_there(verifier: str, tmp_path: Path) -> None:
-    """The last running hash is printed for somebody to keep, and the row that has it is named later; rows cut
-    off up to it are found.
-    """
+    """Each verifier prints the last running hash, finds a saved hash later, and detects truncation."""
     text = said(verifier, tmp_path, LONG[:9])[1].splitlines()[1]
     kept = text.removeprefix("last running hash ")
 
@@ -283,9 +281,7 @@ def test_a_kept_hash_must_be_there(verifier: str, tmp_path: Path) -> None:
     ],
 )
 def test_what_is_no_topic_is_no_finding(verifier: str, files: list[str], why: str, tmp_path: Path) -> None:
-    """A file that is missing or something else, and a command that is wrong, is said in one sentence and ends
-    with 2: it proves nothing against the topic.
-    """
+    """Unusable input or wrong usage exits 2 with a one-line error, and is not reported as a failure."""
     (tmp_path / "rows").write_bytes(msgspec.json.encode(LONG[:1]).strip(b"[]"))
     (tmp_path / "claims").write_text('{"claims": [{"claim_id": "clm_00000001"}]}')
     (tmp_path / "no claims").write_text('{"claims": []}')

@@ -1,4 +1,4 @@
-"""Topics verified: what holds, and what is named when the log or the store has been changed."""
+"""Verifying topics, and detecting changes to the log or the store."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.lite.workshop import Steps, agents_key, claims, file_of, furnish, nex
 
 
 @pytest.fixture
-def town(store: Tessera, world: World) -> Tessera:
+def populated(store: Tessera, world: World) -> Tessera:
     """A store of two workspaces: five claims won, one missed, one lapsed and won again, one void."""
     furnish(store)
     furnish(store, "ws_b", "letters")
@@ -34,7 +34,7 @@ def town(store: Tessera, world: World) -> Tessera:
 
 
 def verdict(store: Tessera, workspace_id: str = "ws_a") -> TopicVerified:
-    """What is found of a workspace's topic."""
+    """Return the verification result for a workspace's topic."""
     verified = store.verify_topics()
     assert verified.ok is all(one.finding is None for one in verified.topics)
     (found,) = [one for one in verified.topics if one.workspace_id == workspace_id]
@@ -42,7 +42,7 @@ def verdict(store: Tessera, workspace_id: str = "ws_a") -> TopicVerified:
 
 
 def spoil(store: Tessera, *statements: str) -> None:
-    """Change the store behind its back, in its first workspace's topic."""
+    """Modify the database directly, in the first workspace's topic."""
     topic = next(one.topic_id for one in store.workspace("ws_a").roles)
     with closing(file_of(store)) as file:
         file.execute("begin")
@@ -53,27 +53,25 @@ def spoil(store: Tessera, *statements: str) -> None:
         file.execute("commit")
 
 
-def test_a_sound_store(town: Tessera) -> None:
-    """Every topic holds: its rows follow, and each claim is what the rows say; one topic can be asked for."""
-    found = verdict(town)
-    states = [claim.state for claim in claims(town) if claim.workspace_id == "ws_a"]
+def test_a_sound_store(populated: Tessera) -> None:
+    """Untouched topics are valid, whether all are verified or only one."""
+    found = verdict(populated)
+    states = [claim.state for claim in claims(populated) if claim.workspace_id == "ws_a"]
 
     assert found.finding is None
     assert (found.rows, found.contests, found.claims, found.unseen) == (6, 5, 6, 0)
     assert sorted(states) == ["claimed"] * 5 + ["missed"]
-    assert verdict(town, "ws_b").rows == 1
-    assert [one.topic_id for one in town.verify_topics(found.topic_id).topics] == [found.topic_id]
+    assert verdict(populated, "ws_b").rows == 1
+    assert [one.topic_id for one in populated.verify_topics(found.topic_id).topics] == [found.topic_id]
     with pytest.raises(NotFound):
-        town.verify_topics("0.0.1")
+        populated.verify_topics("0.0.1")
 
 
-def test_whoever_listens_hears_how_far_it_is(town: Tessera, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A topic is read in pages, and after each it is told how many rows of it are done, out of those that
-    the claims name.
-    """
+def test_whoever_listens_hears_how_far_it_is(populated: Tessera, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Progress is reported after each page, out of the rows that the claims refer to."""
     monkeypatch.setattr("tessera.lite.verify_topics.PAGE_MAX", 3)
     heard: list[tuple[str, int, int]] = []
-    topics = town.verify_topics(tell=lambda *news: heard.append(news)).topics
+    topics = populated.verify_topics(tell=lambda *news: heard.append(news)).topics
 
     for one in topics:
         told = [(done, of) for what, done, of in heard if one.topic_id in what]
@@ -104,12 +102,12 @@ ROW = "update topic_messages set {} where topic = $topic and sequence_number = {
     ],
     ids=["bit", "hash", "payer", "time", "order", "missing", "last", "swapped"],
 )  # fmt: skip
-def test_a_changed_log_is_named(town: Tessera, changes: tuple[str, ...], says: str) -> None:
+def test_a_changed_log_is_named(populated: Tessera, changes: tuple[str, ...], says: str) -> None:
     """A flipped bit, a row that is gone and two that are swapped: the first wrong row is named."""
-    spoil(town, *changes)
+    spoil(populated, *changes)
 
-    assert says in (verdict(town).finding or "")
-    assert verdict(town, "ws_b").finding is None
+    assert says in (verdict(populated).finding or "")
+    assert verdict(populated, "ws_b").finding is None
 
 
 FOURTH = "where sequence_number = 4 and workspace_id = 'ws_a'"
@@ -135,10 +133,10 @@ CLAIM = "update claims set {} where sequence_number = {} and workspace_id = 'ws_
         ("update workspaces set secret = printf('%064d', 0)", "its workspace differs from row 1"),
     ],
 )  # fmt: skip
-def test_a_changed_claim_is_named(town: Tessera, change: str, says: str) -> None:
-    """Whatever of a claim is changed in the store, its state, its ids, its proof: the claim is named."""
-    spoil(town, change)
-    finding = verdict(town).finding or ""
+def test_a_changed_claim_is_named(populated: Tessera, change: str, says: str) -> None:
+    """A change to a stored claim's state, ids or proof is reported with the claim's id."""
+    spoil(populated, change)
+    finding = verdict(populated).finding or ""
 
     assert says in finding
     assert finding.startswith("claim")
@@ -164,34 +162,32 @@ GONE = "claims where topic_id = (select topic_id from topics where topic = $topi
     ],
     ids=["last", "all", "head", "hash"],
 )
-def test_a_topic_ends_where_the_log_left_it(town: Tessera, changes: tuple[str, ...], says: str) -> None:
-    """Rows that are gone from a topic's end, and their claims with them, are missed by their log's own count:
-    `verify` of the store sees that too.
-    """
-    assert town.verify().ok
-    spoil(town, *changes)
+def test_a_topic_ends_where_the_log_left_it(populated: Tessera, changes: tuple[str, ...], says: str) -> None:
+    """Rows deleted from a topic's end are detected by its head, also by the store's own `verify`."""
+    assert populated.verify().ok
+    spoil(populated, *changes)
 
-    assert says in (verdict(town).finding or "")
-    (found,) = [one for one in town.verify().findings if one.check == "topics"]
-    assert verdict(town).topic_id in found.thing
+    assert says in (verdict(populated).finding or "")
+    (found,) = [one for one in populated.verify().findings if one.check == "topics"]
+    assert verdict(populated).topic_id in found.thing
 
 
-def test_a_network_is_not_looked_for_in_the_store(town: Tessera, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A topic of a network is not read in the store's own log and not called broken, and nothing is won
-    there; the store's own topics are read in the store also when claims go to a network.
-    """
+def test_a_network_is_not_looked_for_in_the_store(
+    populated: Tessera, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With the local log, a network topic is unread rather than broken. Local topics are always readable."""
     monkeypatch.setenv("TESSERA_LITE_LOG", "hedera")
-    town.define_role("ws_a", "role_far", "Far", topic_id="0.0.77")
-    town.define_agent("ws_a", "agt_far", ["role_far"])
-    assert town.verify_topics(town.workspace("ws_b").roles[0].topic_id).ok
-    put(town)
+    populated.define_role("ws_a", "role_far", "Far", topic_id="0.0.77")
+    populated.define_agent("ws_a", "agt_far", ["role_far"])
+    assert populated.verify_topics(populated.workspace("ws_b").roles[0].topic_id).ok
+    put(populated)
     with pytest.raises(Unavailable, match="TESSERA_LITE_LOG"):
-        won(town)
+        won(populated)
     monkeypatch.delenv("TESSERA_LITE_LOG")
-    put(town, required_role_id="role_far")
+    put(populated, required_role_id="role_far")
     with pytest.raises(Unavailable, match="TESSERA_LITE_LOG"):
-        won(town, agent="agt_far")
-    verified = town.verify_topics()
+        won(populated, agent="agt_far")
+    verified = populated.verify_topics()
     (far,) = [one for one in verified.topics if one.topic_id == "0.0.77"]
 
     assert not verified.ok
@@ -200,22 +196,22 @@ def test_a_network_is_not_looked_for_in_the_store(town: Tessera, monkeypatch: py
     assert [one.finding or one.unread for one in verified.topics if one is not far] == [None, None]
 
 
-def test_a_claim_under_way_is_no_finding(town: Tessera) -> None:
-    """A claim whose message the log has and which is not settled yet is not wrong."""
-    put(town)
-    Steps(town, next_of("agt_bob")).until("settle_claim").die()
-    found = verdict(town)
+def test_a_claim_under_way_is_no_finding(populated: Tessera) -> None:
+    """An unsettled claim whose message is in the log is not a finding."""
+    put(populated)
+    Steps(populated, next_of("agt_bob")).until("settle_claim").die()
+    found = verdict(populated)
 
     assert (found.finding, found.rows, found.claims) == (None, 7, 6)
 
 
-def test_who_may_verify(town: Tessera) -> None:
+def test_who_may_verify(populated: Tessera) -> None:
     """Verifying is for the store's owner: it reads every workspace's secret."""
-    for key in (town.as_key(town.issue_key(scopes=["admin"]).key), agents_key(town)):
+    for key in (populated.as_key(populated.issue_key(scopes=["admin"]).key), agents_key(populated)):
         with pytest.raises(ScopeDenied):
             key.verify_topics()
     with pytest.raises(InvalidRequest, match="http"):
-        town.verify_topics(mirror="no url")
+        populated.verify_topics(mirror="no url")
 
 
 def test_more_than_a_page(store: Tessera, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,4 +1,4 @@
-"""Who wins: the first valid message of a contest, whatever else stands in the topic."""
+"""The first valid message of a contest wins, whatever else the topic contains."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ TRUSTED = frozenset({PAYER})
 
 
 def by(agent: int, token: int = 1, **ids: object) -> bytes:
-    """A claim of an agent's for the task."""
+    """Build an agent's claim for the task."""
     return message(agent_id=f"agt_{agent}", claim_id=f"clm_{agent:08d}", fencing_token=token, **ids)
 
 
 def winner_of(topic: list[TopicMessage], token: int = 1) -> str | None:
-    """The claim that wins the task under a token."""
+    """Return the claim that wins the task for a fencing token."""
     won = winner(topic, TRUSTED, TASK, token)
     return None if won is None else won.claim.claim_id
 
@@ -37,7 +37,7 @@ def test_the_first_wins() -> None:
 
 
 def test_a_lapse_opens_another_contest() -> None:
-    """After a lapse the token is another one: an old message, seen again or late, wins nothing under it."""
+    """An old message cannot win the contest for a later token, even if it is repeated or late."""
     topic = rows([by(1), by(1), by(2, token=2), by(1)])
 
     assert winner_of(topic) == "clm_00000001"
@@ -46,9 +46,7 @@ def test_a_lapse_opens_another_contest() -> None:
 
 
 def test_foreign_messages_never_win() -> None:
-    """What an account pays for that the role does not list never wins, nor does another workspace's message
-    or one that is no claim.
-    """
+    """Messages from untrusted accounts or other workspaces, and malformed messages, never win."""
     topic = rows([by(1), by(2)])
     topic[0] = changed(topic[0], payer_account_id="0.0.666")
 
@@ -57,7 +55,7 @@ def test_foreign_messages_never_win() -> None:
 
 
 def test_a_chunk_never_wins() -> None:
-    """A row that is part of a longer message is no claim; one that says it is whole is."""
+    """A chunk of a longer message is not a claim, but a message marked as a single chunk is."""
     topic = rows([by(1), by(2)])
     chunked = [changed(topic[0], chunk_info=ChunkInfo(number=1, total=2)), topic[1]]
     whole = [changed(topic[0], chunk_info=ChunkInfo(number=1, total=1)), topic[1]]
@@ -66,7 +64,7 @@ def test_a_chunk_never_wins() -> None:
 
 
 def test_a_late_message_never_wins() -> None:
-    """A message that comes later after it was made than the bound allows has lost, though it be the first."""
+    """A message that reaches the log too late loses, even if it is the first."""
     topic = rows([by(1), by(2, created_at=rfc3339(NOON_US + 2_000_000))])
     made_ns = NOON_US * 1_000
     bound_ns = CLAIM_MESSAGE_SECONDS_MAX * 10**9
@@ -82,7 +80,7 @@ def test_a_late_message_never_wins() -> None:
 @given(st.permutations(range(8)), st.lists(st.integers(0, 7), max_size=8))
 @settings(max_examples=60, deadline=None)
 def test_whatever_order_rows_are_read_in(order: list[int], again: list[int]) -> None:
-    """Rows that a reader gets swapped or twice make the same winners as the topic in its order."""
+    """Reordered or duplicated rows produce the same winners."""
     topic = rows(
         [by(4), b"noise", by(1, token=2), by(2), by(3, token=2), message(task_id="t_2"), by(2), by(1)]
     )
@@ -93,7 +91,7 @@ def test_whatever_order_rows_are_read_in(order: list[int], again: list[int]) -> 
 
 
 def test_the_rows_are_those_of_one_second_each() -> None:
-    """The ground that these tests stand on: rows are a second apart and made at noon."""
+    """The sample rows are one second apart and created at noon, as these tests assume."""
     first, second = rows([by(1), by(2)])
 
     assert nanoseconds(second.consensus_timestamp) - nanoseconds(first.consensus_timestamp) == 10**9
@@ -114,9 +112,7 @@ INTRUDERS = [
 )
 @settings(max_examples=60, deadline=None)
 def test_no_intruder_wins(before: list[Any], after: list[Any], chance: Any) -> None:
-    """However many late, foreign, alien or repeated messages stand around a contest's first claim, and in
-    whatever order rows are read, some of them twice: the first claim that may win does, and no other.
-    """
+    """The first valid claim wins despite invalid or repeated messages and any order of reading."""
     told = [(content, payer) for content, payer in before if content != by(1)]
     told += [(by(1), PAYER), (by(2), PAYER), *after]
     topic = [

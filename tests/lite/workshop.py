@@ -1,6 +1,4 @@
-"""What the tests of lite claims stand on: workspaces in a store, a word for each common step, and acts whose
-steps are taken one by one.
-"""
+"""Helpers for tests of lite claims: workspace setup, common steps, and step-by-step operations."""
 
 from __future__ import annotations
 
@@ -28,7 +26,7 @@ _numbers = count(1)
 def furnish(
     store: Tessera, workspace_id: str = "ws_a", queue: str = "drafts", *agents: str, **role: Any
 ) -> None:
-    """A workspace with a queue, a role and its agents, `agt_ann` and `agt_bob` unless others are named."""
+    """Define a workspace with a queue, a role and agents, by default `agt_ann` and `agt_bob`."""
     store.define_queue(queue, backoff_base_seconds=0)
     store.define_workspace(workspace_id, workspace_id)
     store.assign_queue(workspace_id, queue)
@@ -38,7 +36,7 @@ def furnish(
 
 
 def put(store: Tessera, workspace_id: str = "ws_a", queue: str = "drafts", **fields: Any) -> str:
-    """A task on the workspace's queue."""
+    """Add a task to the workspace's queue."""
     title, brief, given = SECRETS
     spec = dict(
         workspace_id=workspace_id,
@@ -52,30 +50,30 @@ def put(store: Tessera, workspace_id: str = "ws_a", queue: str = "drafts", **fie
 
 
 def agents_key(store: Tessera, workspace_id: str = "ws_a", **grant: Any) -> Tessera:
-    """The store as the holder of a new key of a workspace sees it."""
+    """Return a client that uses a new API key for the workspace."""
     body = {"scopes": ["agent:runtime"], "workspace_id": workspace_id, **grant}
     return store.as_key(store.issue_key(**body).key)
 
 
 def fresh(word: str = "once") -> str:
-    """An idempotency key that nobody has used."""
+    """Return an unused idempotency key."""
     return f"{word}-{next(_numbers)}"
 
 
 def won(store: Tessera, queue: str = "drafts", agent: str = "agt_ann", **more: Any) -> Claimed:
-    """A claim that must win."""
+    """Make a claim and assert that it wins."""
     answer = store.claim_next(queue, agent, fresh(), **more)
     assert isinstance(answer, Claimed), answer
     return answer
 
 
 def file_of(store: Tessera) -> apsw.Connection:
-    """A connection of our own to the store's file."""
+    """Open a direct connection to the store's database file."""
     return apsw.Connection(store._door._engine._writer.connection.filename)
 
 
 def messages(store: Tessera) -> list[LiteClaim]:
-    """What the store's log holds, in order."""
+    """Return the messages in the local log, in order."""
     with closing(file_of(store)) as file:
         rows = file.execute("select message from topic_messages order by consensus_ns").fetchall()
     found = [decode(bytes(message)) for (message,) in rows]
@@ -92,24 +90,24 @@ def log_rows(store: Tessera, topic_id: str) -> list[TopicMessage]:
 
 
 def commitment(store: Tessera, kind: Any, name: str, workspace_id: str = "ws_a") -> str:
-    """What a workspace calls an id in the log."""
+    """Return a workspace's commitment to an id."""
     with closing(file_of(store)) as file:
         secret = file.execute("select secret from workspaces where workspace_id = ?", (workspace_id,)).get
     return Commitments(bytes.fromhex(secret)).of(kind, name)
 
 
 def next_of(agent: str = "agt_ann", queue: str = "drafts", key: str = "", **more: Any) -> Operation[Any]:
-    """A claim-next as an act, not begun."""
+    """Create a claim-next operation without starting it."""
     return claim_next(ClaimNext(queue_id=queue, agent_id=agent, idempotency_key=key or fresh(), **more))
 
 
 def one_of(task_id: str, agent: str = "agt_bob", key: str = "", **more: Any) -> Operation[Any]:
-    """A direct claim as an act, not begun."""
+    """Create a direct claim operation without starting it."""
     return claim_task(ClaimTask(task_id=task_id, agent_id=agent, idempotency_key=key or fresh(), **more))
 
 
 class Steps:
-    """An act whose steps are taken when told, so that others can come between any two."""
+    """An operation that is advanced one step at a time, so that tests can interleave others."""
 
     def __init__(self, store: Tessera, act: Operation[Any], caller: Any = OWNER) -> None:
         self._engine, self._act, self._caller = store._door._engine, act, caller
@@ -132,20 +130,20 @@ class Steps:
             self._advance(lambda: self._act.send(came))
 
     def until(self, verb: str) -> Steps:
-        """Take steps until that one comes next."""
+        """Advance until the given step is next."""
         while not self.over and getattr(getattr(self._step, "verb", None), "__name__", "") != verb:
             self.take()
         assert not self.over, f"the act ended with {self.answer} before {verb}"
         return self
 
     def finish(self) -> Any:
-        """Take all the rest; the answer."""
+        """Run the remaining steps and return the response."""
         while not self.over:
             self.take()
         return self.answer
 
     def die(self) -> None:
-        """Take no further step, as a process that died would not."""
+        """Abandon the operation, as if its process had crashed."""
         self._act.close()
         self.over = True
 
@@ -164,7 +162,7 @@ class Steps:
 
 
 def finish(store: Tessera, act: Operation[Any]) -> Any:
-    """What an act comes to, without pause."""
+    """Run an operation to completion and return its result."""
     return Steps(store, act).finish()
 
 
@@ -174,9 +172,9 @@ def claims(store: Tessera) -> Iterator[Any]:
 
 
 def assert_sound(store: Tessera) -> None:
-    """Counts agree, the store verifies, and the log and the claims tell one story: each lease that was won
-    was won in the log, nobody else's claim of that contest has one, and no contest is open that the log has
-    decided for somebody who will never settle.
+    """Assert that the store verifies and that the log agrees with the claims.
+
+    Every lease was won in the log, no contest has two leases, and no decided contest is left open.
     """
     assert store.counts(recount=True).agree
     assert store.verify().ok

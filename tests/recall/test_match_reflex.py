@@ -1,4 +1,4 @@
-"""match_reflex: steps learned for something like it, and dead ends to beware of."""
+"""Matching reflexes and similar dead tasks."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ VERBS = ("match_reflex",)
 def learn(
     harness: StoreHarness, key: str, trigger: Any, step: Any = "step", version: int | None = None
 ) -> None:
-    """A reflex."""
+    """Store a reflex."""
     harness.store.put_record(REFLEXES, key, {"trigger": trigger, "step": step}, version)
 
 
 def keys(harness: StoreHarness, query: str, **how: Any) -> list[tuple[str, bool]]:
-    """Which reflexes match, and whether exactly."""
+    """Return the matching reflexes and whether each match is exact."""
     return [(one.key, one.exact) for one in harness.store.match_reflex(query, **how).matches]
 
 
@@ -50,9 +50,7 @@ def test_a_fuzzy_match(harness: StoreHarness) -> None:
 
 
 def test_joints_and_order_count_for_little(harness: StoreHarness) -> None:
-    """How the words of a query are joined, and in which order they stand, lowers its score but little, with
-    spaces between words and without.
-    """
+    """Punctuation and word order lower the score only slightly, in scripts with and without spaces."""
     learn(harness, "keys", "rotate the signing keys")
     learn(harness, "schluessel", "签名密钥轮换")
     for query, key in (
@@ -82,7 +80,7 @@ def test_an_exact_match_among_many_alike(harness: StoreHarness) -> None:
 
 
 def test_the_latest_version_counts(harness: StoreHarness) -> None:
-    """A reflex that is learned anew answers its new trigger; a record that is none any more answers none."""
+    """An updated reflex matches its new trigger, and a record that is no longer a reflex matches nothing."""
     learn(harness, "r", "old words")
     learn(harness, "r", "new things", "second", version=1)
     assert keys(harness, "old words") == []
@@ -112,14 +110,14 @@ def test_records_that_are_no_reflex(harness: StoreHarness) -> None:
 
 
 def test_scripts_without_spaces(harness: StoreHarness) -> None:
-    """A trigger of characters matches by any run of them."""
+    """A trigger in a script without spaces matches any run of its characters."""
     learn(harness, "tokyo", "東京の署名鍵を交換する")
     assert keys(harness, "東京の署名鍵を交換する") == [("tokyo", True)]
     assert keys(harness, "署名鍵を交換") == [("tokyo", False)]
 
 
 def test_damage_on_disk(harness: StoreHarness) -> None:
-    """What can no longer be read is left out, and the rest is recalled."""
+    """Damaged records are skipped, and the others still match."""
     learn(harness, "a", "rotate keys")
     learn(harness, "b", "rotate keys")
     task_id = harness.dead(kind="rotate")
@@ -132,7 +130,7 @@ def test_damage_on_disk(harness: StoreHarness) -> None:
 
 
 def test_warnings(harness: StoreHarness) -> None:
-    """A dead letter warns whoever is about to do something like it: by its kind, its error or its brief."""
+    """A dead task matches a query that resembles its kind, error or brief."""
     harness.queue("once", max_attempts=1)
     task_id = harness.enqueue("once", kind="compile", brief={"target": "docs of the parser"})
     harness.fail(harness.claim("once"), "linker ran out of memory")
@@ -164,7 +162,7 @@ def test_what_has_succeeded_since_warns_no_more(harness: StoreHarness) -> None:
 
 
 def test_a_lapse_warns_too(harness: StoreHarness) -> None:
-    """A task that died of lapses, and one whose error nobody told, warn by their kind."""
+    """A dead task without a reported error still matches by its kind."""
     harness.queue("once", max_attempts=1)
     task_id = harness.leased("once", kind="transcode").task_id
     harness.world.pass_seconds(10)
@@ -175,7 +173,7 @@ def test_a_lapse_warns_too(harness: StoreHarness) -> None:
 
 
 def test_a_brief_is_not_shown(harness: StoreHarness) -> None:
-    """A brief helps to find its dead end, and no more: neither search shows a word of it."""
+    """A dead task's brief is used for matching, but never appears in results."""
     harness.queue("once", max_attempts=1)
     harness.dead("once", kind="k", brief={"secret": "hunter2"})
     assert "hunter2" not in str(harness.store.match_reflex("hunter2"))
@@ -192,7 +190,7 @@ def test_whoever_may_not_read_recalls_nothing(harness: StoreHarness) -> None:
 
 
 def test_what_is_asked_wrongly(harness: StoreHarness) -> None:
-    """A query has its form; one without a word recalls nothing."""
+    """Invalid queries are rejected, and a query without words matches nothing."""
     learn(harness, "r", "words")
     refused(harness, "invalid_request", harness.store.match_reflex, "w" * 4_097)
     refused(harness, "invalid_request", harness.store.match_reflex, "w", limit=0)

@@ -1,4 +1,4 @@
-"""noun, read_noun: what a scent leads to, without its text and then some of it."""
+"""Reading the metadata and text slices of records and objects."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def test_what_is_known_of_an_object(harness: StoreHarness) -> None:
 
 
 def test_what_is_known_of_a_record(harness: StoreHarness) -> None:
-    """The same of a record: its hash is that of its canonical text."""
+    """A record has the same metadata, and its hash is that of its canonical JSON."""
     for version in range(25):
         harness.store.put_record("s", "k", {"name": f"v{version}"}, version or None)
     noun = harness.store.noun("s/k")
@@ -69,7 +69,7 @@ def test_an_earlier_version(harness: StoreHarness) -> None:
 
 
 def test_a_store_and_a_bucket_of_one_name(harness: StoreHarness) -> None:
-    """The bucket's comes first unless it is said which is meant."""
+    """If a bucket and a record store share a name, the bucket is used unless `home` says otherwise."""
     harness.store.put_record("nouns", "k", "record")
     assert harness.store.read_noun("nouns/k").text == '"record"'
     harness.store.put_object("nouns", "k", b"object")
@@ -95,7 +95,7 @@ def test_what_is_no_text(harness: StoreHarness) -> None:
 
 @pytest.mark.parametrize("ref", ["", "k", "s/", "/k", "S/k", "s/k/v", "s/%", "../k", 7])
 def test_what_is_no_ref(harness: StoreHarness, ref: Any) -> None:
-    """A place, a slash and a key, each in its form."""
+    """A ref must be a valid name, a slash and a valid key."""
     refused(harness, "invalid_request", harness.store.noun, ref)
 
 

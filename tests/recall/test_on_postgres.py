@@ -1,4 +1,4 @@
-"""What is found by words on SQLite is found on PostgreSQL too: the same tests, on its own full text."""
+"""The search tests, run against PostgreSQL's full-text search."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ test_a_lapse_warns_too = reflexes.test_a_lapse_warns_too
 
 @pytest.fixture
 def harness(dsn: str) -> Iterator[StoreHarness]:
-    """A new store on PostgreSQL with the queue `q`; in the end its index holds what its rows do."""
+    """A new PostgreSQL store with the queue `q`. Its index is checked against its rows afterwards."""
     world = World()
     harness = StoreHarness(world, Path("none"), tessera.open(dsn, runtime=world.runtime()))
     harness.queue("q")
@@ -49,7 +49,7 @@ def harness(dsn: str) -> Iterator[StoreHarness]:
 
 
 def test_words_of_any_language(harness: StoreHarness) -> None:
-    """What is asked in a language finds the text of that language alone."""
+    """A query in one language finds only the text in that language."""
     for name, text in nouns.TEXTS.items():
         harness.store.put_record("texts", name, {"body": text})
     for query, found in nouns.ASKED:

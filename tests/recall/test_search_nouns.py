@@ -1,4 +1,4 @@
-"""search_nouns: records and objects found by their words, at once, in any language, by who may read them."""
+"""Full-text search over records and objects."""
 
 from __future__ import annotations
 
@@ -45,12 +45,12 @@ ASKED = [
 
 
 def refs(shop: Tessera, query: str, **how: Any) -> list[str]:
-    """What is found, the best first."""
+    """Return the refs of the results, best first."""
     return [noun.ref for noun in shop.search_nouns(query, **how)]
 
 
 def test_a_scent(harness: StoreHarness) -> None:
-    """Of a record and of an object: what it is, how large, which version, why it was found."""
+    """A result gives the title, size, version and matching text of a record or object."""
     record = harness.store.put_record("facts", "paris", {"title": "Paris", "is": "a town on the Seine"})
     meta = harness.store.put_object(
         "nouns", "seine.md", b"# The Seine\n\nA river.", content_type="text/markdown"
@@ -75,7 +75,7 @@ def test_words_of_any_language(harness: StoreHarness, query: str, found: str) ->
 
 
 def test_the_latest_version_is_found(harness: StoreHarness) -> None:
-    """What a new version no longer says is not found from its commit on, in records and in objects."""
+    """Text that a new version removes stops matching as soon as that version commits."""
     harness.store.put_record("s", "k", {"word": "ancient"})
     harness.store.put_object("nouns", "k", b"ancient too")
     assert refs(harness.store, "ancient") == ["nouns/k", "s/k"]
@@ -122,7 +122,7 @@ def test_where_to_look(harness: StoreHarness) -> None:
 
 
 def test_all_words_before_any_before_beginnings(harness: StoreHarness) -> None:
-    """What has all words comes alone if it fills the answer, else first; beginnings come last."""
+    """Results with all words come first, and prefix matches come last."""
     said = {"both": "red apple", "one": "red brick", "other": "an apple", "long": "redaction"}
     for key, value in said.items():
         harness.store.put_record("s", key, value)
@@ -134,7 +134,7 @@ def test_all_words_before_any_before_beginnings(harness: StoreHarness) -> None:
 
 
 def test_words_that_are_written_together(harness: StoreHarness) -> None:
-    """A path, a flag or an error finds what has it as it stands first, then what has any of its words."""
+    """A path, flag or error text ranks exact matches above matches of its individual words."""
     said = {"whole": "see src/queue.py", "apart": "the queue in src", "one": "a queue", "none": "py"}
     for key, value in said.items():
         harness.store.put_record("s", key, value)
@@ -145,7 +145,7 @@ def test_words_that_are_written_together(harness: StoreHarness) -> None:
 
 
 def test_a_sentence_without_spaces(harness: StoreHarness) -> None:
-    """A question in a script without spaces finds what shares some of it, and says how much."""
+    """A query in a script without spaces finds partial matches and scores them accordingly."""
     harness.store.put_record("s", "a", {"title": "数据库", "body": "数据库服务器的重新启动步骤"})
     harness.store.put_record("s", "b", {"title": "食堂", "body": "今天的菜单"})
     [found] = harness.store.search_nouns("怎样重新启动数据库")
@@ -154,14 +154,14 @@ def test_a_sentence_without_spaces(harness: StoreHarness) -> None:
 
 
 def test_a_title_counts_more_than_a_line(harness: StoreHarness) -> None:
-    """Of two that have the word, the one that is called so comes first."""
+    """A match in the title ranks above a match in the text."""
     harness.store.put_record("s", "a", {"title": "Something else", "body": "about lanterns, among others"})
     harness.store.put_record("s", "b", {"title": "Lanterns", "body": "something else, among others"})
     assert refs(harness.store, "lanterns") == ["s/b", "s/a"]
 
 
 def test_keys_are_words_too(harness: StoreHarness) -> None:
-    """A noun is found by its key, and no character of a query stands for others."""
+    """Keys are searchable, and queries have no wildcards."""
     for key in ("a_b", "axb", "A_c", "a.d", "release-notes"):
         harness.store.put_record("s", key, {})
     assert refs(harness.store, "release") == ["s/release-notes"]
@@ -193,13 +193,13 @@ def test_the_same_bytes_twice(harness: StoreHarness) -> None:
 
 
 def test_large_records(harness: StoreHarness) -> None:
-    """What stands in the first 32 KiB of a text is found; the rest is not, and costs nothing."""
+    """Only the first 32 KiB of a text are indexed."""
     harness.store.put_record("s", "k", {"a": "early " + "x " * NOUN_TEXT_BYTES_MAX, "b": "late"})
     assert (refs(harness.store, "early"), refs(harness.store, "late")) == (["s/k"], [])
 
 
 def test_large_batches(harness: StoreHarness) -> None:
-    """Of many long records in one call the beginnings are found, so that no call takes long for all."""
+    """A batch of long records indexes only the start of each, which bounds the time of the call."""
     writes = [
         {"store": "s", "key": f"k-{n}", "value": {"a": f"early{n} " + "x " * 3_000, "b": "late"}}
         for n in range(100)
@@ -212,7 +212,7 @@ def test_large_batches(harness: StoreHarness) -> None:
 
 
 def test_damage_on_disk(harness: StoreHarness) -> None:
-    """A value and a blob that were damaged behind the store's back are still found, and nothing fails."""
+    """Records and blobs that were damaged on disk are still found, without errors."""
     harness.store.put_record("s", "k", {"word": "sound"})
     harness.store.put_object("nouns", "o", b"sound bytes")
     harness.store.close()
@@ -241,7 +241,7 @@ def test_whoever_may_not_read_finds_nothing(harness: StoreHarness) -> None:
     ],
 )  # fmt: skip
 def test_what_is_no_search(harness: StoreHarness, fields: dict[str, Any]) -> None:
-    """Queries, places and limits have their forms, and a bucket must exist."""
+    """Invalid queries, names and limits are rejected, and the bucket must exist."""
     refused(harness, "invalid_request", harness.raw, "search_nouns", json.dumps(fields).encode())
     refused(harness, "invalid_request", harness.store.search_nouns, **fields)
     refused(harness, "not_found", harness.store.search_nouns, "word", bucket="absent")
@@ -256,7 +256,7 @@ SIGNS = [
 @given(query=st.text(max_size=60) | st.lists(st.sampled_from(SIGNS), max_size=12).map("".join))
 @settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 def test_any_text_is_a_query(shelf: Tessera, query: str) -> None:
-    """No text at all is refused or fails, whatever it means to a search engine, and every answer fits."""
+    """No query text causes an error, even search operators, and every result fits the size limit."""
     for noun in shelf.search_nouns(query):
         assert noun.tokens <= SCENT_TOKENS_MAX
         assert 0 < noun.score <= 1
@@ -274,7 +274,7 @@ def shelf(harness: StoreHarness) -> Tessera:
 
 
 def test_a_text_is_found_by_any_of_its_words(shelf: Tessera) -> None:
-    """Whatever stands between spaces in a text finds that text."""
+    """Any space-separated token of a text finds that text."""
     for name, text in TEXTS.items():
         for word in text.split():
             assert f"texts/{name}" in refs(shelf, word, store="texts"), word

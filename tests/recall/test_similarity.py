@@ -1,4 +1,4 @@
-"""Words of any language, scents that fit, and how alike two texts are."""
+"""Tokenizing queries, summarizing results and scoring similarity."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tessera.recall.similarity import SIMILARITY_MIN, best_score
 
 
 def asked(query: str) -> list[str]:
-    """What the index is asked for."""
+    """Return the terms that are looked up in the index."""
     return [f"{one.term}{'*' if one.is_prefix else ''}" for one in index_words.phrases(query)]
 
 
@@ -38,14 +38,12 @@ def asked(query: str) -> list[str]:
     ],
 )
 def test_what_a_query_asks_for(query: str, phrases: list[str]) -> None:
-    """Words where they are separated, runs of pairs where they are not; nothing is an operator."""
+    """Text is split into words, or into bigrams for scripts without spaces. Nothing is an operator."""
     assert asked(query) == phrases
 
 
 def test_what_will_do() -> None:
-    """Where any of it will do, a run without spaces falls into its pairs, and what words are written together
-    also into its words, but for single letters; a word stays whole.
-    """
+    """Loosening splits a run into bigrams and adds a compound's words, except single letters."""
     loose = index_words.loosened(index_words.phrases("red 東京都 都"))
     assert [(one.term, one.is_prefix) for one in loose] == [
         ("red", False),
@@ -70,12 +68,12 @@ def test_what_will_do() -> None:
 
 
 def test_long_queries_ask_for_their_first_words() -> None:
-    """A query asks for so many words and no more."""
+    """The number of terms in a query is limited."""
     assert len(asked(" ".join(f"w{n}" for n in range(1_000)))) == WORDS_PER_QUERY_MAX
 
 
 def test_what_the_index_takes() -> None:
-    """Scripts without spaces are cut into pairs, the last character also stands alone."""
+    """Scripts without spaces are indexed as bigrams, plus the last character on its own."""
     assert index_words.indexable("plain text") == "plain text"
     assert index_words.indexable("Café 東京都, x").split() == ["cafe", "東京", "京都", "都", ",", "x"]
 
@@ -90,7 +88,7 @@ def test_folding() -> None:
 
 
 def test_parts_of_misspelt_words() -> None:
-    """Runs of three within each word, each once."""
+    """Trigrams are taken within each word and are unique."""
     assert index_words.parts(["deploy", "ploy", "ab"]) == ["dep", "epl", "plo", "loy"]
 
 
@@ -98,7 +96,7 @@ TEXT = "\n".join(f"line {n} of many that say little" for n in range(100)) + "\nh
 
 
 def test_a_scent_has_the_first_lines_and_what_was_found() -> None:
-    """A passage far down follows the lead; one that the lead shows anyway is not said twice."""
+    """A later matching passage follows the opening lines, unless they already include it."""
     deep = summaries.scent("Title", "k", TEXT, index_words.phrases("needle"))
     assert deep.summary.startswith("line 0 of many")
     assert deep.summary.endswith("\n… here is the needle")
@@ -134,7 +132,7 @@ def test_every_scent_fits(title: str, text: str, query: str) -> None:
 
 
 def test_scores() -> None:
-    """The best has its share; a worse rank halves it at most."""
+    """The best-ranked result scores its share of terms, and a worse rank at most halves that."""
     assert summaries.score(1, 8.0, 8.0) == 1.0
     assert summaries.score(0.5, 8.0, 8.0) == 0.5
     assert summaries.score(1, 2.0, 8.0) == 0.625
@@ -154,7 +152,7 @@ def test_scores() -> None:
     ],
 )
 def test_likeness(query: str, text: str, least: float, most: float) -> None:
-    """1 only for the same text; order and spelling count little, what is missing much."""
+    """Only identical texts score 1. Order and spelling matter little, and missing words matter a lot."""
     assert least <= best_score(query, text) <= most
     assert (best_score(query, text) >= SIMILARITY_MIN) is (least >= 0.5)
 
@@ -168,7 +166,7 @@ def test_likeness(query: str, text: str, least: float, most: float) -> None:
     ],
 )  # fmt: skip
 def test_what_is_a_reflex(value: Any, trigger: str | None) -> None:
-    """A record with a trigger that is a text, and a step of any kind."""
+    """A reflex is a record with a string trigger and a step of any type."""
     assert similarity.trigger_of(value) == trigger
 
 
@@ -183,5 +181,5 @@ def test_what_is_a_reflex(value: Any, trigger: str | None) -> None:
     ],
 )
 def test_what_a_tombstone_warns_of(value: Any, text: str | None) -> None:
-    """Its kind, its error and its task's brief, a line each."""
+    """A dead task is matched by its kind, error and brief, one per line."""
     assert similarity.dead_end_of(value, "The BRIEF") == text

@@ -1,4 +1,4 @@
-"""What a document says: title and lines, of Markdown, text, JSON and bytes that are none of them."""
+"""Extracting a title and text from Markdown, plain text, JSON and binary content."""
 
 from __future__ import annotations
 
@@ -40,12 +40,12 @@ make rotate
 
 
 def of_bytes(data: bytes, content_type: str = "application/octet-stream", key: str = "k") -> ExtractedText:
-    """The whole of a small file."""
+    """Extract the text of a complete small file."""
     return plain_text.of_bytes(data, True, content_type, key)
 
 
 def test_markdown() -> None:
-    """Marks, rules, links and pictures go, what they mark stays; front matter comes last."""
+    """Markdown syntax is removed but its text is kept, and front matter goes last."""
     told = of_bytes(MARKDOWN, "text/markdown; charset=utf-8")
     assert told == ExtractedText(
         "rotate-keys",
@@ -57,14 +57,14 @@ def test_markdown() -> None:
 
 
 def test_text() -> None:
-    """The first line that says something is the title; lines that only draw are passed over."""
+    """The first line with text is the title. Decorative lines are skipped."""
     assert of_bytes(b"\n=====\n Report  of May \n-----\n\nall\twell\n") == ExtractedText(
         "Report of May", "all well"
     )
 
 
 def test_a_title_that_is_too_long_stays_in_the_text() -> None:
-    """What a cut title leaves out can still be found."""
+    """The rest of a truncated title is still searchable."""
     told = of_bytes(b"word " * 100 + b"needle")
     assert len(told.title.encode()) <= TITLE_BYTES_MAX
     assert told.text.endswith("needle")
@@ -84,12 +84,12 @@ def test_a_title_that_is_too_long_stays_in_the_text() -> None:
     ],
 )
 def test_json(value: Any, title: str, text: str) -> None:
-    """A line for every value under its name; the title is what is called one, else the key."""
+    """Each JSON value becomes a `name: value` line. The title comes from a title field or the key."""
     assert plain_text.of_value(value, "k") == ExtractedText(title, text)
 
 
 def test_json_in_a_file() -> None:
-    """JSON is known by its type, its name or its look; what is broken or cut off is read as text."""
+    """JSON is detected by media type, file name or content. Invalid or truncated JSON is read as text."""
     whole = b'{"title":"T","text":"found"}'
     for how in ({"content_type": "application/json"}, {"key": "a.json"}, {}):
         assert of_bytes(whole, **how) == ExtractedText("T", "text: found")
@@ -102,7 +102,7 @@ def test_json_in_a_file() -> None:
     "data", [b"", bytes(range(256)), b"\x89PNG\r\n\x1a\n\x00", b"\xff\xfe\xfd" * 50, b"\x00" * 9]
 )
 def test_what_is_no_text_is_told_by_its_key(data: bytes) -> None:
-    """Bytes of no text, and none at all."""
+    """Binary and empty content produce no text."""
     assert of_bytes(data, key="picture.png").title in ("picture.png", "\ufefffd") or not of_bytes(data).text
 
 
@@ -125,7 +125,7 @@ def test_damage_here_and_there_is_passed_over() -> None:
     ],
 )
 def test_a_declared_character_set_is_believed(charset: str, codec: str) -> None:
-    """Text in another character set than UTF-8 is told if its type declares the set, by its key if not."""
+    """Text in another character set is decoded if its type declares the set, and otherwise indexed by key."""
     data = "署名鍵\n毎月更新する".encode(codec)
     told = of_bytes(data, f"text/plain; charset={charset}")
     assert told == ExtractedText("署名鍵", "毎月更新する")
@@ -134,7 +134,7 @@ def test_a_declared_character_set_is_believed(charset: str, codec: str) -> None:
 
 @pytest.mark.parametrize("charset", ["nonsense", "zip", "hex", "unicode_escape", "punycode", "utf-8", ""])
 def test_what_is_no_character_set_is_passed_over(charset: str) -> None:
-    """A set that nobody knows, or that is a codec of something else, leaves the bytes to be read as UTF-8."""
+    """An unknown character set, or a codec that is not one, falls back to UTF-8."""
     assert of_bytes("Schlüssel".encode(), f"text/plain; charset={charset}").title == "Schlüssel"
 
 
@@ -159,7 +159,7 @@ def test_any_bytes_at_all(data: bytes) -> None:
     "piece", ["<a", "[", "![a](", "<!--", "`", "#", "> ", "- ", "1. ", "**", "---\n", "|"]
 )
 def test_hostile_markup_costs_no_more_than_other(piece: str) -> None:
-    """A page of marks that open and never close is read about as fast as any page."""
+    """Unclosed Markdown syntax does not slow down extraction."""
     begun = time.perf_counter()
     of_bytes((piece * NOUN_TEXT_BYTES_MAX)[:NOUN_TEXT_BYTES_MAX].encode(), "text/markdown")
     assert time.perf_counter() - begun < 2  # what grows with the square takes minutes
@@ -173,14 +173,14 @@ def test_large_documents_are_told_by_their_beginning() -> None:
 
 
 def test_front_matter_is_found_whatever_ends_its_lines() -> None:
-    """A page that Windows has saved has the title of its front matter."""
+    """Front matter with Windows line endings provides the title."""
     page = b"---\r\ntitle: Signing keys\r\ntags: a\r\n---\r\n# How to sign\r\n"
 
     assert of_bytes(page, key="page.md").title == "Signing keys"
 
 
 def test_nothing_unseen_is_taken_for_printable() -> None:
-    """A line that is printable is spared the pattern, so the pattern may find nothing in one."""
+    """Printable lines skip the pattern for invisible characters, so it must never match in them."""
     unseen = [char for char in map(chr, range(0x110000)) if plain_text._INVISIBLE.match(char)]
     assert "\ufffd" in unseen
     assert {plain_text.line(f"a{char}é") for char in unseen} == {"a é"}  # ESC b would be a whole sequence

@@ -1,4 +1,4 @@
-"""put_records, and writers that meet."""
+"""Batched and concurrent record writes."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def write(store: str, key: str, value: Any, expected_version: int | None = None)
 
 
 def test_all_of_a_batch(harness: StoreHarness) -> None:
-    """A batch writes across stores, in order, and is one line of the log."""
+    """A batch writes across record stores, in order, and records one event."""
     harness.store.put_record("a", "old", 0)
     before = len(harness.log())
     written = harness.store.put_records([write("a", "old", 1, 1), write("b", "new", 2)])
@@ -64,7 +64,7 @@ def test_none_of_a_batch(harness: StoreHarness, place: int) -> None:
 
 
 def test_the_form_of_a_batch(harness: StoreHarness) -> None:
-    """One to a hundred writes, each with all its fields; reserved stores and foreign keys refuse it whole."""
+    """A batch needs 1 to 100 complete writes. A reserved store or an unauthorized key fails all of it."""
     store = harness.store
     good = write("s", "k", 1)
     for writes in ([], [good] * 101, [good, {"store": "s"}], [good, 1], [good, good | {"version": 1}]):
@@ -77,9 +77,7 @@ def test_the_form_of_a_batch(harness: StoreHarness) -> None:
 
 
 def test_callers_of_one_turn(harness: StoreHarness) -> None:
-    """Writes that meet in one turn are answered as if one after the other: the first of each key wins, the
-    others are told the version that won, and those of other keys are not touched by it.
-    """
+    """Concurrent writes behave as if serial: the first for each key wins and the others see its version."""
     run, ask = SURFACE["put_record"].run(), SURFACE["put_record"].ask
     batch = SURFACE["put_records"].ask
     engine = harness.store._door._engine
@@ -99,9 +97,7 @@ def test_callers_of_one_turn(harness: StoreHarness) -> None:
 
 
 def test_a_batch_that_lost_leaves_its_keys(harness: StoreHarness) -> None:
-    """Of batches that meet in one turn, one that is refused after its first write has written nothing: the
-    next one makes that record's first version.
-    """
+    """A batch that fails partway writes nothing, even when it shares a transaction with other batches."""
     harness.store.put_record("s", "taken", 0)
     run, ask = SURFACE["put_records"].run(), SURFACE["put_records"].ask
     batches = [
@@ -124,7 +120,7 @@ def test_a_batch_that_lost_leaves_its_keys(harness: StoreHarness) -> None:
 
 
 def increments(store: Tessera, number: int) -> list[int]:
-    """Count one record up by reading and comparing, so often."""
+    """Increment a record repeatedly by compare-and-set."""
     made = []
     while len(made) < number:
         try:
@@ -136,9 +132,7 @@ def increments(store: Tessera, number: int) -> list[int]:
 
 
 def test_threads_that_race(harness: StoreHarness) -> None:
-    """Of 12 threads that write the same version one wins each time: nothing is lost, no version twice; and of
-    12 that make the same key, one does.
-    """
+    """With 12 threads, exactly one write wins each version, including the first, and none is lost."""
     store = harness.store
     store.put_record("s", "count", 0)
     made: list[int] = []
@@ -167,7 +161,7 @@ def raced(path: str, number: int, made: Any) -> None:
 
 
 def test_processes_that_race(tmp_path: Any) -> None:
-    """The same with 4 processes on one file."""
+    """With 4 processes on one file, exactly one write wins each version."""
     path = str(tmp_path / "store.db")
     with tessera.open(path) as store:
         store.put_record("s", "count", 0)

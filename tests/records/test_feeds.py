@@ -1,4 +1,4 @@
-"""publish_feed, poll_feed, feeds: streams that readers follow by a cursor."""
+"""Publishing, polling and listing feeds."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def test_large_items_share_pages(harness: StoreHarness) -> None:
 
 
 def test_publishers_and_readers_at_once(harness: StoreHarness) -> None:
-    """While 8 threads publish, a reader that goes on after the last cursor it saw misses nothing."""
+    """A reader that follows its cursor misses nothing while 8 threads publish."""
     number, seen = 30, []
 
     def publish(worker: int) -> None:
@@ -103,7 +103,7 @@ def test_publishers_and_readers_at_once(harness: StoreHarness) -> None:
 
 
 def test_the_form_of_a_feed(harness: StoreHarness) -> None:
-    """Names, cursors, limits, waits and payloads have their forms."""
+    """Invalid names, cursors, limits, waits and payloads are rejected."""
     store = harness.store
     for name in ("", "Feed", "a b", "a/b", "a\n", "é", "x" * 65, None, 1):
         refused(harness, "invalid_request", store.publish_feed, name, 1)
@@ -129,9 +129,7 @@ def test_feeds_need_the_store_scope(harness: StoreHarness) -> None:
 
 
 def test_waiting_for_an_item(harness: StoreHarness) -> None:
-    """A poll that waits is answered as soon as something is there, at the latest when its time is up, and
-    counts no more than its key does at that instant.
-    """
+    """A long poll returns when an item arrives or the wait ends, and rechecks its key at that moment."""
     assert harness.store.poll_feed("f", wait_seconds=5).items == []
     assert harness.world.elapsed_us == 5 * SECOND_US
     harness.store.publish_feed("f", 1)

@@ -1,4 +1,4 @@
-"""put_record, get_record, record_history, stores, list_records: documents under a key, with versions."""
+"""Writing, reading and listing versioned records."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def keys_of(harness: StoreHarness, prefix: str = "", **page: Any) -> list[str]:
 
 
 def test_a_new_record(harness: StoreHarness) -> None:
-    """The first version of a record is 1; it is answered, kept and logged without its value."""
+    """A record's first version is 1, and its event does not contain the value."""
     keyed, key_id = harness.key(scopes=["store"]), harness.key_id()
     version = keyed.put_record("facts", "capital", {"of": "France", "is": "secret-Paris"})
 
@@ -89,7 +89,7 @@ def test_large_values_share_pages(harness: StoreHarness) -> None:
 
 
 def test_a_lost_comparison(harness: StoreHarness) -> None:
-    """Another version than the latest is a conflict that names the latest."""
+    """A wrong expected version is a conflict that reports the current one."""
     put = harness.store.put_record
     refusal = refused(harness, "version_conflict", harness.store.put_record, "s", "k", 1, 1)
     assert refusal.extra == {"current_version": None}
@@ -114,7 +114,7 @@ KEYS = ["a", "A", "a_b", "a.b", "a:b", "axb", "A_b", "a-b", "b", "0", "aa", "z" 
     "prefix", ["", "a", "A", "a_", "a_b", "a.", "z" * 256, "%", "_", "a%", "á", "\x7f", "c"]
 )
 def test_a_prefix_is_literal(harness: StoreHarness, prefix: str) -> None:
-    """A prefix stands for itself, case and all, and keys come in byte order, whatever the page."""
+    """Prefixes are literal and case-sensitive, and keys are listed in byte order across pages."""
     for key in KEYS:
         harness.store.put_record("s", key, key)
     harness.store.put_record("elsewhere", "a", 1)
@@ -130,7 +130,7 @@ def test_a_prefix_is_literal(harness: StoreHarness, prefix: str) -> None:
 
 
 def test_stores_are_listed(harness: StoreHarness) -> None:
-    """A store is there once it holds a record, however many it holds; the names are sorted."""
+    """A record store is listed once it has a record, and names are sorted."""
     assert harness.store.stores() == []
     for name in ("z", "a.b", "a", "a-b"):
         for key in ("k", "l"):
@@ -139,7 +139,7 @@ def test_stores_are_listed(harness: StoreHarness) -> None:
 
 
 class Wire:
-    """The verbs of a store as they travel, a method for each."""
+    """A wrapper that exposes each raw operation of a store as a method."""
 
     def __init__(self, store: Tessera) -> None:
         self.store = store
@@ -181,9 +181,7 @@ def test_names_come_in_pages(harness: StoreHarness, monkeypatch: pytest.MonkeyPa
 
 
 def test_a_reserved_store(harness: StoreHarness) -> None:
-    """Tombstones and stores of ours are read by everybody with the scope and written by nobody; reflexes are
-    the users' own.
-    """
+    """Reserved record stores are readable but not writable, except the one for reflexes."""
     dead = harness.dead()
     assert harness.store.list_records("negative.knowledge").records[0].key == dead
     for name in ("negative.knowledge", "tessera.x", "tessera."):
@@ -194,7 +192,7 @@ def test_a_reserved_store(harness: StoreHarness) -> None:
 
 
 def test_the_form_of_a_record(harness: StoreHarness) -> None:
-    """Stores, keys, versions, prefixes and limits have their forms; the refusal names the field."""
+    """Invalid stores, keys, versions, prefixes and limits are rejected with the field's name."""
     store = harness.store
     for key in ("", ".", "..", "a/b", "a b", "a\n", "é", "%61", "-a", "x" * 257, 1, None):
         assert "key" in refused(harness, "invalid_request", store.put_record, "s", key, 1).detail

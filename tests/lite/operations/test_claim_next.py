@@ -1,6 +1,4 @@
-"""claim_next, claim_task, recover_claims: what is refused rather than answered. (How claims are decided is
-tested in tests/lite.)
-"""
+"""Requests to the lite claim operations that raise an error. tests/lite covers how claims are decided."""
 
 from __future__ import annotations
 
@@ -12,7 +10,7 @@ VERBS = ("claim_next", "claim_task", "recover_claims")
 
 
 def test_a_claim_names_its_attempt(harness: StoreHarness) -> None:
-    """Without an idempotency key, or with one that is none, there is no claim."""
+    """A claim needs a valid idempotency key."""
     furnish(harness.store)
     task_id = put(harness.store)
     for key in ("", "two words", "x" * 256, "é"):
@@ -21,14 +19,14 @@ def test_a_claim_names_its_attempt(harness: StoreHarness) -> None:
 
 
 def test_a_task_outside_every_workspace(harness: StoreHarness) -> None:
-    """A plain task, and one that is not there, cannot be contended for."""
+    """A task outside a workspace, or one that does not exist, cannot be claimed."""
     furnish(harness.store)
     for task_id in (harness.enqueue("q"), "none"):
         refused(harness, "not_found", harness.store.claim_task, task_id, "agt_ann", "once")
 
 
 def test_an_agents_key(harness: StoreHarness) -> None:
-    """The scope of agents and a workspace go together and stand alone; the workspace must exist."""
+    """The `agent:runtime` scope needs an existing workspace and excludes other scopes."""
     furnish(harness.store)
     issue = harness.store.issue_key
     for grant in (

@@ -1,4 +1,4 @@
-"""topic_messages, workspace_secret."""
+"""Exporting a topic's messages and a workspace's secret."""
 
 from __future__ import annotations
 
@@ -27,8 +27,9 @@ def test_rows_of_a_topic(harness: StoreHarness) -> None:
 
 
 def test_whose_topic(harness: StoreHarness) -> None:
-    """A workspace's key sees its own role's topic; another's, and one that is not there, are the same to it.
-    An admin says whose role it means if several have one of that id.
+    """A workspace's key cannot distinguish another workspace's role from a missing one.
+
+    An admin must name the workspace if the role id is ambiguous.
     """
     store = harness.store
     for workspace_id, queue in (("ws_a", "drafts"), ("ws_b", "letters")):
@@ -52,7 +53,7 @@ def test_whose_topic(harness: StoreHarness) -> None:
 
 
 def test_the_secret_is_the_owners(harness: StoreHarness) -> None:
-    """The owner is told a workspace's secret, which gives the log's commitments; no key is told, no admin."""
+    """Only the store's owner can read a workspace's secret, which reproduces the log's commitments."""
     store = harness.store
     furnish(store)
     put(store)

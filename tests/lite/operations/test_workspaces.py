@@ -1,4 +1,4 @@
-"""define_workspace, define_role, assign_queue, define_agent, define_lite_task, and the looks at them."""
+"""Defining and reading workspaces, roles, queues, agents and tasks."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def test_a_workspace_is_what_was_defined(harness: StoreHarness) -> None:
 
 
 def test_defining_again_keeps_what_proofs_rest_on(harness: StoreHarness) -> None:
-    """A workspace's secret and a role's topic outlive every change of their names."""
+    """Renaming does not change a workspace's secret or a role's topic."""
     furnish(harness.store)
     before = harness.store.workspace("ws_a").roles[0].topic_id
     harness.store.define_workspace("ws_a", "Another name")
@@ -75,9 +75,7 @@ def test_what_is_left_out_stays(harness: StoreHarness) -> None:
 def test_a_topic_lies_in_the_log_that_claims_go_to(
     harness: StoreHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With the store's own log no new role gets a topic of a network, and with a network none goes without;
-    a role that is there may still be given another name.
-    """
+    """A new role needs a topic on a network and must not have one locally. Existing roles can be renamed."""
     furnish(harness.store)
     told = refused(
         harness, "invalid_request", harness.store.define_role, "ws_a", "role_b", "B", topic_id="0.0.7"
@@ -93,7 +91,7 @@ def test_a_topic_lies_in_the_log_that_claims_go_to(
 
 
 def test_a_queue_is_given_once_and_empty(harness: StoreHarness) -> None:
-    """A queue that had a task, or is another's, cannot be given; giving it again changes nothing."""
+    """A queue that had a task or belongs to another workspace cannot be assigned. Reassigning is a no-op."""
     furnish(harness.store)
     furnish(harness.store, "ws_b", "letters")
     unchanged(harness, harness.store.assign_queue, "ws_a", "drafts")
@@ -108,7 +106,7 @@ def test_a_queue_is_given_once_and_empty(harness: StoreHarness) -> None:
 
 
 def test_an_agent_has_roles_that_exist(harness: StoreHarness) -> None:
-    """An agent gets no role that its workspace has not."""
+    """An agent can only have roles from its own workspace."""
     furnish(harness.store)
     refused(harness, "not_found", harness.store.define_agent, "ws_a", "agt_ann", ["role_none"])
     refused(harness, "not_found", harness.store.define_agent, "ws_none", "agt_ann")
@@ -116,9 +114,7 @@ def test_an_agent_has_roles_that_exist(harness: StoreHarness) -> None:
 
 
 def test_a_task_needs_what_it_names(harness: StoreHarness) -> None:
-    """A task's workspace, queue, role and dependencies must exist together; one of another workspace does
-    not.
-    """
+    """A task's queue, role and dependencies must all be in its workspace."""
     store = harness.store
     furnish(store)
     furnish(store, "ws_b", "letters")
@@ -158,7 +154,7 @@ def test_definitions_are_for_admin_keys(harness: StoreHarness) -> None:
 
 
 def test_looks_show_a_key_its_own_workspace(harness: StoreHarness) -> None:
-    """Another workspace is answered like one that does not exist, and no claim of it is listed."""
+    """Another workspace looks like one that does not exist, and its claims are not listed."""
     store = harness.store
     for name, queue in (("ws_a", "drafts"), ("ws_b", "letters")):
         furnish(store, name, queue)
@@ -196,7 +192,7 @@ def test_claims_page(harness: StoreHarness) -> None:
 
 
 def test_names_have_their_forms(harness: StoreHarness) -> None:
-    """An id without its prefix, or with more than its letters, is refused."""
+    """An id with a missing prefix or invalid characters is rejected."""
     for name in ("a", "ws_", "ws_a b", "ws_a\n", "WS_a", "ws_" + "a" * 65):
         refused(harness, "invalid_request", harness.store.define_workspace, name, "A")
     refused(harness, "invalid_request", harness.store.define_workspace, "ws_a", "")

@@ -1,4 +1,4 @@
-"""The log on a network in trouble: what is taken once, what is refused, what stays uncertain."""
+"""The Hedera log under network faults: retries, rejections and uncertain outcomes."""
 
 from __future__ import annotations
 
@@ -21,9 +21,7 @@ from tests.lite.on_network import done, log_of
 
 @pytest.mark.parametrize("fault", ["lost after", "lost before", "BUSY", "PLATFORM_TRANSACTION_NOT_CREATED"])
 def test_sent_again_it_stands_there_once(network: Network, log: HederaLog, fault: str) -> None:
-    """An answer that is lost after the message was taken, before it, and a node that is busy all end in one
-    message and one proof.
-    """
+    """A lost response, a lost request and a busy node each result in exactly one message and proof."""
     topic = network.add_topic()
     network.faults[:] = [fault]
     proof = done(log.append(topic, message()))
@@ -34,9 +32,7 @@ def test_sent_again_it_stands_there_once(network: Network, log: HederaLog, fault
 
 
 def test_a_message_that_comes_later(network: Network, log: HederaLog) -> None:
-    """A message whose sending failed and which the network takes all the same, while it is sent again, stands
-    there once.
-    """
+    """A message that is accepted late, while it is being resent, appears only once."""
     topic = network.add_topic()
     network.faults[:] = ["late"]
     proof = done(log.append(topic, message()))
@@ -45,9 +41,7 @@ def test_a_message_that_comes_later(network: Network, log: HederaLog) -> None:
 
 
 def test_without_a_receipt_the_mirror_tells(network: Network, log: HederaLog) -> None:
-    """If no node knows of a receipt any more, the message is found among the mirror's rows, and is not sent
-    anew.
-    """
+    """If the receipt is gone, the message is found on the mirror instead of being sent again."""
     topic = network.add_topic()
     network.put(topic, b"before", payer="0.0.666")
     network.mute = True
@@ -58,9 +52,7 @@ def test_without_a_receipt_the_mirror_tells(network: Network, log: HederaLog) ->
 
 
 def test_what_nobody_tells_is_uncertain(network: Network, log: HederaLog) -> None:
-    """Without receipt and mirror a message that was taken is neither sent anew nor called lost; later its row
-    is there.
-    """
+    """Without a receipt or mirror, an accepted message is neither sent again nor reported as lost."""
     topic = network.add_topic()
     network.mute, network.shown = True, 0
     with pytest.raises(Unavailable) as refused:
@@ -73,9 +65,7 @@ def test_what_nobody_tells_is_uncertain(network: Network, log: HederaLog) -> Non
 
 
 def test_a_mirror_that_is_behind(network: Network, log: HederaLog) -> None:
-    """While the mirror does not show a message its proof lacks the consensus time, and who needs its rows is
-    told to look again.
-    """
+    """While the mirror lags, a proof has no consensus time and reading its rows asks for a retry."""
     topic = network.add_topic()
     network.shown = 0
     proof = done(log.append(topic, message()))
@@ -90,7 +80,7 @@ def test_a_mirror_that_is_behind(network: Network, log: HederaLog) -> None:
 
 @pytest.mark.parametrize("status", [429, 500, 503])
 def test_a_mirror_that_refuses(network: Network, log: HederaLog, status: int) -> None:
-    """A mirror's refusal makes no proof wrong: the receipt's place stands, and reading says what is amiss."""
+    """A mirror error does not invalidate the proof from the receipt, and reading reports the error."""
     topic = network.add_topic()
     network.mirror_status = status
     proof = done(log.append(topic, message()))
@@ -105,7 +95,7 @@ def test_a_mirror_that_refuses(network: Network, log: HederaLog, status: int) ->
     [("INSUFFICIENT_PAYER_BALANCE", "INSUFFICIENT_PAYER_BALANCE"), ("INVALID_TOPIC_ID", "INVALID_TOPIC_ID")],
 )
 def test_a_refusal_is_certain(network: Network, log: HederaLog, fault: str, said: str) -> None:
-    """What a node refuses before consensus is nowhere, and the refusal says so with the network's word."""
+    """A precheck failure is a definite error that includes the network's status."""
     topic = network.add_topic()
     network.faults[:] = [fault]
     with pytest.raises(Unavailable, match=said) as refused:
@@ -116,7 +106,7 @@ def test_a_refusal_is_certain(network: Network, log: HederaLog, fault: str, said
 
 
 def test_a_refusal_after_an_uncertain_sending(network: Network, log: HederaLog) -> None:
-    """A refusal is not taken for certain when an earlier sending of the same message may have got through."""
+    """A rejection is not definite if an earlier attempt may have succeeded."""
     topic = network.add_topic()
     network.faults[:] = ["lost after", "TRANSACTION_EXPIRED"]
     proof = done(log.append(topic, message()))
@@ -125,7 +115,7 @@ def test_a_refusal_after_an_uncertain_sending(network: Network, log: HederaLog) 
 
 
 def test_the_fee_has_a_bound(network: Network, world: World) -> None:
-    """A log that may pay less than a message costs is refused; what it may pay is in the message it signs."""
+    """The fee limit is signed into the message, and a limit that is too low is rejected."""
     topic = network.add_topic()
     stingy = log_of(network, world, fee_hbar_max=0.001)
     with pytest.raises(Unavailable, match="INSUFFICIENT_TX_FEE") as refused:
@@ -137,7 +127,7 @@ def test_the_fee_has_a_bound(network: Network, world: World) -> None:
 
 
 def test_an_unknown_topic(network: Network, log: HederaLog) -> None:
-    """A topic that is not there takes nothing, for certain, and has no rows."""
+    """Appending to an unknown topic is a definite error, and reading it returns no rows."""
     with pytest.raises(Unavailable, match="INVALID_TOPIC_ID") as refused:
         done(log.append("0.0.9", message()))
 
@@ -146,7 +136,7 @@ def test_an_unknown_topic(network: Network, log: HederaLog) -> None:
 
 
 def test_nobody_there(world: World) -> None:
-    """A network that cannot be reached takes nothing, or nobody knows: never is it called taken."""
+    """An append to an unreachable network is never reported as successful."""
     nodes = Nodes({"127.0.0.1:1": NODES[0]}, ACCOUNT, key="11" * 32)
     log = HederaLog(nodes, Mirror("http://127.0.0.1:1"), world.runtime())
     with pytest.raises(Unavailable):
@@ -168,7 +158,7 @@ def test_a_busy_topic_without_a_receipt(network: Network, log: HederaLog) -> Non
 
 
 def test_another_message_in_its_place(network: Network, log: HederaLog) -> None:
-    """If the row that a receipt names holds another message, nobody is told that the claim stands there."""
+    """The append fails if the mirror has a different message at the receipt's position."""
     topic = network.add_topic()
     ours = network.put
 
@@ -184,7 +174,7 @@ def test_another_message_in_its_place(network: Network, log: HederaLog) -> None:
 
 
 def test_a_mirror_that_does_not_go_on(network: Network, log: HederaLog) -> None:
-    """A mirror that gives the same rows again and again is refused, and nobody reads for ever."""
+    """A mirror that keeps returning the same page causes an error instead of an endless loop."""
     topic = network.add_topic()
     for n in range(3):
         network.put(topic, b"%d" % n)
@@ -194,7 +184,7 @@ def test_a_mirror_that_does_not_go_on(network: Network, log: HederaLog) -> None:
 
 
 def test_no_fee_of_a_topic_s_own_is_paid(network: Network, log: HederaLog) -> None:
-    """Whoever holds a topic's fee schedule could else charge the account anything for each claim."""
+    """Custom fees are capped, so that a topic's owner cannot charge the account arbitrary amounts."""
     topic = network.add_topic()
     network.topics[topic].fee = 1
     with pytest.raises(Unavailable, match="MAX_CUSTOM_FEE_LIMIT_EXCEEDED") as refused:
@@ -206,7 +196,7 @@ def test_no_fee_of_a_topic_s_own_is_paid(network: Network, log: HederaLog) -> No
 
 @pytest.mark.parametrize("busy", NODES)
 def test_a_busy_node_holds_up_no_message(network: Network, log: HederaLog, busy: str) -> None:
-    """The next sending goes to another node."""
+    """A retry goes to a different node."""
     topic = network.add_topic()
     network.busy = {busy}
     for token in range(1, 5):
@@ -216,7 +206,7 @@ def test_a_busy_node_holds_up_no_message(network: Network, log: HederaLog, busy:
 
 
 def test_a_network_of_one_s_own_keeps_its_nodes(network: Network, log: HederaLog) -> None:
-    """After a refusal for its node's account the SDK would go on with nodes of its own list."""
+    """The SDK keeps the configured nodes after an invalid-node error."""
     topic = network.add_topic()
     network.faults[:] = ["INVALID_NODE_ACCOUNT"]
 
@@ -225,7 +215,7 @@ def test_a_network_of_one_s_own_keeps_its_nodes(network: Network, log: HederaLog
 
 
 def test_rows_end_before_a_hole(network: Network, log: HederaLog) -> None:
-    """A mirror may show a row before the one in front of it. Nothing is decided from what follows a hole."""
+    """Rows after a gap in the mirror's data are not used."""
     topic = network.add_topic()
     for number in range(1, 5):
         network.put(topic, b"%d" % number)
@@ -254,9 +244,7 @@ def test_a_mirror_with_short_pages(network: Network, log: HederaLog, monkeypatch
 
 
 def test_a_receipt_is_looked_for_all_the_time(network: Network, world: World) -> None:
-    """Consensus takes some seconds. A receipt that is there at the sixth look is found in time. It would not
-    be if each pause were twice the one before.
-    """
+    """Receipt polling does not back off exponentially, so a receipt on the sixth poll is found in time."""
     nodes = log_of(network, world)._network
     signed = nodes.sign(network.add_topic(), message())
     assert nodes.submit(signed, 0)[0] is Outcome.ACCEPTED
@@ -270,9 +258,7 @@ def test_a_receipt_is_looked_for_all_the_time(network: Network, world: World) ->
 def test_a_slow_look_up_of_the_nodes_holds_nobody_up(
     network: Network, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Who needs the nodes of a public network before they are known is refused for certain; the look-up goes
-    on, and the next one has them.
-    """
+    """During node discovery, calls fail with a definite error. Discovery continues for later calls."""
     nodes, known = log_of(network, world)._network, threading.Event()
     opens = nodes._open
     monkeypatch.setattr("tessera.lite.hedera_network.ATTEMPT_SECONDS", 0.05)

@@ -1,4 +1,4 @@
-"""What a claim's idempotency key gives: the first answer, while it stands."""
+"""Repeating a claim with the same idempotency key."""
 
 from __future__ import annotations
 
@@ -34,9 +34,7 @@ ENDED = Rejected("idempotency_conflict", retryable=True, retry_after_seconds=1)
 
 
 def test_the_same_claim_again(store: Tessera) -> None:
-    """The same key gives the same claim, lease and proof, and the log gets no second message; another key of
-    the workspace is not handed the lease.
-    """
+    """A retry returns the same claim, lease and proof without a new message, but only to the same API key."""
     furnish(store)
     put(store), put(store)
     agent = agents_key(store)
@@ -49,7 +47,7 @@ def test_the_same_claim_again(store: Tessera) -> None:
 
 
 def test_a_key_is_for_one_target(store: Tessera) -> None:
-    """The same key for a queue and for a task are two attempts."""
+    """Idempotency keys for a queue and for a task are independent."""
     furnish(store)
     put(store)
     first = store.claim_next("drafts", "agt_ann", "once")
@@ -59,7 +57,7 @@ def test_a_key_is_for_one_target(store: Tessera) -> None:
 
 @pytest.mark.parametrize("other", [{"lease_seconds": 60}, {"role_ids": [ROLE]}, {"role_ids": []}])
 def test_another_body_under_the_same_key(store: Tessera, other: dict[str, Any]) -> None:
-    """A key that asked for something else before is a conflict, whatever the first answer was."""
+    """Reusing a key with different options is a conflict, whatever the first response was."""
     furnish(store)
     assert isinstance(store.claim_next("drafts", "agt_ann", "nothing"), NoTasks)
     assert store.claim_next("drafts", "agt_ann", "nothing", **other) == CONFLICT
@@ -71,7 +69,7 @@ def test_another_body_under_the_same_key(store: Tessera, other: dict[str, Any]) 
 
 @pytest.mark.parametrize("end", ["submit", "lapse", "release", "cancel"])
 def test_a_claim_whose_lease_has_ended(store: Tessera, world: World, end: str) -> None:
-    """Once the lease has ended the key is a conflict, with the hint that another one may try."""
+    """After the lease has ended, reusing the key is a retryable conflict."""
     furnish(store)
     put(store)
     lease = store.claim_next("drafts", "agt_ann", "once", lease_seconds=60)
@@ -88,9 +86,7 @@ def test_a_claim_whose_lease_has_ended(store: Tessera, world: World, end: str) -
 
 
 def test_no_tasks_for_a_while(store: Tessera, world: World) -> None:
-    """no_tasks is repeated until its time to come back, though there is a task by then; another key, or the
-    same one afterwards, claims.
-    """
+    """`no_tasks` is replayed until its retry time, even if a task arrives. Other keys can claim the task."""
     furnish(store)
     first = store.claim_next("drafts", "agt_ann", "once")
     put(store), put(store)
@@ -103,7 +99,7 @@ def test_no_tasks_for_a_while(store: Tessera, world: World) -> None:
 
 
 def test_a_rejection_for_a_day(store: Tessera, world: World) -> None:
-    """A rejection is repeated for a day, though the agent may claim by then."""
+    """A rejection is replayed for a day, even if the agent has become eligible."""
     furnish(store)
     put(store)
     store.define_agent("ws_a", "agt_ann", [ROLE], active=False)
@@ -117,7 +113,7 @@ def test_a_rejection_for_a_day(store: Tessera, world: World) -> None:
 
 
 def test_answers_are_forgotten(store: Tessera, world: World) -> None:
-    """What nobody is promised any more is deleted; claims and their proofs stay."""
+    """Expired idempotency records are deleted, while claims and proofs are kept."""
     furnish(store)
     put(store)
     won(store)
@@ -134,7 +130,7 @@ def test_answers_are_forgotten(store: Tessera, world: World) -> None:
 
 
 def test_across_a_restart(tmp_path: Path, world: World) -> None:
-    """A store that was closed and opened again gives the same answers under the same keys."""
+    """Responses are replayed after the store is reopened."""
     path = str(tmp_path / "s.db")
     with tessera.open(path, runtime=world.runtime()) as store:
         furnish(store)
@@ -148,9 +144,7 @@ def test_across_a_restart(tmp_path: Path, world: World) -> None:
 
 @pytest.mark.parametrize("point", ["append_message", "settle_claim"])
 def test_asking_while_the_first_is_under_way(store: Tessera, point: str) -> None:
-    """Asking again before the log or the store has answered waits, sends no second message, and gets what
-    the first gets.
-    """
+    """A retry during a running claim waits, sends no second message, and gets the same response."""
     furnish(store)
     put(store), put(store)
     first = Steps(store, next_of(key="once")).until(point)
@@ -164,9 +158,7 @@ def test_asking_while_the_first_is_under_way(store: Tessera, point: str) -> None
 
 
 def test_asking_in_vain(store: Tessera) -> None:
-    """Whoever has waited long enough for the first is sent away to come back; so is one whose call was
-    overtaken by another under its key.
-    """
+    """A retry that waits too long, or a call that another overtakes, gets a retryable rejection."""
     furnish(store)
     put(store)
     Steps(store, next_of(key="once")).until("append_message").die()
@@ -176,7 +168,7 @@ def test_asking_in_vain(store: Tessera) -> None:
 
 
 def test_another_body_while_the_first_is_under_way(store: Tessera) -> None:
-    """Another body under a key that is under way is a conflict at once."""
+    """Different options for a key that is in progress are an immediate conflict."""
     furnish(store)
     put(store)
     Steps(store, next_of(key="once")).until("append_message")
@@ -184,8 +176,8 @@ def test_another_body_while_the_first_is_under_way(store: Tessera) -> None:
 
 
 def test_a_call_that_was_overtaken(store: Tessera, world: World) -> None:
-    """A call that stood still between two candidates, while another went on under its key, wins nothing more:
-    one key never has two leases.
+    """A stalled call wins nothing after another call has taken over its key, so a key never has two
+    leases.
     """
     furnish(store)
     first, second = put(store, priority=1), put(store)
@@ -201,7 +193,7 @@ def test_a_call_that_was_overtaken(store: Tessera, world: World) -> None:
 
 
 def test_pending_is_no_answer() -> None:
-    """What stands for a claim under way is not among the answers of the wire."""
+    """The internal `Pending` marker is not one of the API's responses."""
     assert not issubclass(Pending, Claimed | NoTasks | Rejected)
 
 

@@ -1,4 +1,4 @@
-"""What a workspace's work says, and who is in it, leaves by no side door: recall, events, feeds, records."""
+"""A workspace's data does not leak through search, events, feeds or records."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ WORDS = "polish seventeen brass lanterns"  # what the work is, in either form
 
 
 @pytest.fixture
-def town(store: Tessera) -> Tessera:
-    """A plain task and a workspace's that were to do the same, each dead."""
+def populated(store: Tessera) -> Tessera:
+    """A store with two similar dead tasks, one of them in a workspace."""
     store.define_queue("plain", max_attempts=1)
     furnish(store)
     store.define_queue("drafts", max_attempts=1)
@@ -30,12 +30,10 @@ def town(store: Tessera) -> Tessera:
     return store
 
 
-def test_nothing_like_it_is_recalled(town: Tessera) -> None:
-    """Whoever guesses what a dead task was about is warned of a plain one, and never of a workspace's, not
-    by its brief, its error or a few of its words; nor does the index of nouns have them.
-    """
-    plain = town.as_key(town.issue_key(scopes=["store"]).key)
-    for key in (plain, town):
+def test_nothing_like_it_is_recalled(populated: Tessera) -> None:
+    """Reflex matching and search reveal an ordinary dead task, but never a workspace's."""
+    plain = populated.as_key(populated.issue_key(scopes=["store"]).key)
+    for key in (plain, populated):
         for guess in (WORDS, "seventeen lanterns", "seventen lantrns"):
             assert [one.task_id for one in key.match_reflex(guess).warnings] == ["open"]
         assert {one.ref for one in key.search_nouns("brass lanterns")} == {"negative.knowledge/open"}
@@ -55,13 +53,11 @@ LOOKS: dict[str, Callable[[Tessera, str, str], Any]] = {
 
 
 @pytest.mark.parametrize("look", LOOKS)
-def test_a_workspace_is_no_others_to_know(town: Tessera, look: str) -> None:
-    """Who asks for another's workspace, claims, topic or role, or would change them, is answered to the
-    letter like about those that there are not.
-    """
-    furnish(town, "ws_b", "letters")
-    topic = town.workspace("ws_a").roles[0].topic_id
-    for key in (town.as_key(town.issue_key(scopes=["store"]).key), agents_key(town, "ws_b")):
+def test_a_workspace_is_no_others_to_know(populated: Tessera, look: str) -> None:
+    """Requests for another workspace's data get exactly the same errors as requests for missing data."""
+    furnish(populated, "ws_b", "letters")
+    topic = populated.workspace("ws_a").roles[0].topic_id
+    for key in (populated.as_key(populated.issue_key(scopes=["store"]).key), agents_key(populated, "ws_b")):
         said = []
         for workspace, name in (("ws_a", topic), ("ws_none", "0.0.77")):
             try:
@@ -88,27 +84,25 @@ ASKS: dict[str, Callable[[Tessera], Any]] = {
 
 
 @pytest.mark.parametrize("ask", ASKS)
-def test_an_agent_has_no_way_out(town: Tessera, ask: str) -> None:
-    """A workspace's key can neither write where other tenants read nor read what they wrote, nor the log."""
+def test_an_agent_has_no_way_out(populated: Tessera, ask: str) -> None:
+    """A workspace's key cannot use shared storage or read the event log."""
     with pytest.raises((Forbidden, ScopeDenied)):
-        ASKS[ask](agents_key(town))
+        ASKS[ask](agents_key(populated))
 
 
-def test_the_log_is_for_admins(town: Tessera) -> None:
-    """No other key reads the events; and those say nothing of what a workspace's task was about."""
+def test_the_log_is_for_admins(populated: Tessera) -> None:
+    """Other keys cannot read a workspace's events, and the events omit the task's content."""
     with pytest.raises(ScopeDenied):
-        town.as_key(town.issue_key(scopes=["store"]).key).events()
-    admin = town.as_key(town.issue_key(scopes=["admin"]).key)
+        populated.as_key(populated.issue_key(scopes=["store"]).key).events()
+    admin = populated.as_key(populated.issue_key(scopes=["admin"]).key)
     mine = [event for event in admin.events(limit=1_000) if event.task_id == "hidden"]
     assert {event.type for event in mine} >= {"claimed", "dead_lettered"}
     assert not any(word in repr(event) for event in mine for word in (WORDS, *SECRETS))
 
 
-def test_a_feed_learns_of_no_work(town: Tessera) -> None:
-    """Nothing that happens in a workspace puts an item in a feed, an object in a bucket or a record in a
-    store but the tombstone, which says neither what the task was about nor why it died.
-    """
-    plain = town.as_key(town.issue_key(scopes=["store"]).key)
+def test_a_feed_learns_of_no_work(populated: Tessera) -> None:
+    """A workspace writes nothing to shared storage except a tombstone without its brief or error."""
+    plain = populated.as_key(populated.issue_key(scopes=["store"]).key)
     assert (plain.feeds(), sum(one.objects for one in plain.buckets())) == ([], 0)
     assert plain.stores() == ["negative.knowledge"]
     values = [one.value for one in plain.list_records("negative.knowledge").records]
