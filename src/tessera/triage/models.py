@@ -32,7 +32,13 @@ Sort = Literal["newest", "oldest", "changed", "priority"]
 TaskIds = Annotated[list[KnownId], Meta(min_length=1, max_length=limits.TASKS_PER_CHANGE_MAX)]
 
 
-class TaskFilter(Model, frozen=True):
+class _IdFilter(Model, frozen=True, kw_only=True):
+    """A keyword-only field, so that it does not shift the positional fields of subclasses."""
+
+    id_prefix: KnownId | None = None  # matching tasks are listed in id order instead of by age
+
+
+class TaskFilter(_IdFilter, frozen=True):
     """Conditions that select tasks. An omitted field matches every task."""
 
     queue: Name | None = None
@@ -48,7 +54,6 @@ class TaskFilter(Model, frozen=True):
     unresolved: bool = False  # exclude tasks that were requeued or dismissed
     min_priority: Priority | None = None
     max_priority: Priority | None = None
-    id_prefix: KnownId | None = None  # matching tasks are listed in id order instead of by age
 
 
 class FindTasks(TaskFilter, frozen=True):
