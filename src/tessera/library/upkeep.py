@@ -175,6 +175,6 @@ class MaintenanceMethods:
         keeper = getattr(self._door, "keeper", None)
         if keeper is None:
             raise InvalidRequest(
-                "this operation needs direct access to the store; open its file instead of a URL"
+                "this operation needs direct access to the store; open its file on the store's machine"
             )
         return keeper()
