@@ -1,4 +1,4 @@
-"""A service that many tests share, and one that a test may ill-treat."""
+"""Fixtures for a shared service and for one that a test may disrupt."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.service.running import Running, serving
 
 @pytest.fixture(scope="module")
 def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
-    """A service for a module. Nothing unforeseen may be in its log at the end."""
+    """Run a service for the module, and check afterwards that its log has no tracebacks."""
     with serving(tmp_path_factory.mktemp("service")) as running:
         yield running
         assert running.process.poll() is None
@@ -21,6 +21,6 @@ def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
 
 @pytest.fixture
 def own(tmp_path: Path) -> Iterator[Running]:
-    """A service for one test."""
+    """Run a service for one test."""
     with serving(tmp_path) as running:
         yield running

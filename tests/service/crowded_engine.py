@@ -1,5 +1,6 @@
-"""A service on an event loop with a slow disk, as arithmetic: requests cost time of one core, what runs while
-the disk syncs shares the next sync. Time is a number here, so a minute of load takes a moment.
+"""A discrete-event simulation of a service with one core and a slow disk.
+
+Requests that run during a sync share the next one. Time is simulated, so a minute of load runs quickly.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ SECOND = 1_000_000
 
 @dataclass
 class Request:
-    """One claim or heartbeat on its way."""
+    """A claim or heartbeat in flight."""
 
     key: str | None  # None: a heartbeat
     asked_us: int
@@ -32,7 +33,7 @@ class Request:
 
 @dataclass
 class Seen:
-    """What came of a run."""
+    """The measurements from a simulation run."""
 
     claims: Counter[str] = field(default_factory=Counter)
     beats_us: list[int] = field(default_factory=list)
@@ -40,11 +41,11 @@ class Seen:
     waits_us: list[int] = field(default_factory=list)
 
     def beat_ms(self, share: float) -> float:
-        """A heartbeat's latency that so large a share stays below."""
+        """Return a quantile of heartbeat latency."""
         return sorted(self.beats_us)[int(len(self.beats_us) * share)] / 1_000
 
     def limit_between(self, first_s: float, last_s: float) -> list[int]:
-        """The limits in a stretch of time."""
+        """Return the concurrency limits seen in a time range."""
         return [limit for at, limit in self.limits if first_s * SECOND <= at <= last_s * SECOND]
 
 
@@ -70,7 +71,7 @@ class Engine:
         self._syncing: list[Request] | None = None
 
     def claimers(self, key: str, number: int, until_us: int = 10**12, from_us: int = 0) -> None:
-        """So many connections that claim again as soon as they are answered."""
+        """Add connections that claim again as soon as they get a response."""
 
         def again() -> None:
             if self.now < until_us:
@@ -81,7 +82,7 @@ class Engine:
             self._at(from_us, again)
 
     def beats(self, every_us: int) -> None:
-        """One heartbeat after the other."""
+        """Add a connection that sends heartbeats continuously."""
 
         def beat() -> None:
             request = Request(None, self.now)
@@ -91,7 +92,7 @@ class Engine:
         self._at(every_us, beat)
 
     def run(self, until_us: int) -> Seen:
-        """Let time pass."""
+        """Advance the simulated time."""
         while self._events and self._events[0][0] <= until_us:
             self.now, _, act = heappop(self._events)
             act()

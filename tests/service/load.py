@@ -1,4 +1,4 @@
-"""A load of plain clients that claim and submit, and remember what they were answered."""
+"""A load generator whose clients claim and submit tasks and record their receipts."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ RETRYABLE = (429, 503)
 
 
 class Load:
-    """Clients in threads, each on one connection that it opens again when it has to."""
+    """Client threads, each with one connection that it reopens when needed."""
 
     def __init__(self, service: Running, clients: int, tasks: int = 2_000) -> None:
         self._service = service
@@ -34,19 +34,19 @@ class Load:
                 assert service.post("/v1/tasks/batch", {"tasks": specs}).status == 201
 
     def start(self) -> None:
-        """Let them work."""
+        """Start the clients."""
         for thread in self._threads:
             thread.start()
 
     def reach(self, receipts: int) -> None:
-        """Wait until so many submits were answered, or nothing is left to do."""
+        """Wait until the given number of submits has been acknowledged or no tasks remain."""
         end = time.monotonic() + 30
         while len(self.receipts) < receipts and any(thread.is_alive() for thread in self._threads):
             assert time.monotonic() < end, "the load is too slow"
             time.sleep(0.01)
 
     def finish(self) -> None:
-        """Wait until every task has ended, for as long as one does now and then."""
+        """Wait until every task has finished, as long as there is progress."""
         before, end = -1, 0.0
         while (done := self._service.get("/v1/counts").json["queues"][QUEUE]["done"]) < self._all():
             if done > before:
@@ -59,17 +59,17 @@ class Load:
         return sum(self._service.get("/v1/counts").json["queues"][QUEUE].values())
 
     def stop(self) -> None:
-        """Let them stop after what they are at."""
+        """Ask the clients to stop after their current request."""
         self._end.set()
 
     def join(self) -> None:
-        """Wait for their end."""
+        """Wait for the clients to exit."""
         for thread in self._threads:
             thread.join(30)
             assert not thread.is_alive()
 
     def remember(self, folder: Path) -> None:
-        """Keep the receipts for a later life of the service, and take up those of an earlier one."""
+        """Save the receipts, merged with those from earlier runs of the service."""
         file = folder / "receipts.json"
         earlier = json.loads(file.read_text()) if file.exists() else {}
         assert not {
@@ -79,7 +79,7 @@ class Load:
         file.write_text(json.dumps(self.receipts))
 
     def check(self, path: Path) -> None:
-        """Every receipt is stored, once, and holds; counts recount."""
+        """Check that every receipt is stored once and is valid, and that the counts are correct."""
         with tessera.open(str(path)) as store:
             assert store.counts(recount=True).agree
             for task_id, receipt in self.receipts.items():
@@ -100,7 +100,7 @@ class Load:
         connection.close()
 
     def _step(self, connection: http.client.HTTPConnection, worker: str, held: Any) -> Any:
-        """Claim, or hand in what is held; what is held afterwards."""
+        """Claim a task or submit the held one, and return the lease now held."""
         if held is None:
             body = {"queue": QUEUE, "worker": worker, "wait_seconds": 0.2}
             reply = self._service.on(connection, "POST", "/v1/tasks/claim", body)

@@ -1,4 +1,4 @@
-"""A real service for tests: its process, its log, its keys, and clients as plain as they come."""
+"""A real service process for tests, with its log, API keys and minimal HTTP clients."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ SERVE = [sys.executable, "-m", "tessera.cli.main", "serve"]
 
 @dataclass
 class Reply:
-    """What came back."""
+    """An HTTP response."""
 
     status: int
     headers: dict[str, str]
@@ -34,12 +34,12 @@ class Reply:
 
     @property
     def json(self) -> Any:
-        """The body as a value."""
+        """The decoded JSON body."""
         return json.loads(self.body)
 
     @property
     def code(self) -> str:
-        """The code of the problem that it must be."""
+        """The error code of the response, which must be a problem document."""
         assert self.headers["content-type"] == "application/problem+json"
         assert {"type", "title", "status", "detail", "code", "definite"} <= self.json.keys()
         assert self.json["status"] == self.status
@@ -48,7 +48,7 @@ class Reply:
 
 @dataclass
 class Running:
-    """A service that answers at `port`."""
+    """A running service."""
 
     port: int
     store: Path
@@ -67,7 +67,7 @@ class Running:
         headers: Mapping[str, str] | None = None,
         timeout: float = 40,
     ) -> Reply:
-        """One request on a connection of its own. A body that is no bytes is sent as JSON."""
+        """Send one request on a new connection. A body that is not bytes is encoded as JSON."""
         connection = http.client.HTTPConnection(HOST, self.port, timeout=timeout)
         try:
             return self.on(connection, method, path, body, key=key, headers=headers)
@@ -84,7 +84,7 @@ class Running:
         key: str | None = "admin",
         headers: Mapping[str, str] | None = None,
     ) -> Reply:
-        """The same on a connection that is kept."""
+        """Send one request on an existing connection."""
         sent = {} if key is None else {"authorization": f"Bearer {self.admin if key == 'admin' else key}"}
         if body is not None and not isinstance(body, bytes):
             body = json.dumps(body).encode()
@@ -98,94 +98,94 @@ class Running:
         return reply
 
     def post(self, path: str, body: Any = None, **more: Any) -> Reply:
-        """POST a body."""
+        """Send a POST request."""
         return self.call("POST", path, body, **more)
 
     def get(self, path: str, **more: Any) -> Reply:
-        """GET a path."""
+        """Send a GET request."""
         return self.call("GET", path, **more)
 
     def raw(self, data: bytes = b"", timeout: float = 30) -> socket.socket:
-        """A bare connection on which these bytes have been sent."""
+        """Open a socket, send the given bytes, and return it."""
         bare = socket.create_connection((HOST, self.port), timeout=timeout)
         bare.sendall(data)
         return bare
 
     def key(self, **grant: Any) -> str:
-        """A new key of this grant."""
+        """Issue an API key with the given grant."""
         with tessera.open(str(self.store)) as store:
             return store.issue_key(**grant).key
 
     def queue(self, name: str, **settings: Any) -> str:
-        """A queue of that name."""
+        """Define a queue and return its name."""
         assert self.post("/v1/queues/define", {"name": name, **settings}).status == 200
         return name
 
     def enqueue(self, queue: str, **fields: Any) -> str:
-        """A task on a queue."""
+        """Enqueue a task and return its id."""
         reply = self.post("/v1/tasks", {"queue": queue, "kind": "k", "brief": {}, **fields})
         assert reply.status in (200, 201), reply.body
         return str(reply.json["task_id"])
 
     def claim(self, queue: str, **fields: Any) -> Reply:
-        """A claim by a worker."""
+        """Claim a task."""
         return self.post("/v1/tasks/claim", {"queue": queue, "worker": "w", **fields})
 
     def threads(self) -> int:
-        """How many threads the process has."""
+        """Return the process's thread count."""
         return len(os.listdir(f"/proc/{self.process.pid}/task"))
 
     def memory_bytes(self) -> int:
-        """How much memory the process holds."""
+        """Return the process's memory use."""
         status = Path(f"/proc/{self.process.pid}/status").read_text()
         return int(re.search(r"VmRSS:\s+(\d+) kB", status)[1]) << 10
 
     def stop(self, number: int = signal.SIGTERM, timeout: float = 30) -> int:
-        """Send a signal and wait for the end; the exit code."""
+        """Send a signal, wait for the process to exit, and return its exit code."""
         self.process.send_signal(number)
         return self.process.wait(timeout)
 
 
 def reply_on(bare: socket.socket | Answers) -> Reply:
-    """The next answer on a bare connection."""
+    """Read the next response from a socket."""
     answer = http.client.HTTPResponse(bare)
     answer.begin()
     return Reply(answer.status, {name.lower(): value for name, value in answer.getheaders()}, answer.read())
 
 
 class Answers:
-    """The answers on a bare connection, one after the other, also where several have come at once."""
+    """A reader of consecutive responses from one socket, including pipelined ones."""
 
     def __init__(self, bare: socket.socket) -> None:
         self._file = _Kept(socket.SocketIO(bare, "r"))
 
     def makefile(self, _mode: str) -> io.BufferedReader:
-        """What has come, for whoever reads one answer."""
+        """Return the shared buffer, for `http.client` to read one response from."""
         return self._file
 
     def next(self) -> Reply:
-        """The next one."""
+        """Read the next response."""
         return reply_on(self)
 
     def statuses(self, number: int) -> list[int]:
-        """The statuses of the next ones."""
+        """Read the next responses and return their statuses."""
         return [self.next().status for _ in range(number)]
 
     def has_ended(self) -> bool:
-        """Whether the server has closed the connection, and nothing is left."""
+        """Return True if the server has closed the connection and no data remains."""
         return self._file.read(1) == b""
 
 
 class _Kept(io.BufferedReader):
     def close(self) -> None:
-        """Stay open for the next answer."""
+        """Do nothing, so that the buffer stays open for the next response."""
 
 
 @contextmanager
 def serving(
     folder: Path, *options: str, port: int = 0, program: Sequence[str] = SERVE, **env: str
 ) -> Iterator[Running]:
-    """A service on the store of a folder, ended hard if the test has not ended it."""
+    """Serve the store in a directory, and kill the service if the test has not stopped it."""
     store, log = folder / "store.db", folder / "log"
     with tessera.open(str(store)) as opened:
         admin = opened.issue_key(
@@ -212,7 +212,7 @@ def serving(
 
 
 class Aside(threading.Thread):
-    """Something done beside the test; `result()` waits for it."""
+    """A function run in a background thread."""
 
     def __init__(self, act: Any, *args: Any, **named: Any) -> None:
         super().__init__(daemon=True)
@@ -221,14 +221,14 @@ class Aside(threading.Thread):
         self.start()
 
     def run(self) -> None:
-        """Do it, and keep what came of it."""
+        """Run the function and save its outcome."""
         try:
             self._outcome = self._act()
         except Exception as error:
             self._outcome = error
 
     def result(self, timeout: float = 40) -> Any:
-        """What came of it."""
+        """Wait for the function and return its result."""
         self.join(timeout)
         assert not self.is_alive(), "it never ended"
         if isinstance(self._outcome, Exception):

@@ -1,4 +1,4 @@
-"""A stage on which every row of the surface can be asked for what it is there for."""
+"""Test data that lets every operation be called successfully."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _numbers = count(1)
 
 @dataclass
 class Stage:
-    """A queue with a task in each state that a verb may want."""
+    """A queue with helpers that create whatever state an operation needs."""
 
     service: Running
     queue: str = ""
@@ -32,27 +32,27 @@ class Stage:
         self.worker_key = self.service.key(queues=[self.queue])
 
     def ready(self) -> str:
-        """A task to claim."""
+        """Create a ready task."""
         return self.service.enqueue(self.queue)
 
     def leased(self) -> str:
-        """A task that the worker's key holds under token 1."""
+        """Create a task leased by the worker's key with fencing token 1."""
         self.ready()
         body = {"queue": self.queue, "worker": "w"}
         return str(self.service.post("/v1/tasks/claim", body, key=self.worker_key).json["task_id"])
 
     def act(self, verb: str, body: dict[str, Any], **headers: str) -> Reply:
-        """A verb of the worker's."""
+        """Run an operation as the worker."""
         return self.service.post(f"/v1/tasks/{verb}", body, key=self.worker_key, headers=headers)
 
     def parked(self) -> str:
-        """A task that waits for input."""
+        """Create a task that is waiting for input."""
         task = self.leased()
         assert self.act("park", {"task_id": task, "fencing_token": 1, "reason": "why"}).status == 200
         return task
 
     def dead(self) -> str:
-        """A task that has failed for good."""
+        """Create a dead task."""
         task = self.leased()
         key = {"idempotency-key": f"dead {task}".replace(" ", "-")}
         body = {"task_id": task, "fencing_token": 1, "ok": False, "error": "broken"}
@@ -60,7 +60,7 @@ class Stage:
         return task
 
     def removed(self) -> str:
-        """A task that retention has removed; a later one has the last numbers."""
+        """Create a task that retention has deleted, followed by a newer task."""
         task = self.dead()
         with tessera.open(str(self.service.store)) as store:
             other = store.define_queue(f"{self.queue}.last").name
@@ -72,56 +72,56 @@ class Stage:
         return task
 
     def alert(self) -> str:
-        """A question that people are told of."""
+        """Create an alert for an open question."""
         self.parked()
         with tessera.open(str(self.service.store)) as store:
             return look_once(store, real_runtime())[-1].alert_id
 
     def schedule(self) -> dict[str, Any]:
-        """When a schedule makes which task."""
+        """Return the definition of a schedule."""
         return {"task": {"queue": self.queue, "kind": "k", "brief": {}}, "cron": "0 3 * * *"}
 
     def scheduled(self) -> str:
-        """A schedule's name."""
+        """Create a schedule and return its name."""
         name = f"schedule-{next(_numbers)}"
         assert self.service.post("/v1/schedules/define", {"name": name, **self.schedule()}).status == 200
         return name
 
     def job(self) -> str:
-        """A model job under the worker's lease."""
+        """Create a model job under the worker's lease."""
         body = {"task_id": self.leased(), "fencing_token": 1, "job_id": f"job-{next(_numbers)}", "model": "m"}
         assert self.service.post("/v1/jobs", body, key=self.worker_key).status == 201
         return str(body["job_id"])
 
     def question(self) -> str:
-        """A question that the worker has asked."""
+        """Ask a question as the worker."""
         body = {"task_id": self.leased(), "fencing_token": 1, "question": "Which one?"}
         return str(self.service.post("/v1/questions", body, key=self.worker_key).json["question_id"])
 
     def record(self) -> str:
-        """The key of a record in the store `notes`."""
+        """Create a record in the store `notes` and return its key."""
         key = f"record-{next(_numbers)}"
         assert self.service.post(f"/v1/stores/notes/records/{key}", {"value": 1}).status == 200
         return key
 
     def blob(self) -> str:
-        """The hash of some bytes."""
+        """Store a blob and return its hash."""
         return str(self.service.post("/v1/blobs", self.queue.encode()).json["sha256"])
 
     def object(self) -> str:
-        """The key of an object in the bucket `nouns`."""
+        """Store an object in the bucket `nouns` and return its key."""
         key = f"object-{next(_numbers)}"
         assert self.service.post(f"/v1/buckets/nouns/objects/{key}", b"bytes").status == 201
         return key
 
     def workspace(self) -> str:
-        """A workspace of its own."""
+        """Create a workspace."""
         body = {"workspace_id": f"ws_{self.queue}", "name": "W"}
         assert self.service.post("/v1/lite/workspaces", body).status == 200
         return body["workspace_id"]
 
     def lite_task(self) -> dict[str, Any]:
-        """What a task in the workspace is defined by; its queue, role and agent are there."""
+        """Set up a workspace's queue, role and agent, and return the definition of a task for it."""
         ws = {"workspace_id": self.workspace()}
         self.service.post("/v1/lite/queues", {**ws, "queue_id": self.queue})
         self.service.post("/v1/lite/roles", {**ws, "role_id": "role_r", "name": "R"})
@@ -130,7 +130,7 @@ class Stage:
         return {**ws, **task}
 
     def lite_ready(self) -> str:
-        """A task that the workspace's agent can win; the worker's key is then the workspace's."""
+        """Create a task that the workspace's agent can claim, and switch to the workspace's key."""
         if "lite" in self.ids:
             return self.ids["lite"]
         task = self.service.post("/v1/lite/tasks", self.lite_task()).json["task_id"]
@@ -140,13 +140,13 @@ class Stage:
         return self.ids["lite"]
 
     def lite_role(self) -> str:
-        """A role that no other workspace has."""
+        """Create a role that is unique to the workspace."""
         role = {"workspace_id": self.workspace(), "role_id": f"role_{next(_numbers)}", "name": "R"}
         assert self.service.post("/v1/lite/roles", role).status == 200
         return role["role_id"]
 
     def key_id(self) -> str:
-        """A key that may be revoked."""
+        """Issue a key that can be revoked, and return its id."""
         return str(self.service.post("/v1/admin/keys", {}).json["grant"]["key_id"])
 
 
@@ -244,7 +244,7 @@ ASKS: dict[str, Callable[[Stage], dict[str, Any]]] = {
 
 
 def place(stage: Stage, row: Row) -> tuple[str, dict[str, Any]]:
-    """A row's path, with the names in it, and the fields that travel beside."""
+    """Return an operation's path with parameters filled in, and the remaining fields."""
     fields = ASKS.get(row.name, lambda stage: {})(stage)
     fields.pop("_", None)
     path = row.path or ""
@@ -254,7 +254,7 @@ def place(stage: Stage, row: Row) -> tuple[str, dict[str, Any]]:
 
 
 def ask(stage: Stage, row: Row, key: str | None) -> Reply:
-    """Ask a row with a key."""
+    """Call an operation with the given key."""
     path, fields = place(stage, row)
     query = {**(fields if row.reads else {}), **({row.flag: "true"} if row.flag is not None else {})}
     path += f"?{urlencode(query)}" if query else ""

@@ -1,4 +1,4 @@
-"""Pages of other origins: only those on the list may read, and an origin is never a right."""
+"""CORS: only listed origins can read responses, and an origin never grants access."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ LISTED = "https://board.example"
 
 @pytest.fixture(scope="module")
 def listing(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
-    """A service with a list of two origins."""
+    """Run a service with two allowed origins."""
     folder: Path = tmp_path_factory.mktemp("cors")
     with serving(folder, TESSERA_CORS_ORIGINS=f"{LISTED}, http://localhost:3000") as running:
         yield running
@@ -25,7 +25,7 @@ def listing(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
     "http://board.example", f"{LISTED}/", "*",
 ])  # fmt: skip
 def test_h15_other_origins_read_nothing(listing: Running, origin: str) -> None:
-    """H15: an origin that is not on the list letter for letter gets no header of permission, and `Vary`."""
+    """H15: an origin that does not match exactly gets `Vary` but no CORS headers."""
     reply = listing.get("/v1/queues", headers={"origin": origin})
 
     assert not [name for name in reply.headers if name.startswith("access-control")]
@@ -34,7 +34,7 @@ def test_h15_other_origins_read_nothing(listing: Running, origin: str) -> None:
 
 @pytest.mark.parametrize("path", ["/v1/queues", "/v1/nothing", "/healthz", "/v1/tasks/claim"])
 def test_h15_a_listed_origin_reads_every_answer(listing: Running, path: str) -> None:
-    """H15: a listed origin may read answers and refusals alike; never `*`, never with credentials."""
+    """H15: a listed origin can read results and errors, never through `*` or with credentials."""
     for key in (None, "admin"):
         reply = listing.get(path, key=key, headers={"origin": LISTED})
         assert reply.headers["access-control-allow-origin"] == LISTED
@@ -43,7 +43,7 @@ def test_h15_a_listed_origin_reads_every_answer(listing: Running, path: str) -> 
 
 
 def test_h15_preflight_of_a_submit(listing: Running, service: Running) -> None:
-    """H15: the preflight of a submit needs no key and allows its method and headers, on the list only."""
+    """H15: a preflight needs no key, and allows the method and headers only for listed origins."""
     asked = {
         "origin": LISTED,
         "access-control-request-method": "POST",
@@ -62,7 +62,7 @@ def test_h15_preflight_of_a_submit(listing: Running, service: Running) -> None:
 
 
 def test_h16_an_origin_is_no_key(listing: Running) -> None:
-    """H16: a listed origin without a key is `unauthorized` like anybody."""
+    """H16: a listed origin without a key is still `unauthorized`."""
     reply = listing.post(
         "/v1/tasks/claim", {"queue": "q", "worker": "w"}, key=None, headers={"origin": LISTED}
     )

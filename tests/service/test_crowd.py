@@ -11,8 +11,9 @@ from tests.service.running import Running
 
 
 def test_a_thousand_waiting_claims_hold_no_thread(own: Running) -> None:
-    """With 1,000 claims waiting the process has no more threads, 200 heartbeats in a row lose no lease of a
-    queue with a lapse of 2 seconds, and half of them take less than a tenth of one.
+    """1,000 waiting claims add no threads and do not starve heartbeats.
+
+    A run of 200 heartbeats keeps a 2-second lease alive, with a median latency under 0.1 seconds.
     """
     own.queue("crowd")
     own.queue("held", heartbeat_seconds=1, miss_limit=2)

@@ -1,4 +1,4 @@
-"""What the files under deploy/ make of the figures."""
+"""The deployment files under deploy/."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ DEPLOY = Path(__file__).parents[2] / "deploy"
 
 
 def test_what_every_node_tells_alike_is_not_added_up() -> None:
-    """Of a figure of the store, which every node gives, the dashboard and the alerts take the greatest."""
+    """The dashboard and alerts take the maximum of store metrics, which every node reports."""
     board = (DEPLOY / "grafana" / "tessera.json").read_text()
     asked = re.findall(r'"expr": "(.*)",?$', board, re.MULTILINE)
     rules = (DEPLOY / "prometheus" / "alerts.yml").read_text()
@@ -36,7 +36,7 @@ def test_what_every_node_tells_alike_is_not_added_up() -> None:
 
 
 def test_one_service_of_the_compose_file_builds_the_image() -> None:
-    """Two services that build one image under one name refuse each other: one takes what the other built."""
+    """Only one Compose service builds the image, because concurrent builds of one tag conflict."""
     services = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]
     ours = [service for service in services.values() if service["image"] == "tessera"]
 
@@ -47,9 +47,7 @@ def test_one_service_of_the_compose_file_builds_the_image() -> None:
 
 
 def test_the_unit_of_the_service_starts_it_again(tmp_path: Path) -> None:
-    """What the unit names is the service. systemd gives it time to stop, and starts it again when it fails,
-    with pauses that never let systemd give up.
-    """
+    """The systemd unit runs the service, gives it time to stop, and restarts it without ever giving up."""
     unit = ConfigParser(interpolation=None, strict=False, delimiters="=")
     unit.read(DEPLOY / "systemd" / "tessera.service")
     service = unit["Service"]
@@ -71,13 +69,13 @@ def test_the_unit_of_the_service_starts_it_again(tmp_path: Path) -> None:
 
 @pytest.fixture
 def home() -> Iterator[Path]:
-    """A home with a short path, for the wake service's socket lies in it."""
+    """Provide a home directory whose path is short enough for the wake service's socket."""
     with TemporaryDirectory(prefix="h") as folder:
         yield Path(folder)
 
 
 def test_the_launchd_job_starts_the_wake_service_and_logs_why_it_cannot(home: Path) -> None:
-    """By a full path, for launchd's environment knows no other; a failure stands in the log."""
+    """The launchd job uses an absolute path, and failures appear in its log."""
     job = plistlib.loads((DEPLOY / "launchd" / "dev.tessera.wake.plist").read_bytes())
     env = {"HOME": str(home), "PATH": "/usr/bin:/bin:/usr/sbin:/sbin"}
     assert subprocess.run(job["ProgramArguments"], env=env, check=False).returncode == 127

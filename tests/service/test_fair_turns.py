@@ -1,4 +1,4 @@
-"""Turns: whose turn it is in a line that is fair to keys."""
+"""The queue that is fair across keys."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tessera.service.fair_turns import FairQueue
 
 
 def emptied(turns: FairQueue[str]) -> list[str]:
-    """Everybody in line, in order."""
+    """Drain the queue and return its items in order."""
     order = []
     while (one := turns.next()) is not None:
         order.append(one)
@@ -19,7 +19,7 @@ def emptied(turns: FairQueue[str]) -> list[str]:
 
 
 def test_one_key_is_served_in_order() -> None:
-    """Under one key, first come, first served."""
+    """Items with one key leave in arrival order."""
     turns: FairQueue[str] = FairQueue()
     for n in range(5):
         turns.add("k", str(n), 1 + n % 2)
@@ -30,7 +30,7 @@ def test_one_key_is_served_in_order() -> None:
 
 
 def test_a_key_with_many_does_not_hold_up_one_with_few() -> None:
-    """A claim of another key that comes after a hundred of one is second in line."""
+    """An item with a new key goes second, even behind a hundred with another key."""
     turns: FairQueue[str] = FairQueue()
     for _ in range(100):
         turns.add("many", "many", 1)
@@ -41,7 +41,7 @@ def test_a_key_with_many_does_not_hold_up_one_with_few() -> None:
 
 
 def test_a_batch_costs_its_key_as_much_as_it_takes() -> None:
-    """After a batch of ten, the other key has ten turns."""
+    """After a batch of ten, the other key gets ten turns."""
     turns: FairQueue[str] = FairQueue()
     for n in range(20):
         turns.add("batches", f"b{n}", 10)
@@ -52,7 +52,7 @@ def test_a_batch_costs_its_key_as_much_as_it_takes() -> None:
 
 
 def test_nothing_is_saved_up() -> None:
-    """A key that was away while another had a hundred turns has the next turn, not the next hundred."""
+    """An idle key accumulates no credit."""
     turns: FairQueue[str] = FairQueue()
     turns.add("away", "a", 1)
     turns.next()
@@ -68,7 +68,7 @@ def test_nothing_is_saved_up() -> None:
 
 @given(st.lists(st.one_of(st.tuples(st.sampled_from("abc"), st.integers(1, 9)), st.none()), max_size=80))
 def test_nobody_is_lost_or_served_twice(steps: list[tuple[str, int] | None]) -> None:
-    """Whatever is added and taken, everybody comes out once, and each key's in order."""
+    """Every item leaves exactly once, in arrival order within its key."""
     turns: FairQueue[str] = FairQueue()
     came: list[str] = []
     went: list[str] = []

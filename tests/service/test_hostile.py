@@ -1,4 +1,4 @@
-"""Bodies and heads that mean harm: refused in a bounded time, in bounded memory, with nothing stored."""
+"""Invalid and abusive requests are rejected in bounded time and memory, and store nothing."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ MEMORY_MAX = 100 * MIB
 
 
 def head(service: Running, path: str = "/v1/tasks", *lines: str) -> bytes:
-    """The head of a POST with the admin's key."""
+    """Return the head of a POST with the admin key."""
     named = [f"POST {path} HTTP/1.1", "host: h", f"authorization: Bearer {service.admin}", *lines, "", ""]
     return "\r\n".join(named).encode()
 
 
 def task(brief: bytes, **more: bytes) -> bytes:
-    """The body of an enqueue with this brief."""
+    """Return an enqueue body with the given brief."""
     rest = b"".join(b', "%s": %s' % (name.encode(), value) for name, value in more.items())
     return b'{"queue": "hostile", "kind": "k", "brief": %s%s}' % (brief, rest)
 
@@ -55,7 +55,7 @@ BODIES = {
 
 @pytest.mark.parametrize("name", BODIES)
 def test_a_hostile_body_is_refused_within_a_second(service: Running, name: str) -> None:
-    """Each gets a 4xx problem within a second of its last byte, stores nothing, and keeps no memory."""
+    """Each bad body gets a 4xx problem within a second, stores nothing and leaks no memory."""
     service.queue("hostile")
     before = service.memory_bytes()
     with service.raw(head(service, "/v1/tasks", f"content-length: {len(BODIES[name])}")) as bare:
@@ -70,7 +70,7 @@ def test_a_hostile_body_is_refused_within_a_second(service: Running, name: str) 
 
 
 def test_a_byte_order_mark_before_a_body_is_passed_over(service: Running) -> None:
-    """JSON's standard lets a reader ignore it, and programs on Windows write it."""
+    """A byte order mark is ignored, as the JSON standard allows, because Windows programs write one."""
     queue = service.queue("marked")
     body = b"\xef\xbb\xbf" + task(b"{}").replace(b"hostile", queue.encode())
     with service.raw(head(service, "/v1/tasks", f"content-length: {len(body)}")) as bare:
@@ -86,7 +86,7 @@ def _send(bare: socket.socket, body: bytes) -> None:
 
 
 def test_answers_to_hostile_bodies_are_prompt(service: Running) -> None:
-    """The worst of them, one after the other, take less than a second each."""
+    """The most expensive bodies take less than a second each."""
     service.queue("hostile")
     for name, body in BODIES.items():
         start = time.monotonic()
@@ -95,7 +95,7 @@ def test_answers_to_hostile_bodies_are_prompt(service: Running) -> None:
 
 
 def test_h12_a_compressed_body_is_not_opened(service: Running) -> None:
-    """H12: a compressed body is 415, unread, in any coding; without a key it is 401 first."""
+    """H12: a compressed body gives 415 without being read. A missing key gives 401 first."""
     bomb = gzip.compress(b"\x00" * (32 * MIB))
     for coding in ("gzip", "deflate", "br", "zstd", "gzip, gzip", "x-unknown"):
         reply = service.post("/v1/tasks", bomb, headers={"content-encoding": coding})
@@ -109,7 +109,7 @@ def test_h12_a_compressed_body_is_not_opened(service: Running) -> None:
 
 
 def test_a_body_says_that_it_is_json(service: Running) -> None:
-    """A content type other than JSON in UTF-8 is refused; JSON under its names, or none, is taken."""
+    """Only JSON in UTF-8, or no content type at all, is accepted."""
     service.queue("types")
     body = b'{"queue": "types", "kind": "k", "brief": {}}'
     for wrong in (
@@ -127,7 +127,7 @@ def test_a_body_says_that_it_is_json(service: Running) -> None:
 
 @pytest.mark.parametrize("value", ["", " ", "a" * 256, "a" * 10_000, "a b", "é", "a\tb"])
 def test_an_idempotency_key_is_visible_ascii(service: Running, value: str) -> None:
-    """An empty, too long or invisible idempotency key is 400, and nothing is stored."""
+    """An empty, oversized or non-printable idempotency key gives 400 and stores nothing."""
     service.queue("keys")
     task_id = service.enqueue("keys")
     token = service.claim("keys").json["fencing_token"]
@@ -153,13 +153,13 @@ def _submit(service: Running, lines: bytes, body: bytes) -> bytes:
     ["transfer-encoding: gzip"],
 ])  # fmt: skip
 def test_h13_a_length_that_lies_is_refused(service: Running, lines: list[str]) -> None:
-    """H13: a length that is no number, is two numbers, or disagrees with the coding gets 400."""
+    """H13: a `Content-Length` that is invalid, repeated or conflicts with the encoding gives 400."""
     with service.raw(head(service, "/v1/tasks", *lines) + b"{}   ") as bare:
         assert reply_on(bare).code == "invalid_request"
 
 
 def test_h13_a_chunked_body_ends_at_the_limit(service: Running) -> None:
-    """H13: chunks without end are read up to the limit, answered with 400, and no further."""
+    """H13: an endless chunked body is read only up to the limit and gives 400."""
     before = service.memory_bytes()
     with service.raw(head(service, "/v1/tasks", "transfer-encoding: chunked")) as bare:
         sending = Aside(_send, bare, (b"10000\r\n" + b"x" * 65_536 + b"\r\n") * 1_024)
@@ -172,9 +172,7 @@ def test_h13_a_chunked_body_ends_at_the_limit(service: Running) -> None:
 
 
 def test_h01_a_client_that_leaves_in_the_middle_leaves_nothing(service: Running) -> None:
-    """H01: two hundred bodies torn off in the middle have no effect, leave no trace in the log and no
-    connection, and disturb nobody.
-    """
+    """H01: 200 truncated bodies have no effect, leak no connections and do not disturb other clients."""
     service.queue("torn")
     for _ in range(200):
         with service.raw(head(service, "/v1/tasks", "content-length: 1000") + task(b'{"a": 1')):
@@ -196,9 +194,7 @@ def _connections(service: Running) -> list[str]:
 
 
 def test_h14_slow_clients_are_dropped_and_disturb_nobody(service: Running) -> None:
-    """H14: connections that dribble headers, say nothing, or announce a body and send none are answered with
-    400 or closed in a bounded time, while heartbeats take less than a second.
-    """
+    """H14: slow or silent connections get 400 or are closed in bounded time, and heartbeats stay fast."""
     service.queue("slow", heartbeat_seconds=1, miss_limit=2)
     task_id = service.enqueue("slow")
     service.claim("slow")
@@ -226,7 +222,7 @@ def test_h14_slow_clients_are_dropped_and_disturb_nobody(service: Running) -> No
 
 
 def test_headers_without_end_are_refused(service: Running) -> None:
-    """Headers beyond 64 KiB are 400 and the end of the connection, and are not kept."""
+    """Headers over 64 KiB are rejected, close the connection and are not buffered."""
     with service.raw(b"GET /v1/queues HTTP/1.1\r\n") as bare:
         sending = Aside(_send, bare, b"x: " + b"y" * (8 * MIB))
         assert reply_on(bare).code == "invalid_request"

@@ -1,4 +1,4 @@
-"""Keys at the door: who is let in, who is throttled, when a key counts no more, that none is shown."""
+"""API keys: authentication, throttling, revocation, expiry and secrecy."""
 
 from __future__ import annotations
 
@@ -15,14 +15,12 @@ from tests.service.running import Aside, Running, reply_on, serving
 
 
 def wrong(number: int) -> str:
-    """A key that nobody has, with a beginning of its own."""
+    """Return an invalid key with a unique prefix."""
     return f"tessera_{number:04d}{'x' * 39}"
 
 
 def test_wrong_keys_are_throttled_by_address(own: Running) -> None:
-    """After so many different wrong keys from one address there is 429 with `Retry-After`, while a right key,
-    one used before and one new, is let in from the same address all along.
-    """
+    """Many invalid keys from one address give 429, while valid keys from that address still work."""
     codes = [own.get("/v1/queues", key=wrong(number)).code for number in range(WRONG_KEYS_AT_ONCE + 5)]
 
     assert codes[:WRONG_KEYS_AT_ONCE] == ["unauthorized"] * WRONG_KEYS_AT_ONCE
@@ -35,9 +33,7 @@ def test_wrong_keys_are_throttled_by_address(own: Running) -> None:
 
 
 def test_wrong_keys_are_throttled_by_their_beginning(tmp_path: Path) -> None:
-    """Behind an edge each client has its own address, and guesses at one key from many are throttled by what
-    they have in common; another address with other keys is not.
-    """
+    """Behind an edge proxy, throttling is per forwarded address and per key prefix."""
     with serving(tmp_path, TESSERA_EDGE_SECRET="an edge secret") as own:
         edge = {"x-edge-auth": "an edge secret"}
         for number in range(WRONG_KEYS_AT_ONCE + 2):
@@ -51,7 +47,7 @@ def test_wrong_keys_are_throttled_by_their_beginning(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("value", ["", "Bearer", "Bearer ", "Basic {}", "{}", "Token {}"])
 def test_only_a_bearer_is_read(service: Running, value: str) -> None:
-    """A key under another scheme, or none, is no key."""
+    """Only the Bearer scheme is accepted."""
     given = {"authorization": value.format(service.admin)}
 
     assert service.get("/v1/queues", key=None, headers=given).code == "unauthorized"
@@ -62,7 +58,7 @@ def test_only_a_bearer_is_read(service: Running, value: str) -> None:
 
 
 def test_a_key_in_the_query_is_refused(service: Running) -> None:
-    """A key in a query is 401 even beside a right one in its header, whatever it is called there."""
+    """A key in the query gives 401 under any parameter name, even with a valid header."""
     for query in (
         f"key={service.admin}",
         "token=abc",
@@ -73,7 +69,7 @@ def test_a_key_in_the_query_is_refused(service: Running) -> None:
 
 
 def test_a_request_may_not_hold_its_own_key(service: Running) -> None:
-    """A key in the body or the idempotency key of a request would be kept and shown, so it is refused."""
+    """A request that contains its own key in the body or idempotency key is rejected."""
     service.queue("own-key")
     task_id = service.enqueue("own-key")
     service.claim("own-key")
@@ -87,9 +83,7 @@ def test_a_request_may_not_hold_its_own_key(service: Running) -> None:
 
 
 def test_a_key_issued_or_revoked_by_another_process_counts_at_once(service: Running) -> None:
-    """A key of the command line's is honoured by the running service at once, and no more once it is revoked
-    there.
-    """
+    """Keys issued or revoked with the CLI take effect immediately in a running service."""
     with tessera.open(str(service.store)) as store:
         issued = store.issue_key(name="beside")
         assert service.get("/v1/queues", key=issued.key).status == 200
@@ -98,7 +92,7 @@ def test_a_key_issued_or_revoked_by_another_process_counts_at_once(service: Runn
 
 
 def test_an_expired_key_counts_no_more(service: Running) -> None:
-    """A key is refused from the instant of its expiry on, though it was known before."""
+    """A cached key is rejected as soon as it expires."""
     key = service.key(name="brief life")
     assert service.get("/v1/queues", key=key).status == 200
     other = sqlite3.connect(service.store)
@@ -110,7 +104,7 @@ def test_an_expired_key_counts_no_more(service: Running) -> None:
 
 
 def test_a_revoked_key_waits_no_longer(service: Running) -> None:
-    """A claim that waits under a key is `unauthorized` as soon as the key is revoked, and gets nothing."""
+    """Revoking a key fails its waiting claim with `unauthorized`."""
     service.queue("revoked")
     issued = service.post("/v1/admin/keys", {"queues": ["revoked"]}).json
     waiting = Aside(
@@ -130,9 +124,7 @@ def test_a_revoked_key_waits_no_longer(service: Running) -> None:
 
 
 def test_the_edge_secret_comes_first(tmp_path: Path) -> None:
-    """With an edge secret every request needs it, before path, method and key are looked at; health does
-    not.
-    """
+    """The edge secret is checked before path, method and key, except on health routes."""
     with serving(tmp_path, TESSERA_EDGE_SECRET="a good secret") as own:
         for method, path in (
             ("GET", "/v1/queues"),
@@ -153,9 +145,8 @@ def test_the_edge_secret_comes_first(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("form", ["text", "json"])
 def test_h11_no_key_is_ever_shown(tmp_path: Path, form: str) -> None:
-    """H11: keys sent in every place that could echo them, with refusals and an unforeseen error among the
-    answers, show up in no answer, no log line and no event; nor do the first 12 characters of their random
-    part.
+    """H11: keys, and even the first 12 characters of their secret, never appear in responses, logs or
+    events.
     """
     with serving(tmp_path, TESSERA_LOG=form) as own:
         own.queue("q")
@@ -194,7 +185,7 @@ def test_h11_no_key_is_ever_shown(tmp_path: Path, form: str) -> None:
 
 
 def test_two_keys_are_none(service: Running) -> None:
-    """A request with two `Authorization` headers, equal or not, is 401, and is told that there were two."""
+    """Two `Authorization` headers give 401 with an explanation, even if they are equal."""
     mine, body = f"authorization: Bearer {service.admin}\r\n", b'{"queue": "q", "worker": "w"}'
     for other in (mine, "authorization: Bearer x\r\n", "Authorization: Basic eDp5\r\n"):
         for keys in (mine + other, other + mine):

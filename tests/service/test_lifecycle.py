@@ -1,4 +1,4 @@
-"""A service from start to end: what it refuses to start with, how it stops, and what a death leaves."""
+"""Service startup errors, graceful shutdown and crash recovery."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ KILLS = 10 if os.environ.get("TESSERA_LONG") == "1" else 3
 
 
 def refused(folder: Path, *options: str, **env: str) -> str:
-    """What a service says that does not start: one line, and exit code 1."""
+    """Start a service that must fail with exit code 1, and return its one-line error."""
     ended = subprocess.run(
         [*SERVE, "--store", str(folder / "store.db"), *options],
         capture_output=True,
@@ -43,7 +43,7 @@ def refused(folder: Path, *options: str, **env: str) -> str:
     ("TESSERA_EDGE_SECRET", "short"),
 ])  # fmt: skip
 def test_a_wrong_setting_stops_the_start(tmp_path: Path, name: str, value: str) -> None:
-    """A setting that makes no sense is named in one line that does not repeat it; nothing is opened."""
+    """An invalid setting is named in one line, without its value, before anything is opened."""
     said = refused(tmp_path, **{name: value})
 
     assert name in said
@@ -52,9 +52,7 @@ def test_a_wrong_setting_stops_the_start(tmp_path: Path, name: str, value: str) 
 
 
 def test_a_wrong_setting_says_what_is_right(tmp_path: Path) -> None:
-    """One of several words is told with the others, and how a duration is written; a wrong option of the
-    command is named as it was given; a service serves no other.
-    """
+    """Errors list the valid choices or format and name the option as given. An HTTP store is rejected."""
     assert "TESSERA_LOG: Must be one of text, json" in refused(tmp_path, TESSERA_LOG="xml")
     assert "TESSERA_REAP_SECONDS: not a duration: seconds, or units such as" in refused(
         tmp_path, TESSERA_REAP_SECONDS="soon"
@@ -73,14 +71,14 @@ def test_a_wrong_setting_says_what_is_right(tmp_path: Path) -> None:
 
 
 def test_an_open_address_needs_protection(tmp_path: Path) -> None:
-    """An address that others can reach is refused without TLS, an edge secret or --insecure."""
+    """A non-loopback address requires TLS, an edge secret or --insecure."""
     assert "--insecure" in refused(tmp_path, "--host", "0.0.0.0")
     with serving(tmp_path, "--host", "0.0.0.0", "--insecure") as running:
         assert running.get("/healthz").status == 200
 
 
 def test_a_port_in_use_is_said(tmp_path: Path, service: Running) -> None:
-    """A port that somebody has is one clear line, and no store is made."""
+    """A port in use gives a one-line error and creates no store."""
     assert "cannot listen on" in refused(tmp_path, "--port", str(service.port))
     taken = refused(tmp_path, "--port", "0", TESSERA_METRICS_PORT=str(service.port))
     assert "TESSERA_METRICS_PORT" in taken
@@ -88,13 +86,13 @@ def test_a_port_in_use_is_said(tmp_path: Path, service: Running) -> None:
 
 
 def test_figures_want_a_port_of_their_own(tmp_path: Path) -> None:
-    """The figures' port cannot be the service's: that is one line which names the setting."""
+    """A metrics port equal to the service port gives a one-line error that names the setting."""
     assert "TESSERA_METRICS_PORT" in refused(tmp_path, "--port", "9464", TESSERA_METRICS_PORT="9464")
 
 
 def test_it_stops_in_order(own: Running) -> None:
-    """On SIGTERM waiting claims get a retryable 503, new claims too, on open connections the rest is still
-    answered once more, and the process ends with 0 and a store that recounts.
+    """On SIGTERM, claims get a retryable 503, other requests get one last response, and the exit code is
+    0.
     """
     own.queue("q")
     own.enqueue("q", kind="other")
@@ -118,8 +116,8 @@ def test_it_stops_in_order(own: Running) -> None:
 
 
 def test_sigterm_under_load_leaves_no_request_without_an_answer(own: Running) -> None:
-    """Eight clients under load when SIGTERM comes: each request ends with an answer, a retryable refusal, or
-    a connection that was closed before it was read; what was answered is in the store, once.
+    """On SIGTERM under load, each request succeeds, fails retryably or is never read. Results are stored
+    once.
     """
     load = Load(own, clients=8)
     load.start()
@@ -132,9 +130,7 @@ def test_sigterm_under_load_leaves_no_request_without_an_answer(own: Running) ->
 
 
 def test_kill_under_load_loses_and_doubles_nothing(tmp_path: Path) -> None:
-    """Eight clients under load, the service killed hard again and again and started on its port: every
-    answered submit is stored once, every receipt holds, counts recount, and the work goes to its end.
-    """
+    """After repeated SIGKILLs under load, every acknowledged submit is stored once and all work finishes."""
     port = 0
     for life in range(KILLS + 1):
         with serving(tmp_path, port=port) as own:
@@ -156,9 +152,7 @@ def test_kill_under_load_loses_and_doubles_nothing(tmp_path: Path) -> None:
 
 
 def test_the_first_claim_after_a_start_settles_first(tmp_path: Path) -> None:
-    """Of three leases that were out when the service died two have lapsed: the first claim after the
-    start settles its queue itself, gives none of them twice, and health shows the other queue's lapse.
-    """
+    """After a crash, the first claim expires its queue's leases, and health reports the other queue's."""
     path = tmp_path / "store.db"
     with tessera.open(str(path)) as store:
         for name in ("q", "other"):
@@ -178,7 +172,7 @@ def test_the_first_claim_after_a_start_settles_first(tmp_path: Path) -> None:
 
 
 def test_the_reaper_runs_by_itself(tmp_path: Path) -> None:
-    """Without any claim a lapse is settled and health says when the reaper was last there."""
+    """Leases expire without any claim, and health reports when the reaper last ran."""
     with serving(tmp_path, TESSERA_REAP_SECONDS="0.2") as own:
         own.queue("q", heartbeat_seconds=1, miss_limit=1)
         task_id = own.enqueue("q")
@@ -191,7 +185,7 @@ def test_the_reaper_runs_by_itself(tmp_path: Path) -> None:
 
 
 def test_a_reaper_that_died_leaves_no_lock(tmp_path: Path) -> None:
-    """Killed inside its reaper, the service starts again and reaps at once what was left."""
+    """A service killed while reaping finishes that work as soon as it restarts."""
     with tessera.open(str(tmp_path / "store.db")) as store:
         store.define_queue("q", heartbeat_seconds=1, miss_limit=1)
         task_id = store.enqueue(queue="q", kind="k", brief={})
@@ -206,7 +200,7 @@ def test_a_reaper_that_died_leaves_no_lock(tmp_path: Path) -> None:
 
 
 def test_the_log_is_json_when_asked(tmp_path: Path) -> None:
-    """Each line of a JSON log is an object with its instant; a request's names id, route and status."""
+    """Each JSON log line has a timestamp. Request lines also have an id, route and status."""
     with serving(tmp_path, TESSERA_LOG="json") as own:
         own.get("/v1/queues")
         own.get("/v1/queues", key=None)
@@ -219,7 +213,7 @@ def test_the_log_is_json_when_asked(tmp_path: Path) -> None:
 
 
 def test_a_connection_may_carry_many_requests_at_once(service: Running) -> None:
-    """Requests sent before the answer to the one before are answered in order on one connection."""
+    """Pipelined requests are answered in order."""
     key = f"authorization: Bearer {service.admin}"
     pair = f"GET /healthz HTTP/1.1\r\nhost: h\r\n\r\nGET /v1/queues HTTP/1.1\r\nhost: h\r\n{key}\r\n\r\n"
     last = "GET /nothing HTTP/1.1\r\nhost: h\r\nconnection: close\r\n\r\n"

@@ -1,4 +1,4 @@
-"""Lists over HTTP, whatever they list."""
+"""Pagination behaviour common to all lists."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.service.stage import ROWS, Stage, place
     "name", [name for name, row in ROWS.items() if row.reads and "after" in row.ask.__struct_fields__]
 )
 def test_an_empty_after_is_the_start(service: Running, name: str) -> None:
-    """Every list begins at its start when `after` is empty, as when it is left out."""
+    """An empty `after` is the same as omitting it."""
     row = ROWS[name]
     path, fields = place(Stage(service), row)
     if row.flag is not None:

@@ -1,4 +1,4 @@
-"""Workspaces and lite claims over HTTP: the contract's bodies, and doors that do not know of them."""
+"""Workspaces and lite claims over HTTP, and their isolation on every other interface."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ WORKSPACES = (("ws_a", "drafts"), ("ws_b", "letters"))
 
 @pytest.fixture(scope="module")
 def keys(service: Running) -> dict[str, str]:
-    """Two workspaces with three tasks each, a plain queue, and the keys of all sides."""
+    """Create two workspaces with three tasks each and an ordinary queue, and return their keys."""
     service.queue("plain")
     service.enqueue("plain")
     with tessera.open(str(service.store)) as store:
@@ -35,7 +35,7 @@ def keys(service: Running) -> dict[str, str]:
 
 
 def said(reply: Reply, *names: str) -> tuple[int, dict[str, str], bytes]:
-    """An answer to the letter, without the names that were asked for and what no two answers share."""
+    """Return a response without the requested names and the parts that vary between responses."""
     body, headers = reply.body, dict(reply.headers)
     for name in names:
         body = body.replace(name.encode(), b"NAME")
@@ -45,7 +45,7 @@ def said(reply: Reply, *names: str) -> tuple[int, dict[str, str], bytes]:
 
 
 def test_claim_next_as_the_contract_has_it(service: Running, keys: dict[str, str]) -> None:
-    """The body and the answers of claim-next and of the direct claim, field by field."""
+    """The requests and responses of claim-next and the direct claim have exactly the specified fields."""
     reply = service.post("/v1/queues/drafts/claim-next", {**CLAIM, "lease_seconds": 60}, key=keys["ws_a"])
     won = reply.json
     assert (reply.status, won.pop("status")) == (200, "claimed")
@@ -81,7 +81,7 @@ def test_claim_next_as_the_contract_has_it(service: Running, keys: dict[str, str
 
 
 def test_the_client_reads_every_answer(service: Running, keys: dict[str, str]) -> None:
-    """Over HTTP the library gives the same models as on the store itself."""
+    """The library returns the same models over HTTP as on a local store."""
     with Client(f"http://127.0.0.1:{service.port}", keys["ws_b"]) as store:
         won = store.claim_next("letters", "agt_ann", "c1")
         assert isinstance(won, Claimed)
@@ -116,7 +116,7 @@ PATHS: list[tuple[str, str, Any]] = [
 def test_doors_do_not_know(
     service: Running, keys: dict[str, str], method: str, path: str, body: dict[str, Any] | None
 ) -> None:
-    """What is another's is answered in every byte like what does not exist."""
+    """Another workspace's data gets exactly the same response as data that does not exist."""
     for side in ("plain", "ws_b"):
         answers = []
         for queue, task in (("drafts", "ws_a-1"), ("nosuch", "none-1")):
@@ -128,7 +128,7 @@ def test_doors_do_not_know(
 
 
 def test_looks_without_a_key(service: Running, keys: dict[str, str]) -> None:
-    """Health and the board, which need no key, know of no workspace; the operator's page does."""
+    """Health and the board, which need no key, hide workspaces. The admin page shows them."""
     assert list(service.get("/v1/health", key=None).json["queues"]) == ["plain"]
     with_key = service.get("/v1/counts", key=keys["admin"]).json["queues"]
     assert sorted(with_key) == ["drafts", "letters", "plain"]
@@ -142,7 +142,7 @@ def test_looks_without_a_key(service: Running, keys: dict[str, str]) -> None:
 
 
 def test_tools_do_not_know(service: Running, keys: dict[str, str]) -> None:
-    """Over MCP a plain key lists and claims nothing of a workspace, and an agent's key only its own."""
+    """Over MCP, an ordinary key sees no workspace, and an agent's key sees only its own."""
     listed = tools.good(tools.call(service, "queues", key=keys["plain"]))["queues"]
     assert [one["name"] for one in listed] == ["plain"]
     listed = tools.good(tools.call(service, "queues", key=keys["ws_a"]))["queues"]
@@ -158,13 +158,13 @@ def test_tools_do_not_know(service: Running, keys: dict[str, str]) -> None:
 
 @pytest.mark.parametrize("path", ["/v1/events", "/v1/events?follow=true", "/metrics"])
 def test_what_tells_of_everything_is_for_admins(service: Running, keys: dict[str, str], path: str) -> None:
-    """The log, followed or read, and the figures are refused to plain keys and to every workspace's."""
+    """The event log and metrics are denied to ordinary keys and workspace keys."""
     for side in ("plain", "ws_a", "ws_b"):
         assert service.get(path, key=keys[side]).code == "scope_denied"
 
 
 def test_pages_do_not_know(service: Running, keys: dict[str, str]) -> None:
-    """Whoever signs in sees the parked tasks of their own side, and another's is no task to them."""
+    """A signed-in user sees only parked tasks from their own workspace."""
     lease = service.post(
         "/v1/queues/letters/claim-next", {"agent_id": "agt_ann", "idempotency_key": "park"}, key=keys["ws_b"]
     ).json
@@ -182,7 +182,7 @@ def test_pages_do_not_know(service: Running, keys: dict[str, str]) -> None:
 
 
 def test_recall_does_not_know(service: Running, keys: dict[str, str]) -> None:
-    """An agent's key has no recall, and a plain key recalls nothing of a workspace's dead task."""
+    """An agent's key cannot use recall, and an ordinary key cannot recall a workspace's dead task."""
     with tessera.open(str(service.store)) as store:
         store.define_queue("letters", max_attempts=1)
         put(store, "ws_b", "letters", priority=9, brief="wind the tower clock", task_id="ws_b-dead")
@@ -198,7 +198,7 @@ def test_recall_does_not_know(service: Running, keys: dict[str, str]) -> None:
 
 
 def test_a_service_finishes_what_was_left(tmp_path: Any) -> None:
-    """A claim that won and was left by a process that died has its lease soon after a service runs."""
+    """A winning claim abandoned by a crashed process gets its lease soon after a service starts."""
     world = World(now_us=int((time.time() - 300) * 1_000_000))
     with tessera.open(str(tmp_path / "store.db"), runtime=world.runtime()) as store:
         furnish(store)
@@ -213,7 +213,7 @@ def test_a_service_finishes_what_was_left(tmp_path: Any) -> None:
 
 
 def test_logs_hold_no_secret(service: Running, keys: dict[str, str]) -> None:
-    """Neither a key nor a word of the work is in the service's log or in any answer that was refused."""
+    """Neither keys nor task content appear in the service log or in error responses."""
     log = service.log.read_text()
     for secret in (*keys.values(), *SECRETS):
         assert secret not in log

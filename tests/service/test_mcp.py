@@ -1,4 +1,4 @@
-"""The tools of `/mcp`, as the official client meets them."""
+"""The tools at `/mcp`, tested with the official client."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ TOKEN_BYTES = 4
 @pytest.mark.parametrize("headers", [{}, {"mcp-session-id": "any"}])
 @pytest.mark.parametrize("mode", [*MODES, "auto"])
 def test_h04_a_client_lists_claims_and_submits(service: Running, mode: str, headers: dict[str, str]) -> None:
-    """H04: in every revision, with a session's id or without, a client finds seven tools and uses them."""
+    """H04: in every revision, with or without a session id, a client can list and use seven tools."""
     queue = service.queue(f"all-{len(mode)}-{len(headers)}")
     task_id = service.enqueue(queue, brief={"do": "it"})
 
@@ -60,7 +60,7 @@ def test_h04_a_client_lists_claims_and_submits(service: Running, mode: str, head
 
 @pytest.mark.parametrize("mode", MODES)
 def test_work_is_split_parked_and_resumed(service: Running, mode: str) -> None:
-    """A split's children come back on their parent's lease, a park's answer on the next one."""
+    """The results of a split and the answer to a park arrive on the task's next lease."""
     lease = hold(service, f"parts-{mode}")
 
     async def act(client: Client) -> None:
@@ -84,7 +84,7 @@ def test_work_is_split_parked_and_resumed(service: Running, mode: str) -> None:
 
 @pytest.mark.parametrize("mode", MODES)
 def test_h06_an_empty_claim_is_an_answer(service: Running, mode: str) -> None:
-    """H06: without work, a claim's result is a null lease and when to come back, and no error."""
+    """H06: an empty claim returns a null lease and a retry delay, not an error."""
     service.queue("nothing")
     assert good(call(service, "claim", mode=mode, queue="nothing", worker="w")) == {
         "lease": None,
@@ -94,7 +94,7 @@ def test_h06_an_empty_claim_is_an_answer(service: Running, mode: str) -> None:
 
 @pytest.mark.parametrize("mode", MODES)
 def test_an_idle_agent_waits_inside_one_call(service: Running, mode: str) -> None:
-    """A claim with `wait_seconds` is answered when a task comes, long before its time is up."""
+    """A claim with `wait_seconds` returns as soon as a task arrives."""
     queue = service.queue(f"idle-{mode}")
     start = time.monotonic()
     aside = Aside(call, service, "claim", mode=mode, queue=queue, worker="w", wait_seconds=25)
@@ -106,7 +106,7 @@ def test_an_idle_agent_waits_inside_one_call(service: Running, mode: str) -> Non
 
 @pytest.mark.parametrize("mode", MODES)
 def test_a_lost_answer_costs_nothing(service: Running, mode: str) -> None:
-    """The same idempotency key gives the same lease again, and the task counts one attempt."""
+    """The same idempotency key returns the same lease and counts one attempt."""
     queue = service.queue(f"lost-{mode}")
     service.enqueue(queue)
     given = {"queue": queue, "worker": "w", "idempotency_key": f"claim-{mode}"}
@@ -116,7 +116,7 @@ def test_a_lost_answer_costs_nothing(service: Running, mode: str) -> None:
 
 
 def test_h02_a_client_that_gives_up_in_the_middle_may_try_again(service: Running) -> None:
-    """H02: a submit cancelled while the store is locked is stored once at most, its retry answered."""
+    """H02: a submit cancelled while the store is locked is stored at most once, and its retry succeeds."""
     lease = hold(service, "locked")
     ended = of(lease, output=1, idempotency_key="mine")
 
@@ -140,7 +140,7 @@ def test_h02_a_client_that_gives_up_in_the_middle_may_try_again(service: Running
 
 
 def test_who_hangs_up_while_waiting_claims_nothing(service: Running) -> None:
-    """A task that comes after its waiting client has gone stays ready."""
+    """A task that arrives after a waiting client disconnects stays ready."""
     queue = service.queue("gone")
 
     async def act(client: Client) -> None:
@@ -156,8 +156,8 @@ def test_who_hangs_up_while_waiting_claims_nothing(service: Running) -> None:
 
 @pytest.mark.parametrize("path", ["/mcp", "/mcp/short"])
 def test_a_cancelled_claim_leases_nothing(service: Running, path: str) -> None:
-    """A client that cancels a waiting claim may leave the request open. It is answered without a lease, and a
-    task that comes then stays ready. Another key cancels nothing.
+    """A cancelled waiting claim returns no lease, even if its request stays open. Other keys cannot cancel
+    it.
     """
     queue = service.queue(f"cancelled{path.count('/')}")
     key = service.key()
@@ -184,7 +184,7 @@ def test_a_cancelled_claim_leases_nothing(service: Running, path: str) -> None:
 
 
 def test_eight_clients_share_two_hundred_tasks(service: Running) -> None:
-    """Of 200 tasks each goes to one of eight racing clients, of both generations, and ends once."""
+    """Eight racing clients on both protocol generations finish each of 200 tasks exactly once."""
     queue = service.queue("race")
     service.post("/v1/tasks/batch", {"tasks": [{"queue": queue, "kind": "k", "brief": {}}] * 200})
     ended: list[str] = []
@@ -207,7 +207,7 @@ def test_eight_clients_share_two_hundred_tasks(service: Running) -> None:
 
 
 def test_each_request_has_the_rights_of_its_own_key(service: Running) -> None:
-    """Two keys at the same time: each claims its own queue and is refused the other's, in every call."""
+    """Two concurrent keys can each claim only from their own queue."""
     names = [service.queue("mine-a"), service.queue("mine-b")]
     keys = [service.key(queues=[name]) for name in names]
 
@@ -227,7 +227,7 @@ def test_each_request_has_the_rights_of_its_own_key(service: Running) -> None:
 
 
 def test_the_list_is_small(service: Running) -> None:
-    """The seven tools cost a model under 2,000 tokens, with what they give under 4,000."""
+    """The seven tools take under 2,000 tokens, or under 4,000 with their output schemas."""
     tools = post(service, "tools/list").json["result"]["tools"]
     whole = len(json.dumps(tools, separators=(",", ":")))
     taken = [{name: part for name, part in tool.items() if name != "outputSchema"} for tool in tools]
@@ -237,7 +237,7 @@ def test_the_list_is_small(service: Running) -> None:
 
 
 def test_a_turn_is_small(service: Running) -> None:
-    """What a model reads for one claim and one submit, beside brief and output, is under 600 tokens."""
+    """One claim and one submit take under 600 tokens, excluding brief and output."""
     lease = hold(service, "small")
     claimed = call(service, "claim", queue="small", worker="w")
     ended = call(service, "submit", **of(lease, idempotency_key="small"))
@@ -247,7 +247,7 @@ def test_a_turn_is_small(service: Running) -> None:
 
 @pytest.mark.parametrize("mode", MODES)
 def test_a_brief_that_nests_deeper_than_the_protocol_is_read_in_the_text(service: Running, mode: str) -> None:
-    """Of a lease whose brief nests 450 levels the text holds everything, and no lease is lost to it."""
+    """A brief nested 450 levels deep is returned in full, and the lease is not lost."""
     deep = json.loads('{"a":' * 450 + "1" + "}" * 450)
     service.enqueue(service.queue(f"deep-{mode}"), brief=deep)
     result = call(service, "claim", mode=mode, queue=f"deep-{mode}", worker="w")
@@ -256,7 +256,7 @@ def test_a_brief_that_nests_deeper_than_the_protocol_is_read_in_the_text(service
 
 
 def test_the_wide_set_hands_out_work(tmp_path: Any) -> None:
-    """With TESSERA_MCP_TOOLS=all a client enqueues, looks, waits, cancels, and shares records and feeds."""
+    """TESSERA_MCP_TOOLS=all adds tools to enqueue, read, wait, cancel, and use records and feeds."""
     with serving(tmp_path, TESSERA_MCP_TOOLS="all") as service:
         service.queue("wide")
 

@@ -1,4 +1,4 @@
-"""What tools refuse, and what `/mcp` refuses before any tool is asked."""
+"""Errors from MCP tools and from the `/mcp` endpoint itself."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ NOT_YOURS = {"task_id": "t_none", "fencing_token": 1}
 
 @pytest.fixture(scope="module")
 def listing(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
-    """A service that lists an origin and a name."""
+    """Run a service with one allowed origin and one allowed host name."""
     listed = {"TESSERA_CORS_ORIGINS": "https://listed.example", "TESSERA_MCP_HOSTS": "named.example"}
     with serving(tmp_path_factory.mktemp("listing"), **listed) as running:
         yield running
@@ -48,13 +48,13 @@ def listing(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
 def test_h06_wrong_arguments_are_invalid(
     service: Running, mode: str, tool: str, given: dict[str, Any]
 ) -> None:
-    """H06: unknown, missing, wrong and too large arguments are `invalid_request`, in every tool."""
+    """H06: unknown, missing, invalid and oversized arguments give `invalid_request` in every tool."""
     problem = refused(call(service, tool, mode=mode, **given))
     assert (problem["code"], problem["status"], problem["definite"]) == ("invalid_request", 400, True)
 
 
 def test_what_was_sent_is_not_repeated(service: Running) -> None:
-    """Neither a tool's refusal nor the protocol's repeats a value that was sent."""
+    """Neither tool errors nor protocol errors echo a submitted value."""
     odd = "sesame-9f3"
     replies = [
         post(service, "tools/call", {"name": "claim", "arguments": {"queue": odd + " ", "worker": "w"}}),
@@ -72,13 +72,13 @@ def test_what_was_sent_is_not_repeated(service: Running) -> None:
 
 @pytest.mark.parametrize("tool", ["heartbeat", "submit", "split", "park", "resume"])
 def test_an_unknown_task_is_not_found(service: Running, tool: str) -> None:
-    """Every tool on a task says `not_found` for one that is not there."""
+    """Every task tool gives `not_found` for a missing task."""
     assert refused(call(service, tool, **_given(tool, NOT_YOURS)))["code"] == "not_found"
 
 
 @pytest.mark.parametrize("tool", ["heartbeat", "submit", "split", "park"])
 def test_an_old_lease_is_stale(service: Running, tool: str) -> None:
-    """A holder's tool under an old token is `stale_lease`, says to stop, and changes nothing."""
+    """An old fencing token gives `stale_lease` with advice to stop, and changes nothing."""
     lease = hold(service, f"stale-{tool}")
     old = {"task_id": lease["task_id"], "fencing_token": lease["fencing_token"] + 1}
     problem = refused(call(service, tool, **_given(tool, old)))
@@ -89,14 +89,14 @@ def test_an_old_lease_is_stale(service: Running, tool: str) -> None:
 
 @pytest.mark.parametrize("tool", ["heartbeat", "submit", "split", "park"])
 def test_a_lease_of_another_key_is_denied(service: Running, tool: str) -> None:
-    """A holder's tool under another key than the one that claimed is `scope_denied`."""
+    """Using a lease with a key that did not claim it gives `scope_denied`."""
     lease = hold(service, f"theirs-{tool}")
     key = service.key()
     assert refused(call(service, tool, key=key, **_given(tool, of(lease))))["code"] == "scope_denied"
 
 
 def test_tools_say_what_a_key_does_not_cover(service: Running) -> None:
-    """Another queue is `forbidden`, a class that the key lacks `scope_denied`, for claim and resume alike."""
+    """In claim and resume, another queue gives `forbidden` and a missing effect class `scope_denied`."""
     holder = service.key()
     lease = hold(service, "covered", holder)
     good(call(service, "park", key=holder, **of(lease, reason="?")))
@@ -110,7 +110,7 @@ def test_tools_say_what_a_key_does_not_cover(service: Running) -> None:
 
 
 def test_tools_say_what_is_past(service: Running) -> None:
-    """Resuming what does not wait is `invalid_state`; another task's key a conflict."""
+    """Resuming a task that is not parked gives `invalid_state`. Reusing an idempotency key is a conflict."""
     first, second = hold(service, "past-1"), hold(service, "past-2")
     other = service.key()
     given = {"task_id": first["task_id"], "input": 1}
@@ -122,7 +122,7 @@ def test_tools_say_what_is_past(service: Running) -> None:
 
 
 def test_a_quota_says_when_to_come_back(tmp_path: Path) -> None:
-    """A claim beyond the operator's quota is `rate_limited` and says after how many seconds."""
+    """A claim over the rate limit gives `rate_limited` with a retry delay."""
     with serving(tmp_path, TESSERA_CLAIMS_PER_MINUTE="1") as service:
         service.queue("q")
         good(call(service, "claim", queue="q", worker="w"))
@@ -132,7 +132,7 @@ def test_a_quota_says_when_to_come_back(tmp_path: Path) -> None:
 
 
 def test_a_stopping_service_lets_go_of_who_waits(own: Running) -> None:
-    """A waiting claim is told `unavailable` when the service stops, and the service ends well."""
+    """A waiting claim gets `unavailable` at shutdown, and the service exits cleanly."""
     own.queue("q")
     params = {"name": "claim", "arguments": {"queue": "q", "worker": "w", "wait_seconds": 25}}
     post(own, "tools/list")
@@ -145,13 +145,13 @@ def test_a_stopping_service_lets_go_of_who_waits(own: Running) -> None:
 
 @pytest.mark.parametrize("method", ["GET", "DELETE", "PUT", "HEAD"])
 def test_only_post_is_answered(service: Running, method: str) -> None:
-    """`/mcp` keeps no stream open and no session: every other method is 405 and names POST."""
+    """`/mcp` has no streams or sessions, so other methods give 405 and name POST."""
     reply = service.call(method, "/mcp")
     assert (reply.status, reply.headers["allow"]) == (405, "POST, OPTIONS")
 
 
 def test_no_key_no_answer(service: Running) -> None:
-    """Without a key, with a wrong one, with one in the query, and with a revoked one: 401."""
+    """A missing, invalid or revoked key, or one in the query, gives 401."""
     assert post(service, "tools/list", key="wrong").code == "unauthorized"
     assert service.post("/mcp", {}, key=None).code == "unauthorized"
     assert service.post(f"/mcp?token={service.admin}", {}).code == "unauthorized"
@@ -166,7 +166,9 @@ def test_no_key_no_answer(service: Running) -> None:
 
 
 def test_bodies_are_what_they_should_be(service: Running) -> None:
-    """Other types, compression, batches, answers and nonsense are refused; a notification is taken."""
+    """Other media types, compression, batches, responses and garbage are rejected. Notifications are
+    accepted.
+    """
     said = ACCEPT | {"content-type": "application/json"}
     assert service.post("/mcp", b"{}", headers={"content-type": "text/plain"}).status == 415
     assert service.post("/mcp", b"{}", headers=said | {"content-encoding": "gzip"}).status == 415
@@ -190,7 +192,7 @@ def test_bodies_are_what_they_should_be(service: Running) -> None:
 
 @pytest.mark.parametrize("mode", MODES)
 def test_i15_a_limit_is_the_same_as_over_http(service: Running, mode: str) -> None:
-    """I15: an output of exactly 1 MiB of canonical text, in whatever characters, is stored; more is not."""
+    """I15: an output of exactly 1 MiB in canonical form is stored, and a larger one is rejected."""
     lease = hold(service, f"limit-{mode}")
     room = OUTPUT_BYTES_MAX - 2 - 3 * (OUTPUT_BYTES_MAX // 3 - 1)  # what fills up to the limit, beside quotes
     output = "€" * (OUTPUT_BYTES_MAX // 3 - 1) + "x" * room
@@ -201,7 +203,7 @@ def test_i15_a_limit_is_the_same_as_over_http(service: Running, mode: str) -> No
 
 @pytest.mark.parametrize("revision", ["2025-11-25", "2026-07-28"])
 def test_there_is_nothing_to_subscribe_to(service: Running, revision: str) -> None:
-    """Who asks to be told of changes is told at once, under its id, that there is no such method."""
+    """A subscription request immediately gets "method not found" with its id."""
     about = {
         "io.modelcontextprotocol/protocolVersion": revision,
         "io.modelcontextprotocol/clientCapabilities": {},
@@ -215,7 +217,7 @@ def test_there_is_nothing_to_subscribe_to(service: Running, revision: str) -> No
 
 
 def test_an_unknown_tool_is_a_fault_of_the_protocol(service: Running) -> None:
-    """A tool that is not offered, also one of the wide set, is -32602, not a result."""
+    """Calling a tool that is not offered gives error -32602, not a result."""
 
     async def act(client: Client) -> None:
         for tool in ("nothing", "enqueue"):
@@ -239,7 +241,7 @@ def test_an_unknown_tool_is_a_fault_of_the_protocol(service: Running) -> None:
     ],
 )  # fmt: skip
 def test_h16_pages_of_elsewhere_stay_outside(listing: Running, headers: dict[str, str], status: int) -> None:
-    """H16: a good key does not let a page of another origin in, nor one that has its name point here."""
+    """H16: a valid key does not bypass the origin and host checks."""
     reply = post(listing, "tools/list", **headers)
     assert reply.status == status
     if status == 403:
@@ -247,7 +249,7 @@ def test_h16_pages_of_elsewhere_stay_outside(listing: Running, headers: dict[str
 
 
 def test_h11_keys_in_arguments_come_back_nowhere(service: Running) -> None:
-    """H11: the caller's key in an argument is refused; no answer, event or log has it."""
+    """H11: the caller's key in an argument is rejected, and appears in no response, event or log."""
     key = service.key()
     hidden = {"name": "claim", "arguments": {"queue": "q", "worker": key, "api_key": key}}
     assert post(service, "tools/call", hidden, key=key).code == "invalid_request"
@@ -259,7 +261,7 @@ def test_h11_keys_in_arguments_come_back_nowhere(service: Running) -> None:
 
 
 def test_h01_half_a_message_has_no_effect(service: Running) -> None:
-    """H01: clients that leave in the middle of their body leave nothing behind, and others are answered."""
+    """H01: clients that disconnect mid-body have no effect and do not disturb others."""
     head = (
         f"POST /mcp HTTP/1.1\r\nhost: {HOST}\r\nauthorization: Bearer {service.admin}\r\n"
         "content-type: application/json\r\ncontent-length: 1000\r\n\r\n"
@@ -273,7 +275,7 @@ def test_h01_half_a_message_has_no_effect(service: Running) -> None:
 
 
 def test_headers_must_not_belie_the_message(service: Running) -> None:
-    """A request that names one revision in its header and another in its `_meta` is refused with 400."""
+    """Different revisions in the header and in `_meta` give 400."""
     about = {
         "io.modelcontextprotocol/protocolVersion": "2026-07-28",
         "io.modelcontextprotocol/clientCapabilities": {},
@@ -283,7 +285,7 @@ def test_headers_must_not_belie_the_message(service: Running) -> None:
 
 
 def test_a_client_learns_which_revisions_there_are(service: Running) -> None:
-    """Who asks in a revision that is not spoken is told all that are, and so is who asks what there is."""
+    """Both the error for an unsupported revision and discovery list the supported revisions."""
     for version, method in (("2027-01-01", "tools/list"), ("2026-07-28", "server/discover")):
         about = {
             "io.modelcontextprotocol/protocolVersion": version,
@@ -298,7 +300,7 @@ def test_a_client_learns_which_revisions_there_are(service: Running) -> None:
 
 
 def _given(tool: str, lease: dict[str, Any]) -> dict[str, Any]:
-    """Arguments of a tool for this lease."""
+    """Return a tool's arguments for a lease."""
     more: dict[str, dict[str, Any]] = {
         "submit": {"idempotency_key": f"k-{lease['task_id']}"},
         "split": {"children": [{"brief": {}}]},

@@ -1,4 +1,4 @@
-"""Under which names `/mcp` may be asked, wherever it is served."""
+"""The host and origin checks of `/mcp`."""
 
 from __future__ import annotations
 
@@ -26,8 +26,9 @@ from tessera.service.request_parsing import Headers
     ],
 )  # fmt: skip
 def test_who_is_a_stranger(env: dict[str, str], host: str, origin: str | None, welcome: bool) -> None:
-    """Its own address and loopback names are known, listed names too; all addresses where it serves all, and
-    every name behind an edge. Loopback pages are let in where it serves the loopback alone.
+    """The bound address, loopback names and listed names are allowed.
+
+    A wildcard bind allows any IP address, an edge proxy any name, and a loopback bind loopback origins.
     """
     settings = from_environ({f"TESSERA_{name}": value for name, value in env.items()})
     headers = [(b"host", host.encode())] + ([(b"origin", origin.encode())] if origin else [])

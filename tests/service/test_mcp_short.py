@@ -1,4 +1,4 @@
-"""The short form of the tools, at `/mcp/short`, as the official client meets them."""
+"""The compact tools at `/mcp/short`, tested with the official client."""
 
 from __future__ import annotations
 
@@ -16,20 +16,20 @@ SHOWN_CHARS = 10 << 10  # of a result, by the agent program that shows least
 
 
 class Tools:
-    """The tools of one client."""
+    """One client's tools."""
 
     def __init__(self, service: Running, mode: str = MODES[0]) -> None:
         self._service, self._mode = service, mode
 
     def __call__(self, tool: str, **given: Any) -> Any:
-        """What a tool gives, which is told once."""
+        """Call a tool and return its value, checking that the result does not duplicate it."""
         result = self.result(tool, **given)
         assert not result.is_error, result.content
         assert result.content == []
         return result.structured_content
 
     def result(self, tool: str, **given: Any) -> Any:
-        """The whole result."""
+        """Call a tool and return the full result."""
         return talk(
             self._service, lambda client: client.call_tool(tool, given), self._mode, path="/mcp/short"
         )
@@ -37,24 +37,24 @@ class Tools:
 
 @pytest.fixture
 def tools(service: Running) -> Tools:
-    """The tools of the service that the tests share."""
+    """Provide the tools of the shared service."""
     return Tools(service)
 
 
 def small(document: Any) -> int:
-    """How many tokens a document costs, about."""
+    """Estimate the number of tokens in a document."""
     return len(json.dumps(document, separators=(",", ":"), ensure_ascii=False).encode()) // TOKEN_BYTES
 
 
 def listed(service: Running) -> list[dict[str, Any]]:
-    """The tools as they travel."""
+    """Return the tool list in its wire format."""
     message = {"jsonrpc": "2.0", "id": 1, "method": "tools/list"}
     found: list[dict[str, Any]] = service.post("/mcp/short", message).json["result"]["tools"]
     return found
 
 
 def test_the_list_costs_little(service: Running) -> None:
-    """All tools with what they give are under 2,500 tokens, and there is room for one or two more."""
+    """All tools and output schemas take under 2,500 tokens, with room for one or two more tools."""
     tools = listed(service)
     assert small(tools) < 2_500 - 2 * 250
     texts = [tool["name"] for tool in tools if "outputSchema" not in tool]
@@ -63,7 +63,7 @@ def test_the_list_costs_little(service: Running) -> None:
 
 @pytest.mark.parametrize("mode", MODES)
 def test_work_from_claim_to_the_end(service: Running, mode: str) -> None:
-    """Claim, heartbeat, split, park, resume and submit, without a field that could be left out."""
+    """Results of claim, heartbeat, split, park, resume and submit have no redundant fields."""
     queue, tools = service.queue(f"short-{mode}"), Tools(service, mode)
     service.enqueue(queue, brief={"do": "it"})
     lease = tools("claim", queue=queue, worker="w")["lease"]
@@ -86,7 +86,7 @@ def test_work_from_claim_to_the_end(service: Running, mode: str) -> None:
 
 
 def test_a_turn_costs_little(service: Running, tools: Tools) -> None:
-    """A claim and a submit, asked and answered, are under 500 tokens beside brief and output."""
+    """One claim and one submit take under 500 tokens, excluding brief and output."""
     service.enqueue(service.queue("short-turn"), brief={})
     asked = {"queue": "short-turn", "worker": "agent-1"}
     claimed = tools("claim", **asked)
@@ -96,9 +96,7 @@ def test_a_turn_costs_little(service: Running, tools: Tools) -> None:
 
 
 def test_agents_talk_while_they_work(service: Running) -> None:
-    """One agent warns the others, asks and goes on; its heartbeat brings the answer. The others see how far
-    it is, and the next holder has what it left.
-    """
+    """An agent can leave notes, report progress and ask a question, whose answer arrives with a heartbeat."""
     queue, one, two = service.queue("short-talk"), Tools(service, MODES[0]), Tools(service, MODES[-1])
     service.post("/v1/instructions", {"queue": queue, "text": "Be brief."})
     for title in ("Audit the pages", "Audit the queue"):
@@ -124,8 +122,8 @@ def test_agents_talk_while_they_work(service: Running) -> None:
 
 
 def test_what_is_long_is_read_in_pieces(service: Running, tools: Tools) -> None:
-    """A lease with a long brief and long outputs is shown whole by every agent program, what its holder needs
-    first. The long parts are named, and read to their end.
+    """A large lease fits every agent program's limit, with essentials first. Long parts can be read in
+    full.
     """
     queue, brief, output = service.queue("short-long"), {"text": "ü€" * 15_000}, ["x" * 120_000]
     first = service.enqueue(queue, brief={})
@@ -153,7 +151,7 @@ def test_what_is_long_is_read_in_pieces(service: Running, tools: Tools) -> None:
 
 
 def test_a_brief_that_nests_deeply_is_read(service: Running, tools: Tools) -> None:
-    """What clients' parsers would give up on does not cost the lease."""
+    """A brief that client parsers cannot handle does not lose the lease."""
     deep = json.loads('{"a":' * 450 + "1" + "}" * 450)
     service.enqueue(service.queue("short-deep"), brief=deep)
     lease = tools("claim", queue="short-deep", worker="w")["lease"]
@@ -162,7 +160,7 @@ def test_a_brief_that_nests_deeply_is_read(service: Running, tools: Tools) -> No
 
 
 def test_an_empty_claim_says_whether_to_stay(service: Running, tools: Tools) -> None:
-    """Others' leases, tasks that are not due yet or wait for others, and questions without an answer."""
+    """Results account for others' leases, delayed and blocked tasks, and unanswered questions."""
     queue = service.queue("short-rest")
     for _ in range(2):
         service.enqueue(queue)
@@ -175,14 +173,14 @@ def test_an_empty_claim_says_whether_to_stay(service: Running, tools: Tools) -> 
 
 
 def test_a_refusal_in_few_words(service: Running, tools: Tools) -> None:
-    """It says what is wrong and what to do, and nothing else."""
+    """An error states only the problem and the next step."""
     result = tools.result("claim", queue="nobody-has-this", worker="w")
     assert result.is_error
     assert json.loads(result.content[0].text).keys() == {"code", "detail", "next"}
 
 
 def test_the_wide_set_is_told_once(tmp_path: Any) -> None:
-    """With TESSERA_MCP_TOOLS=all there are the other tools too, and their results are told once."""
+    """TESSERA_MCP_TOOLS=all adds the other tools, whose results are not duplicated either."""
     with serving(tmp_path, TESSERA_MCP_TOOLS="all") as service:
         queue, tools = service.queue("q"), Tools(service)
         task_id = tools("enqueue", queue=queue, kind="k", brief={}, title="Dig a well")["task_id"]
@@ -192,7 +190,7 @@ def test_the_wide_set_is_told_once(tmp_path: Any) -> None:
 
 
 def test_schemas_promise_what_comes(service: Running) -> None:
-    """The official client holds each result to its schema, which allows fields that come later."""
+    """Results pass the official client's validation, and the schemas allow future fields."""
 
     async def act(client: Client) -> None:
         for tool in (await client.list_tools()).tools:

@@ -1,4 +1,4 @@
-"""The figures: who may read them, what they tell, and that they agree with the doctor."""
+"""Prometheus metrics: access control, values, and agreement with `tessera doctor`."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ Figures = dict[tuple[str, frozenset[tuple[str, str]]], float]
 
 
 def figures_of(text: str) -> Figures:
-    """Every sample of a page, by name and labels."""
+    """Parse a scrape into samples, by name and labels."""
     return {
         (sample.name, frozenset(sample.labels.items())): sample.value
         for family in text_string_to_metric_families(text)
@@ -39,7 +39,7 @@ def figures_of(text: str) -> Figures:
 
 
 def figures(service: Running) -> Figures:
-    """What an admin reads."""
+    """Scrape the metrics with the admin key."""
     reply = service.get("/metrics")
     assert reply.status == 200
     assert reply.headers["content-type"].startswith("text/plain")
@@ -47,13 +47,13 @@ def figures(service: Running) -> Figures:
 
 
 def at(found: Figures, name: str, **labels: str) -> float:
-    """One figure."""
+    """Return one sample's value."""
     return found[name, frozenset(labels.items())]
 
 
 @contextmanager
 def open_to_this_machine(folder: Path, **env: str) -> Iterator[tuple[Running, str]]:
-    """A service, and where its figures are to be had without a key."""
+    """Run a service with a metrics port, and yield it with the metrics URL."""
     with serving(folder, TESSERA_METRICS_PORT="0", **env) as service:
         service.get("/healthz")
         found = re.search(r"metrics at (http://127\.0\.0\.1:\d+/metrics)", service.log.read_text())
@@ -62,7 +62,7 @@ def open_to_this_machine(folder: Path, **env: str) -> Iterator[tuple[Running, st
 
 
 def test_who_may_read_them(service: Running) -> None:
-    """An admin's key may, under GET and HEAD; another key may not, nor nobody, nor a key in the query."""
+    """Only an admin key in the `Authorization` header can read metrics, with GET or HEAD."""
     assert service.get("/metrics", key=None).code == "unauthorized"
     assert service.get("/metrics", key=service.key(scopes=["store"])).code == "scope_denied"
     assert service.get(f"/metrics?key={service.admin}", key=None).code == "unauthorized"
@@ -73,7 +73,7 @@ def test_who_may_read_them(service: Running) -> None:
 
 
 def test_the_edge_comes_first(tmp_path: Path) -> None:
-    """Behind an edge the figures, unlike health, are for requests that come by it."""
+    """Unlike health, metrics require the edge secret if there is one."""
     with serving(tmp_path, TESSERA_EDGE_SECRET="edge-secret") as own:
         assert own.get("/healthz").status == 200
         assert own.get("/metrics").code == "forbidden"
@@ -81,9 +81,7 @@ def test_the_edge_comes_first(tmp_path: Path) -> None:
 
 
 def test_a_port_of_this_machine_needs_no_key(tmp_path: Path) -> None:
-    """With TESSERA_METRICS_PORT there are figures on a port of 127.0.0.1, and nothing else there; a page
-    whose name was made to point at this machine gets none.
-    """
+    """TESSERA_METRICS_PORT serves only metrics, only on loopback, and rejects other host names."""
     with open_to_this_machine(tmp_path) as (service, url):
         service.queue("q")
         assert at(figures_of(httpx.get(url).text), "tessera_tasks", queue="q", state="ready") == 0
@@ -97,7 +95,7 @@ def test_a_port_of_this_machine_needs_no_key(tmp_path: Path) -> None:
 
 
 def test_workspaces_are_for_admins(tmp_path: Path) -> None:
-    """The port that needs no key knows of no workspace's queue; an admin's key shows it."""
+    """The keyless port hides workspace queues. An admin key shows them."""
     with open_to_this_machine(tmp_path) as (service, url):
         service.queue("plain")
         with tessera.open(str(service.store)) as store:
@@ -109,9 +107,7 @@ def test_workspaces_are_for_admins(tmp_path: Path) -> None:
 
 
 def test_they_tell_what_has_happened(own: Running) -> None:
-    """Calls by verb and outcome, tasks by state, the age of the oldest, commits and syncs, what waits: each
-    figure is what was done.
-    """
+    """Counters and gauges match the work that was done."""
     own.queue("q")
     own.queue("empty")
     tasks = [own.enqueue("q") for _ in range(3)]
@@ -150,7 +146,7 @@ def test_they_tell_what_has_happened(own: Running) -> None:
 
 
 def test_tools_count_as_verbs(service: Running) -> None:
-    """A verb that is called over MCP counts under its name like one over HTTP."""
+    """An operation called over MCP is counted like one called over HTTP."""
     before = figures(service)
     call = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": {"name": "queues", "arguments": {}}}
     headers = {"accept": "application/json, text/event-stream", "mcp-protocol-version": "2025-11-25"}
@@ -177,7 +173,7 @@ SHARED: dict[type[Struct], dict[str, str]] = {
 
 
 def told_by(doctor: Diagnosis) -> Figures:
-    """The figures of a diagnosis, as the page would have them."""
+    """Convert a diagnosis to the samples that a scrape should contain."""
     assert doctor.times is not None
     told = [(one, {}) for one in (doctor.files, doctor.times) if one is not None]
     told += [(one, {"queue": queue}) for queue, one in doctor.times.late.items()]
@@ -190,9 +186,9 @@ def told_by(doctor: Diagnosis) -> Figures:
 
 
 def test_the_doctor_agrees(tmp_path: Path) -> None:
-    """Every figure that `tessera doctor` tells is on the page and the same there: what time alone changes
-    lies between a diagnosis before and one after, all else is equal. A queue that the doctor does not name
-    has nothing overdue there either.
+    """Every value that `tessera doctor` reports matches the metrics.
+
+    Time-dependent values lie between two diagnoses. Queues that the doctor omits have nothing overdue.
     """
     assert all(set(names) == set(kind.__struct_fields__) for kind, names in SHARED.items())
     real = real_runtime()
@@ -224,7 +220,7 @@ def test_the_doctor_agrees(tmp_path: Path) -> None:
 
 
 def test_a_store_on_postgresql_has_figures_too(dsn: str) -> None:
-    """Of a store on PostgreSQL there is everything but what a file has."""
+    """PostgreSQL reports every metric except those about files."""
     with tessera.open(dsn) as store, testing.serving(dsn) as service:
         store.define_queue("q")
         headers = {"authorization": f"Bearer {store.issue_key(scopes=['admin']).key}"}
@@ -242,8 +238,8 @@ def test_a_store_on_postgresql_has_figures_too(dsn: str) -> None:
 
 
 def test_what_alerts_count_is_there_from_the_start(tmp_path: Path) -> None:
-    """A counter that an alert watches is at 0 before anything has happened, so that its first rise is seen;
-    and of every queue it is told whether it is paused.
+    """Counters used by alerts start at 0, so their first increase is seen. Every queue reports if it is
+    paused.
     """
     with serving(tmp_path) as own:
         own.queue("paused", paused=True)
@@ -259,7 +255,7 @@ def test_what_alerts_count_is_there_from_the_start(tmp_path: Path) -> None:
 
 @pytest.fixture
 def wakes(tmp_path: Path) -> Iterator[dict[str, str]]:
-    """A wake service, and the environment that leads to it."""
+    """Run a wake service, and yield the environment that points to it."""
     env = {"TESSERA_WAKE_HOME": str(tmp_path / "wake"), "TESSERA_WAKE_STATE": str(tmp_path / "state")}
     command = [sys.executable, "-m", "tessera.cli.main", "wake", "serve"]
     process = subprocess.Popen(command, env={**os.environ, **env}, stdout=subprocess.PIPE, text=True)
@@ -271,7 +267,7 @@ def wakes(tmp_path: Path) -> Iterator[dict[str, str]]:
 
 
 def test_wakes_are_told_of_where_they_run(tmp_path: Path, wakes: dict[str, str]) -> None:
-    """Beside a wake service its figures are on the page; nothing is said of one that never ran."""
+    """Wake metrics appear only if a wake service has run."""
     with serving(tmp_path, **wakes) as own:
         found = figures(own)
     assert at(found, "tessera_wake_up") == 1
@@ -281,7 +277,7 @@ def test_wakes_are_told_of_where_they_run(tmp_path: Path, wakes: dict[str, str])
 
 
 def test_what_the_dashboard_and_the_alerts_name_is_there(tmp_path: Path, wakes: dict[str, str]) -> None:
-    """Every figure that a file under deploy/ asks for is one that the page gives."""
+    """The service exports every metric used under deploy/."""
     with serving(tmp_path, **wakes) as own:
         own.queue("q")
         own.claim("q")

@@ -1,4 +1,4 @@
-"""A crowd of claims on a slow disk."""
+"""Overload from claims on a slow disk."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ DEADLINE_SECONDS = 3.0
 
 @dataclass
 class Told:
-    """What the crowd was told, and how long it took."""
+    """The responses to the claims, and their latencies."""
 
     statuses: Counter[int] = field(default_factory=Counter)
     slowest: float = 0
@@ -30,13 +30,13 @@ class Told:
 
 
 class Client:
-    """One kept connection."""
+    """A keep-alive connection."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, key: str) -> None:
         self._reader, self._writer, self._key = reader, writer, key
 
     async def post(self, path: str, body: dict[str, Any], *headers: str) -> tuple[int, str, float]:
-        """Status, head and seconds of a request."""
+        """Send a request and return its status, head and duration."""
         data = json.dumps(body).encode()
         lines = [f"POST {path} HTTP/1.1", "host: h", f"authorization: Bearer {self._key}", *headers]
         start = time.monotonic()
@@ -47,17 +47,17 @@ class Client:
         return int(head[9:12]), head, time.monotonic() - start
 
     def close(self) -> None:
-        """Hang up."""
+        """Close the connection."""
         self._writer.close()
 
 
 async def connected(service: Running) -> Client:
-    """A new connection."""
+    """Open a connection."""
     return Client(*await asyncio.open_connection("127.0.0.1", service.port), service.admin)
 
 
 async def protected(service: Running, held: list[str], seconds: float) -> list[float]:
-    """Seconds that heartbeats and submits take, one after the other."""
+    """Return the latencies of consecutive heartbeats and submits."""
     client, taken = await connected(service), []
     end = time.monotonic() + seconds
     while time.monotonic() < end:
@@ -72,7 +72,7 @@ async def protected(service: Running, held: list[str], seconds: float) -> list[f
 
 
 async def claim_again_and_again(service: Running, told: Told, end: float) -> None:
-    """One of the crowd."""
+    """Claim continuously on one connection."""
     client = await connected(service)
     while time.monotonic() < end:
         status, head, took = await client.post("/v1/tasks/claim", {"queue": "q", "worker": "w"})
@@ -84,7 +84,7 @@ async def claim_again_and_again(service: Running, told: Told, end: float) -> Non
 
 
 async def crowded(service: Running, held: list[str], told: Told) -> list[float]:
-    """What heartbeats and submits take beside the crowd, once it is there."""
+    """Return the latencies of heartbeats and submits under full claim load."""
     end = time.monotonic() + SECONDS
     crowd = [asyncio.create_task(claim_again_and_again(service, told, end)) for _ in range(CROWD)]
     await asyncio.sleep(1.5)
@@ -94,10 +94,10 @@ async def crowded(service: Running, held: list[str], told: Told) -> list[float]:
 
 
 def test_heartbeats_and_submits_do_not_wait_behind_claims(tmp_path: Path) -> None:
-    """While 500 connections claim without a pause, on a disk that takes a fifth of a second for a sync,
-    heartbeats and submits take in the middle at most three times as long as idle ones (behind the claims in
-    line it would be more); no claim waits longer than its deadline and its syncs, those that would are told
-    whole seconds; and afterwards all is as before.
+    """500 claiming connections on a disk with 0.2 s syncs at most triple median heartbeat and submit latency.
+
+    No claim waits longer than its deadline plus its syncs, rejected claims get a retry delay in whole
+    seconds, and the service recovers afterwards.
     """
     disk = tmp_path / "disk"
     disk.write_text("0")

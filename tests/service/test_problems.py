@@ -1,4 +1,4 @@
-"""Refusals over HTTP: each a problem document, each with its kind's status, none with a word too many."""
+"""HTTP errors are problem documents with the right status and no leaked details."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ TEMPLATES = {route.template: route for route in Routes(SURFACE.values())}
 
 
 def test_nothing_is_there(service: Running) -> None:
-    """An unknown path is `not_found`, with or without a key."""
+    """An unknown path gives `not_found`, with or without a key."""
     for path in ("/nothing", "/v1", "/v1/tasks/", "/v1/nothing", "/v1/tasks/a/b/c", "/V1/tasks"):
         reply = service.get(path)
         assert reply.code == "not_found"
@@ -28,9 +28,7 @@ def test_nothing_is_there(service: Running) -> None:
 
 @pytest.mark.parametrize("template", TEMPLATES)
 def test_h08_other_methods_are_told_which_there_are(service: Running, template: str) -> None:
-    """H08: a method that a path does not have is `method_not_allowed`, with the path's own methods in
-    `Allow`; and OPTIONS tells the same.
-    """
+    """H08: an unsupported method gives `method_not_allowed`, with the same `Allow` header as OPTIONS."""
     path, allowed = template.replace("{", "").replace("}", ""), TEMPLATES[template].allow
     for method in {"GET", "POST", "PUT", "DELETE", "PATCH", "HEAD"} - set(allowed.split(", ")):
         reply = service.call(method, path)
@@ -43,9 +41,7 @@ def test_h08_other_methods_are_told_which_there_are(service: Running, template: 
 
 
 def test_a_misspelt_field_is_told_with_the_one_that_was_meant(service: Running) -> None:
-    """A body's and a query's unknown field is told with the one that was meant; without a near one, and
-    where one is missing, with all that are taken there: not those that the path or a header has.
-    """
+    """An unknown field gets a suggestion. Otherwise the error lists the fields accepted in that place."""
     assert (
         service.post("/v1/tasks", {"queu": "q"}).json["detail"]
         == "Unknown field 'queu': did you mean 'queue'?"
@@ -63,12 +59,12 @@ def test_a_misspelt_field_is_told_with_the_one_that_was_meant(service: Running) 
 
 
 def test_json_that_is_cut_off_is_told(service: Running) -> None:
-    """A body that ends before its JSON does is told so."""
+    """A truncated body is reported as such."""
     assert service.post("/v1/tasks", b'{"queue": "q"').json["detail"] == "Unexpected end of JSON"
 
 
 def test_a_look_at_a_writing_path_changes_nothing(service: Running) -> None:
-    """GET on every writing path leaves counts and log as they were."""
+    """GET on a write route changes neither counts nor the event log."""
     service.queue("untouched")
     service.enqueue("untouched")
     before = service.get("/v1/events?limit=10000").json["events"][-1]["seq"]
@@ -80,7 +76,7 @@ def test_a_look_at_a_writing_path_changes_nothing(service: Running) -> None:
 
 
 def test_head_is_get_without_the_body(service: Running) -> None:
-    """HEAD answers with the headers of GET and no body."""
+    """HEAD returns the headers of GET and no body."""
     whole, head = service.get("/v1/queues"), service.call("HEAD", "/v1/queues")
 
     assert head.body == b""
@@ -108,9 +104,7 @@ def test_head_is_get_without_the_body(service: Running) -> None:
     ],
 )
 def test_h08_a_wrong_body_is_refused_by_its_kind(service: Running, body: bytes, status: int) -> None:
-    """H08: what the model does not take is 400 `invalid_request`, never 422, and says where; what it names
-    and does not exist is 404.
-    """
+    """H08: invalid input gives 400 (never 422) with its location. A missing resource gives 404."""
     service.queue("problems")
     reply = service.post("/v1/tasks", body, headers={"content-type": "application/json"})
 
@@ -126,17 +120,17 @@ def test_h08_a_wrong_body_is_refused_by_its_kind(service: Running, body: bytes, 
     "/v1/tasks/x?wait=nan", "/v1/counts?recount=perhaps", "/v1/tasks/%ff",
 ])  # fmt: skip
 def test_a_wrong_query_is_refused(service: Running, path: str) -> None:
-    """Unknown names, names given twice, wrong types and values out of range are 400 in a query too."""
+    """Unknown, repeated, mistyped and out-of-range query parameters give 400."""
     assert service.get(path).code == "invalid_request"
 
 
 def test_a_writing_path_takes_no_query(service: Running) -> None:
-    """A query where none belongs is refused rather than ignored."""
+    """An unexpected query string is rejected, not ignored."""
     assert service.post("/v1/tasks/claim?queue=q", {"queue": "q", "worker": "w"}).code == "invalid_request"
 
 
 def test_a_name_of_the_path_stays_out_of_the_body(service: Running) -> None:
-    """A field that the path gives already is refused in the body, once or twice."""
+    """A path parameter repeated in the body is rejected."""
     reply = service.post("/v1/jobs/one", {"job_id": "two", "status": "completed"})
 
     assert reply.code == "invalid_request"
@@ -144,7 +138,7 @@ def test_a_name_of_the_path_stays_out_of_the_body(service: Running) -> None:
 
 
 def test_an_idempotency_key_is_a_header(service: Running) -> None:
-    """In the body of a submit it is refused, and without the header too; twice the header is refused."""
+    """A submit's idempotency key must be sent in exactly one header, and not in the body."""
     service.queue("headers")
     task = service.enqueue("headers")
     service.claim("headers")
@@ -156,8 +150,8 @@ def test_an_idempotency_key_is_a_header(service: Running) -> None:
 
 
 def test_h08_the_unforeseen_has_no_detail(own: Running) -> None:
-    """H08: a store that was broken under the service gives 500 `internal`: the log has the trace, the answer
-    has nothing of it, and the service goes on.
+    """H08: a corrupted store gives 500 `internal` with the traceback only in the log. The service
+    continues.
     """
     own.queue("q")
     broken = sqlite3.connect(own.store)
@@ -176,7 +170,7 @@ def test_h08_the_unforeseen_has_no_detail(own: Running) -> None:
 
 
 def test_no_http_is_a_problem_too(service: Running) -> None:
-    """What is no HTTP at all is answered with a problem document and the end of the connection."""
+    """Input that is not HTTP gets a problem document, and the connection closes."""
     with service.raw(b"HELLO\r\n\r\n") as bare:
         reply = reply_on(bare)
         assert reply.code == "invalid_request"
@@ -186,7 +180,7 @@ def test_no_http_is_a_problem_too(service: Running) -> None:
 
 
 def test_each_answer_has_an_id_that_the_log_knows(service: Running) -> None:
-    """The id in the header of an answer is in the log, with the route's template and no path or query."""
+    """A response's request id is logged with the route template, but not the path or query."""
     reply = service.get("/v1/tasks/very-secret-path?wait=0")
     request_id = reply.headers["x-request-id"]
     service.get("/v1/nothing/very-secret-path?very-secret-query=1")
@@ -199,7 +193,7 @@ def test_each_answer_has_an_id_that_the_log_knows(service: Running) -> None:
 
 @pytest.mark.parametrize("path", ["/healthz", "/v1/nothing", "/v1/queues"])
 def test_every_answer_has_the_date_and_every_problem_its_phrase(service: Running, path: str) -> None:
-    """The date is the instant of the answer; the title of a problem is the phrase of its status."""
+    """`Date` is the time of the response, and a problem's title is its status phrase."""
     reply = service.get(path)
 
     assert abs(parsedate_to_datetime(reply.headers["date"]).timestamp() - time.time()) < 60

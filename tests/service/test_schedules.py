@@ -1,4 +1,4 @@
-"""Two services settle the slots of one database while their clock is put forward and back."""
+"""Two services process one database's schedules while the clock jumps."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ HOUR = 3_600
 
 
 def test_two_services_and_a_clock_that_steps(dsn: str, tmp_path: Path) -> None:
-    """On the night on which clocks in Berlin leave out 02:30, its task is due at 03:00. Then the clock steps
-    by an hour, forward and back: each slot has one task.
+    """A 02:30 slot skipped by daylight saving time runs at 03:00. Clock jumps still give one task per
+    slot.
     """
     clock, real = Clock(tmp_path / "clock"), real_runtime()
     change = datetime(2027, 3, 28, 1, 0, tzinfo=UTC).timestamp()
@@ -40,7 +40,7 @@ def test_two_services_and_a_clock_that_steps(dsn: str, tmp_path: Path) -> None:
             assert service.stdout.readline().startswith(b"http")
 
         def await_tasks(*slots: str) -> None:
-            """Wait until the tasks of some slots are there, and no others."""
+            """Wait until exactly the given slots have tasks."""
             until = time.monotonic() + 30
             while (made := {one.task_id for one in store.tasks("q").tasks}) != set(slots):
                 assert time.monotonic() < until, made

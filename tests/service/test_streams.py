@@ -1,4 +1,4 @@
-"""The log as server-sent events."""
+"""The event log as server-sent events."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.service.running import HOST, Running
 
 
 class Follower:
-    """A client of the stream."""
+    """An event stream client."""
 
     def __init__(self, service: Running, query: str = "follow=true", key: str = "", **headers: str) -> None:
         self._connection = http.client.HTTPConnection(HOST, service.port, timeout=20)
@@ -23,7 +23,7 @@ class Follower:
         self.answer = self._connection.getresponse()
 
     def event(self) -> dict[str, Any] | None:
-        """The next event, checked against its own lines; None at the end of the stream."""
+        """Read and validate the next event, or return None at the end of the stream."""
         fields: dict[str, str] = {}
         while line := self.answer.readline().decode():
             if line == "\n" and "data" in fields:
@@ -35,18 +35,18 @@ class Follower:
         return None
 
     def close(self) -> None:
-        """Hang up."""
+        """Close the connection."""
         self.answer.close()
         self._connection.close()
 
 
 def last_seq(service: Running) -> int:
-    """Where the log ends."""
+    """Return the sequence number of the latest event."""
     return int(service.get("/v1/events?limit=10000").json["events"][-1]["seq"])
 
 
 def test_a_follower_is_told_each_line_once_and_in_order(service: Running) -> None:
-    """What was there and what comes is told in the order of `seq`, without a gap, and promptly."""
+    """Existing and new events arrive promptly, in order and without gaps."""
     service.queue("told")
     after = last_seq(service)
     follower = Follower(service, f"follow=true&after={after}")
@@ -66,7 +66,7 @@ def test_a_follower_is_told_each_line_once_and_in_order(service: Running) -> Non
 
 
 def test_a_follower_goes_on_where_it_was(service: Running) -> None:
-    """`Last-Event-ID` counts more than `after`, so a browser that comes back misses nothing."""
+    """`Last-Event-ID` overrides `after`, so a reconnecting browser misses nothing."""
     service.queue("back")
     first = last_seq(service)
     service.enqueue("back")
@@ -83,7 +83,7 @@ def test_a_follower_goes_on_where_it_was(service: Running) -> None:
 
 
 def test_another_processs_lines_are_told(service: Running) -> None:
-    """What a command writes to the store beside the service reaches the followers too."""
+    """Events written by another process are streamed too."""
     follower = Follower(service, f"follow=true&after={last_seq(service)}")
     with tessera.open(str(service.store)) as store:
         store.define_queue("beside")
@@ -95,7 +95,7 @@ def test_another_processs_lines_are_told(service: Running) -> None:
 
 
 def test_a_revoked_key_ends_its_stream(service: Running) -> None:
-    """The key is checked at every look: once revoked, its stream ends and tells nothing that came after."""
+    """Revoking a key ends its stream before any later event."""
     issued = service.post("/v1/admin/keys", {"scopes": ["admin"]}).json
     follower = Follower(service, f"follow=true&after={last_seq(service)}", key=issued["key"])
     service.post(f"/v1/admin/keys/{issued['grant']['key_id']}/revoke")
@@ -109,12 +109,12 @@ def test_a_revoked_key_ends_its_stream(service: Running) -> None:
 
 @pytest.mark.parametrize("grant", [{}, {"scopes": ["store"]}])
 def test_the_log_is_for_operators(service: Running, grant: dict[str, Any]) -> None:
-    """A key without the admin scope is refused with a problem, not with a stream."""
+    """A key without the admin scope gets an error, not a stream."""
     assert service.get("/v1/events?follow=true", key=service.key(**grant)).code == "scope_denied"
 
 
 def test_followers_that_leave_are_forgotten(service: Running) -> None:
-    """A hundred followers that come and go leave no thread and no connection behind."""
+    """A hundred short-lived streams leak no threads or connections."""
     before = service.threads()
     followers = [Follower(service, f"follow=true&after={last_seq(service)}") for _ in range(100)]
     service.queue("left")

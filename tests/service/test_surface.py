@@ -1,4 +1,4 @@
-"""Every row of the surface, through the service: reachable, with its status, for whom it is meant."""
+"""Every operation is reachable over HTTP, with the right status and permissions."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ HOLDER = {name for name, row in ROWS.items() if row.needs.startswith("the key th
 
 @pytest.mark.parametrize("name", ROWS)
 def test_answers_whom_it_is_for(service: Running, name: str) -> None:
-    """A row answers its status and its model to a key that has what the row needs."""
+    """With a sufficient key, each operation returns its status and model."""
     stage, row = Stage(service), ROWS[name]
     if name in AGENT:
         stage.lite_ready()
@@ -42,9 +42,7 @@ def test_answers_whom_it_is_for(service: Running, name: str) -> None:
 
 @pytest.mark.parametrize("name", ROWS)
 def test_needs_a_key(service: Running, name: str) -> None:
-    """Without a key, and with a wrong one, a row is `unauthorized`, before it looks at what is asked; only
-    health is for everybody.
-    """
+    """A missing or invalid key gives `unauthorized` before validation. Only health is public."""
     path = (ROWS[name].path or "").replace("{", "").replace("}", "")
     without = service.call(ROWS[name].method, path, key=None)
     wrong = service.call(ROWS[name].method, path, key="tessera_none")
@@ -59,7 +57,7 @@ def test_needs_a_key(service: Running, name: str) -> None:
 
 @pytest.mark.parametrize("name", sorted(ADMIN))
 def test_operators_rows_need_an_admin_key(service: Running, name: str) -> None:
-    """What only operators may do is `scope_denied` to a key that covers everything else."""
+    """Admin operations give `scope_denied` to a key with every other permission."""
     stage = Stage(service)
 
     reply = ask(stage, ROWS[name], service.key(effect_classes=["read", "write-internal"]))
@@ -69,7 +67,7 @@ def test_operators_rows_need_an_admin_key(service: Running, name: str) -> None:
 
 @pytest.mark.parametrize("name", sorted(STORE))
 def test_the_stores_rows_need_its_scope(service: Running, name: str) -> None:
-    """What belongs to the store is `forbidden` to a key without the store scope, admin or not."""
+    """Store operations give `forbidden` without the store scope, even to an admin."""
     stage = Stage(service)
 
     for scopes in ([], ["admin"]):
@@ -81,7 +79,7 @@ def test_the_stores_rows_need_its_scope(service: Running, name: str) -> None:
     "name", sorted(set(ROWS) - ADMIN - ANY_KEY - STORE - AGENT - WORKSPACE - WITHOUT_KEY)
 )
 def test_another_queues_key_is_forbidden(service: Running, name: str) -> None:
-    """A key for another queue is `forbidden` whatever it would do to a task of this one."""
+    """A key for another queue gets `forbidden` from every task operation."""
     stage = Stage(service)
     other = service.key(queues=["elsewhere"], scopes=["store"])
 
@@ -96,7 +94,7 @@ def test_another_queues_key_is_forbidden(service: Running, name: str) -> None:
 
 @pytest.mark.parametrize("name", sorted(HOLDER - {"submit_batch"}))
 def test_another_holder_is_denied(service: Running, name: str) -> None:
-    """A key that covers the queue but did not claim the lease is `scope_denied`."""
+    """A key that covers the queue but did not claim the lease gets `scope_denied`."""
     stage = Stage(service)
 
     reply = ask(stage, ROWS[name], service.key(queues=[stage.queue]))
@@ -105,7 +103,7 @@ def test_another_holder_is_denied(service: Running, name: str) -> None:
 
 
 def test_the_table_is_all_there_is(service: Running) -> None:
-    """Every way to ask is a row, and every row with fields is asked for something here."""
+    """The test data covers exactly the operations that take fields."""
     assert set(ASKS) <= set(ROWS)
     for name in set(ROWS) - set(ASKS):
         required = [one for one in msgspec.structs.fields(ROWS[name].ask) if one.required]

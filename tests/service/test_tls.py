@@ -1,4 +1,4 @@
-"""A service with a certificate: asked by those who trust it, and ended in good time."""
+"""Serving over TLS."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from tests.service.running import HOST, Running, serving
 
 @pytest.fixture
 def authority() -> trustme.CA:
-    """Who signs the service's certificate."""
+    """Create a certificate authority."""
     return trustme.CA()
 
 
 @pytest.fixture
 def secure(authority: trustme.CA, tmp_path: Path) -> Iterator[Running]:
-    """A service with a certificate."""
+    """Run a service with a certificate."""
     made = authority.issue_cert(HOST)
     certificate, key = tmp_path / "certificate.pem", tmp_path / "key.pem"
     made.cert_chain_pems[0].write_to_path(certificate)
@@ -37,7 +37,7 @@ def secure(authority: trustme.CA, tmp_path: Path) -> Iterator[Running]:
 def test_a_client_that_trusts(
     secure: Running, authority: trustme.CA, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whoever trusts the certificate's authority is answered; whoever does not is told what to do."""
+    """A client that trusts the authority can connect. Any other gets an error with advice."""
     url = f"https://{HOST}:{secure.port}"
     with tessera.open(url, key=secure.admin) as stranger, pytest.raises(Unavailable, match="SSL_CERT_FILE"):
         stranger.health()
@@ -50,7 +50,7 @@ def test_a_client_that_trusts(
 
 
 def test_silent_clients_do_not_hold_up_the_end(secure: Running, authority: trustme.CA) -> None:
-    """A client that keeps its connection open and says nothing does not keep a service from stopping."""
+    """An idle TLS connection does not delay shutdown."""
     trusts = ssl.create_default_context()
     authority.configure_trust(trusts)
     with (

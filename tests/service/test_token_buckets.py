@@ -10,7 +10,7 @@ from tessera.service.token_buckets import BUCKETS_MAX, Buckets
 
 
 def test_so_many_at_once_then_one_each_time() -> None:
-    """A full bucket gives its size at once, then one for each so many seconds, and says how long it takes."""
+    """A full bucket allows a burst, then one token per interval, and reports the wait."""
     buckets = Buckets(3, 2)
 
     assert [buckets.take("a", 0) for _ in range(4)] == [None, None, None, 2]
@@ -21,7 +21,7 @@ def test_so_many_at_once_then_one_each_time() -> None:
 
 
 def test_a_long_rest_fills_no_more_than_the_bucket() -> None:
-    """However long nothing is taken, no more than the size is there; a clock set back takes nothing."""
+    """A bucket never exceeds its size, and loses nothing if the clock goes back."""
     buckets = Buckets(2, 1)
     buckets.take("a", 0)
 
@@ -31,7 +31,7 @@ def test_a_long_rest_fills_no_more_than_the_bucket() -> None:
 
 @given(st.lists(st.integers(0, 5 * SECOND_US), max_size=200))
 def test_no_pattern_gets_more_than_the_rate(pauses: list[int]) -> None:
-    """Whatever the pattern of attempts, no more pass than the size and the time that has passed."""
+    """No pattern of attempts gets more than the size plus the refills."""
     buckets, now, taken = Buckets(5, 1), 0, 0
     for pause in pauses:
         now += pause
@@ -41,7 +41,7 @@ def test_no_pattern_gets_more_than_the_rate(pauses: list[int]) -> None:
 
 
 def test_names_are_forgotten_in_order() -> None:
-    """Memory is bounded: beyond so many names the one that was used least lately is forgotten, and full."""
+    """Beyond the limit, the least recently used bucket is evicted and so refilled."""
     buckets = Buckets(1, 1_000)
     for number in range(BUCKETS_MAX + 1):
         assert buckets.take(str(number), 0) is None

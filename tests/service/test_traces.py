@@ -1,4 +1,4 @@
-"""Traces: kept with the task from its enqueue to its submit, told to OpenTelemetry where that is wanted."""
+"""Trace context propagation from enqueue to submit, and OpenTelemetry spans."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ PARENT, SECOND = f"00-{TRACE}-b7ad6b7169203331-01", f"00-{OTHER}-00f067aa0ba902b
 
 
 class Collector:
-    """Whoever receives spans over OTLP."""
+    """A fake OTLP collector."""
 
     def __init__(self) -> None:
         spans: list[Any] = []
@@ -46,12 +46,12 @@ class Collector:
 
     @property
     def env(self) -> dict[str, str]:
-        """How a service or a worker is told of it."""
+        """Return the environment that points a service or worker at this collector."""
         url = f"http://127.0.0.1:{self.server.server_address[1]}"
         return {"TESSERA_TRACES": "on", "OTEL_EXPORTER_OTLP_ENDPOINT": url}
 
     def named(self, name: str) -> list[Any]:
-        """The spans of a name, in the order of their start."""
+        """Return the spans with a name, ordered by start time."""
         return sorted(
             (one for one in self.spans if one.name == name), key=lambda one: one.start_time_unix_nano
         )
@@ -59,7 +59,7 @@ class Collector:
 
 @pytest.fixture
 def collector() -> Iterator[Collector]:
-    """A collector for one test."""
+    """Run a collector for one test."""
     made = Collector()
     yield made
     made.server.shutdown()
@@ -67,7 +67,7 @@ def collector() -> Iterator[Collector]:
 
 
 def said(span: Any) -> dict[str, Any]:
-    """A span's attributes."""
+    """Return a span's attributes."""
     return {
         one.key: one.value.int_value if one.value.HasField("int_value") else one.value.string_value
         for one in span.attributes
@@ -75,20 +75,20 @@ def said(span: Any) -> dict[str, Any]:
 
 
 def in_trace(span: Any) -> str:
-    """The trace that a span belongs to."""
+    """Return a span's trace id."""
     return str(span.trace_id.hex())
 
 
 @contextmanager
 def traced(folder: Path, collector: Collector) -> Iterator[Running]:
-    """A service that tells the collector of everything by its end."""
+    """Run a service that has exported all its spans by the time it stops."""
     with serving(folder, **collector.env) as service:
         yield service
         assert service.stop() == 0
 
 
 def enqueue(service: Running, trace: str | None = None, **fields: Any) -> str:
-    """A task, in the trace of the request's header if there is one."""
+    """Enqueue a task, optionally with a `traceparent` header."""
     headers = {} if trace is None else {"traceparent": trace}
     reply = service.post("/v1/tasks", {"queue": "q", "kind": "k", "brief": {}, **fields}, headers=headers)
     assert reply.status == 201
@@ -96,9 +96,7 @@ def enqueue(service: Running, trace: str | None = None, **fields: Any) -> str:
 
 
 def test_a_task_keeps_its_trace(service: Running) -> None:
-    """A task's trace is what it names, else what the request's header names; a malformed header counts as
-    none. Every lease shows it, a heartbeat's answer too, and a second attempt's.
-    """
+    """A task's trace comes from its field, or else a valid header. Every lease and heartbeat returns it."""
     service.queue("q", backoff_base_seconds=0)
     for trace, fields in ((PARENT, {}), (SECOND, {"traceparent": PARENT}), ("nonsense", {}), (None, {})):
         task_id = enqueue(service, trace, **fields)
@@ -113,7 +111,7 @@ def test_a_task_keeps_its_trace(service: Running) -> None:
 
 
 def test_children_and_requeued_tasks_are_of_the_same_trace(tmp_path: Path) -> None:
-    """What comes of a task by split or requeue is in its trace."""
+    """Tasks created by a split or requeue inherit the trace."""
     with tessera.open(str(tmp_path / "s.db")) as store:
         store.define_queue("q", max_attempts=1)
         store.enqueue(queue="q", kind="k", brief={}, traceparent=PARENT)
@@ -134,7 +132,7 @@ def test_children_and_requeued_tasks_are_of_the_same_trace(tmp_path: Path) -> No
 
 
 def test_a_call_over_mcp_names_its_trace(service: Running) -> None:
-    """A task that is enqueued over MCP is of the trace in the call's `_meta`; a claim's result shows it."""
+    """A task enqueued over MCP takes its trace from `_meta`, and a claim returns it."""
     service.queue("tools")
     with serving(service.store.parent, TESSERA_MCP_TOOLS="all") as own:
         task = {"queue": "tools", "kind": "k", "brief": {}}
@@ -151,8 +149,9 @@ def _tool(service: Running, params: dict[str, Any]) -> Any:
 
 
 def test_one_trace_leads_from_enqueue_to_submit(tmp_path: Path, collector: Collector) -> None:
-    """Every verb is a span with its outcome. The enqueue is a child of the request's trace and the task is
-    of the enqueue; claim, heartbeat and submit link to the task's trace, and no span holds what was sent.
+    """Every operation is a span with an outcome and no request content.
+
+    The enqueue is a child of the request's trace. Claims, heartbeats and submits link to the task's trace.
     """
     with traced(tmp_path, collector) as service:
         service.queue("q")
@@ -185,9 +184,7 @@ def test_one_trace_leads_from_enqueue_to_submit(tmp_path: Path, collector: Colle
 
 
 def test_a_collector_that_hangs_does_not_keep_the_service(tmp_path: Path) -> None:
-    """A service ends in time although whoever should receive its spans takes the connection and says
-    nothing.
-    """
+    """An unresponsive collector does not block shutdown."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"http://127.0.0.1:{silent.getsockname()[1]}"
         with serving(tmp_path, TESSERA_TRACES="on", OTEL_EXPORTER_OTLP_ENDPOINT=url) as service:
@@ -196,7 +193,7 @@ def test_a_collector_that_hangs_does_not_keep_the_service(tmp_path: Path) -> Non
 
 
 def test_a_tool_is_a_span_too(tmp_path: Path, collector: Collector) -> None:
-    """A tool's call is a span of its verb, a child of the trace in its `_meta`."""
+    """A tool call is a span named after its operation, and a child of the trace in `_meta`."""
     with traced(tmp_path, collector) as service:
         service.queue("q")
         _tool(service, {"name": "queues", "arguments": {}, "_meta": {"traceparent": PARENT}})
@@ -229,9 +226,9 @@ trace.set_tracer_provider(provider)
 
 @pytest.mark.parametrize("with_otel", [False, True])
 def test_a_worker_passes_the_trace_on(tmp_path: Path, collector: Collector, with_otel: bool) -> None:
-    """What a worker does for a task is in the task's trace, whether or not its program uses OpenTelemetry:
-    the submit, and whatever its handler enqueues. If it does, the handler is a span of that trace; if it
-    does not, nothing of OpenTelemetry is loaded.
+    """A worker's submit and enqueues join the task's trace, with or without OpenTelemetry.
+
+    With it, the handler gets a span. Without it, OpenTelemetry is not imported.
     """
     end = "provider.shutdown()" if with_otel else "assert not any('opentelemetry' in m for m in sys.modules)"
     program = WORKER.format(setup=SETUP if with_otel else "", end=end)
@@ -256,9 +253,7 @@ def test_a_worker_passes_the_trace_on(tmp_path: Path, collector: Collector, with
 
 
 def test_what_is_not_asked_for_is_not_loaded(tmp_path: Path) -> None:
-    """A service that does not trace loads nothing of OpenTelemetry; one that is told to trace without the
-    extra does not start, and says what is missing.
-    """
+    """OpenTelemetry is not imported unless tracing is on. Tracing without the extra fails with advice."""
     telling = [sys.executable, "-X", "importtime", "-m", "tessera.cli.main", "serve"]
     with serving(tmp_path, program=telling) as service:
         service.queue("q")

@@ -1,4 +1,4 @@
-"""Claims that wait, looks that wait, and who gets nothing any more."""
+"""Long polling for claims, tasks and feeds."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.service.running import Aside, Running, serving
 
 
 def eventually(holds: Callable[[], Any], seconds: float = 10) -> None:
-    """Ask again until it holds."""
+    """Poll until a condition holds."""
     end = time.monotonic() + seconds
     while not holds():
         assert time.monotonic() < end, "it never came to hold"
@@ -26,14 +26,14 @@ def eventually(holds: Callable[[], Any], seconds: float = 10) -> None:
 
 
 def waiting(service: Running, queue: str, seconds: float = 20, **more: Any) -> Aside:
-    """A claim that waits, well on its way."""
+    """Start a claim and let it begin waiting."""
     aside = Aside(service.claim, queue, wait_seconds=seconds, **more)
     time.sleep(0.2)
     return aside
 
 
 def test_an_empty_claim_says_when_to_come_back(service: Running) -> None:
-    """204 carries the whole seconds until something falls due, 1 to 30, waited out or not."""
+    """A 204 has `Retry-After` of 1 to 30 seconds until the next task is due, with or without waiting."""
     service.queue("empty")
     assert service.claim("empty").headers["retry-after"] == "30"
     service.enqueue("empty", delay_seconds=7)
@@ -45,7 +45,7 @@ def test_an_empty_claim_says_when_to_come_back(service: Running) -> None:
 
 @pytest.mark.parametrize("path", ["claim", "claim-batch"])
 def test_a_waiting_claim_gets_what_comes(service: Running, path: str) -> None:
-    """A task that is enqueued goes to the claim that waits, at once."""
+    """A waiting claim gets a new task immediately."""
     service.queue(f"comes-{path}")
     body = {"queue": f"comes-{path}", "worker": "w", "wait_seconds": 20}
     aside = Aside(service.post, f"/v1/tasks/{path}", body)
@@ -62,7 +62,7 @@ def test_a_waiting_claim_gets_what_comes(service: Running, path: str) -> None:
 @pytest.mark.parametrize("how", ["released", "resumed", "retry", "lapse", "delay", "dependency", "unpaused",
                                  "another process"])  # fmt: skip
 def test_whatever_makes_a_task_claimable_wakes(service: Running, how: str) -> None:
-    """A waiting claim gets a task however it became claimable: by a verb, by time, by another process."""
+    """A waiting claim gets a task made claimable by an operation, by time or by another process."""
     name = service.queue(
         f"wakes-{how.replace(' ', '-')}", backoff_base_seconds=1, heartbeat_seconds=1, miss_limit=1
     )
@@ -98,9 +98,7 @@ def test_whatever_makes_a_task_claimable_wakes(service: Running, how: str) -> No
 
 
 def test_waiters_are_served_in_order_and_by_what_they_take(service: Running) -> None:
-    """Of those that look for the same the first comes first; one that looks for another kind keeps waiting,
-    and holds up nobody.
-    """
+    """Similar claims are served in order. A claim for another kind keeps waiting and blocks no others."""
     service.queue("order")
     other = waiting(service, "order", kinds=["other"])
     first, second = (waiting(service, "order", kinds=["k"]) for _ in range(2))
@@ -115,7 +113,7 @@ def test_waiters_are_served_in_order_and_by_what_they_take(service: Running) -> 
 
 
 def test_a_batch_feeds_many_waiters(service: Running) -> None:
-    """Forty tasks enqueued at once end forty waits, each with its own task."""
+    """Forty tasks enqueued together go to forty waiting claims, one each."""
     service.queue("many")
     asides = [Aside(service.claim, "many", wait_seconds=20) for _ in range(40)]
     time.sleep(0.5)
@@ -125,9 +123,7 @@ def test_a_batch_feeds_many_waiters(service: Running) -> None:
 
 
 def test_who_hung_up_claims_nothing(service: Running) -> None:
-    """Claims whose clients have gone, waiting or just sent, leave no lease behind and no attempt of a task
-    that came after.
-    """
+    """Claims from disconnected clients leave no lease and use no attempt of a later task."""
     service.queue("gone")
     body = json.dumps({"queue": "gone", "worker": "w", "wait_seconds": 20}).encode()
     head = (
@@ -146,9 +142,7 @@ def test_who_hung_up_claims_nothing(service: Running) -> None:
 
 
 def test_who_hung_up_at_the_last_moment_gives_back(service: Running) -> None:
-    """A client that hangs up right after asking holds up no task: the lease is given back, no failure
-    counted.
-    """
+    """If a client disconnects right after claiming, the lease is released without counting a failure."""
     service.queue("late")
     for _ in range(30):
         service.enqueue("late")
@@ -171,7 +165,7 @@ def test_who_hung_up_at_the_last_moment_gives_back(service: Running) -> None:
 
 
 def test_a_keyed_claim_survives_a_lost_answer(service: Running) -> None:
-    """Under an idempotency key the lease of a client that hung up stays, and the same key gets it again."""
+    """With an idempotency key, a disconnected client's lease is kept and returned to its retry."""
     service.queue("keyed")
     task_id = service.enqueue("keyed")
     body = {"queue": "keyed", "worker": "w", "wait_seconds": 5}
@@ -184,7 +178,7 @@ def test_a_keyed_claim_survives_a_lost_answer(service: Running) -> None:
 
 
 def test_pending_claims_are_bounded(tmp_path: Path) -> None:
-    """Over the cap of waiting claims there is 429 with `Retry-After`, definite; heartbeats go on."""
+    """Too many waiting claims give a definite 429 with `Retry-After`. Heartbeats are unaffected."""
     with serving(tmp_path, TESSERA_MAX_PENDING_CLAIMS="3") as own:
         own.queue("q")
         task_id = own.enqueue("q")
@@ -199,9 +193,8 @@ def test_pending_claims_are_bounded(tmp_path: Path) -> None:
 
 
 def test_a_claims_turn_has_a_deadline(tmp_path: Path) -> None:
-    """While another process holds the store's lock the claims in the engine stand still; one that waits for
-    its turn longer than the deadline gets 429 with `Retry-After`, definite, and the others their answers once
-    the lock is free.
+    """While the store is locked, queued claims get a definite 429 at their deadline. Admitted ones finish
+    later.
     """
     with serving(tmp_path, TESSERA_CLAIM_DEADLINE_SECONDS="0.5") as own:
         own.queue("q")
@@ -220,7 +213,7 @@ def test_a_claims_turn_has_a_deadline(tmp_path: Path) -> None:
 
 
 def test_a_quota_is_the_operators_choice(tmp_path: Path) -> None:
-    """With TESSERA_CLAIMS_PER_MINUTE a key has so many claims, then 429; another key has its own."""
+    """TESSERA_CLAIMS_PER_MINUTE limits each key separately."""
     with serving(tmp_path, TESSERA_CLAIMS_PER_MINUTE="5") as own:
         own.queue("q")
         assert [own.claim("q").status for _ in range(6)] == [204] * 5 + [429]
@@ -229,9 +222,7 @@ def test_a_quota_is_the_operators_choice(tmp_path: Path) -> None:
 
 
 def test_a_look_waits_for_a_tasks_end(service: Running) -> None:
-    """`?wait=` answers when the task has ended, at once when it has already, and after its seconds when it
-    has not.
-    """
+    """`?wait=` returns when the task finishes, immediately if it already has, or else at the timeout."""
     service.queue("ends")
     task_id = service.enqueue("ends")
     assert service.get(f"/v1/tasks/{task_id}?wait=0.2").json["state"] == "ready"
@@ -249,9 +240,7 @@ def test_a_look_waits_for_a_tasks_end(service: Running) -> None:
 
 
 def test_a_poll_waits_for_a_feed(service: Running) -> None:
-    """`?wait=` on a feed answers when something is published, at once when there is more already, and empty
-    after its seconds; a feed that nobody has published to may be waited for too.
-    """
+    """`?wait=` on a feed returns when there are items, or empty at the timeout. The feed may be new."""
     empty = service.get("/v1/feeds/news?wait=0.2")
     assert (empty.status, empty.json["items"], empty.json["next"]) == (200, [], 0)
     aside = Aside(service.get, "/v1/feeds/news?wait=20")

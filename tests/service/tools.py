@@ -1,4 +1,4 @@
-"""Talking MCP to a service under test: with the official client, or message by message."""
+"""MCP test helpers, using either the official client or raw messages."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ async def session(
     path: str = "/mcp",
     **headers: str,
 ) -> Any:
-    """What `act` comes to with an official client of its own."""
+    """Run `act` with a new official client and return its result."""
     sent = {"authorization": f"Bearer {key or service.admin}", **headers}
     async with httpx2.AsyncClient(headers=sent, timeout=40) as http:
         transport = streamable_http_client(f"http://{HOST}:{service.port}{path}", http_client=http)
@@ -37,24 +37,24 @@ async def session(
 
 
 def talk(service: Running, act: Act, mode: str = STATELESS, key: str | None = None, **headers: str) -> Any:
-    """The same for a test that is no coroutine."""
+    """Run `act` with a new official client from a synchronous test."""
     return asyncio.run(session(service, act, mode, key, **headers))
 
 
 def call(service: Running, tool: str, *, mode: str = STATELESS, key: str | None = None, **given: Any) -> Any:
-    """One tool's result."""
+    """Call one tool and return its result."""
     return talk(service, lambda client: client.call_tool(tool, given), mode, key)
 
 
 def good(result: Any) -> Any:
-    """What a tool gave; its text says the same as its structure."""
+    """Return a successful tool's value, checking that its text and structured content agree."""
     assert not result.is_error, result.content
     assert json.loads(result.content[0].text) == result.structured_content
     return result.structured_content
 
 
 def refused(result: Any) -> dict[str, Any]:
-    """The problem that a tool gave, readable in its text, with the next step."""
+    """Return a failed tool's problem, checking that its text is readable and gives the next step."""
     assert result.is_error
     assert result.structured_content is None
     problem: dict[str, Any] = json.loads(result.content[0].text)
@@ -63,14 +63,14 @@ def refused(result: Any) -> dict[str, Any]:
 
 
 def post(service: Running, method: str, params: Any = None, *, key: str = "admin", **headers: str) -> Reply:
-    """One message of the revisions with a handshake, by hand; a header's `_` is `-`."""
+    """Post one raw message in a revision with a handshake. Underscores in header names become hyphens."""
     named = {name.replace("_", "-"): value for name, value in headers.items()}
     message = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params or {}}
     return service.post("/mcp", message, key=key, headers={**ACCEPT, **named})
 
 
 def hold(service: Running, queue: str, key: str | None = None) -> dict[str, Any]:
-    """A lease on a task of a new queue."""
+    """Claim a task in a new queue and return the lease."""
     service.queue(queue)
     service.enqueue(queue)
     lease: dict[str, Any] = good(call(service, "claim", key=key, queue=queue, worker="w"))["lease"]
@@ -78,5 +78,5 @@ def hold(service: Running, queue: str, key: str | None = None) -> dict[str, Any]
 
 
 def of(lease: dict[str, Any], **more: Any) -> dict[str, Any]:
-    """What a holder's tools want of its lease."""
+    """Return the arguments that identify a lease."""
     return {"task_id": lease["task_id"], "fencing_token": lease["fencing_token"], **more}

@@ -63,18 +63,18 @@ class Stream:
 
         Every read checks the API key again, so revoking the key ends the stream with an error.
         """
-        silent = 0.0
+        idle_seconds = 0.0
         while not self._stopping():
             before = self._params.after
             await self._send_page(await self._read_page(self._params))
             if self._params.after != before:
-                silent = 0.0
+                idle_seconds = 0.0
                 await asyncio.sleep(STREAM_REST_SECONDS)
                 continue
             await until_changed(changed, STREAM_SIGN_SECONDS)
-            silent += 1.0
-            if silent >= STREAM_SIGN_SECONDS:
-                silent = 0.0
+            idle_seconds += 1.0
+            if idle_seconds >= STREAM_SIGN_SECONDS:
+                idle_seconds = 0.0
                 await self._write(_KEEPALIVE)
 
     async def end(self) -> None:

@@ -188,16 +188,16 @@ def _admission_metrics(admission: AdmissionQueue, limit: int) -> Iterator[Any]:
     yield _gauge("tessera_claims_running", "Claims running in the engine.", admission.running)
     yield _gauge("tessera_claims_in_line", "Claims waiting for admission.", admission.queued)
     yield _gauge("tessera_waiting", "Claims and reads that are long polling.", admission.parked)
-    refused = _counter("tessera_claims_refused", "Claims rejected by admission control, by reason.", ["why"])
+    rejected = _counter("tessera_claims_refused", "Claims rejected by admission control, by reason.", ["why"])
     for reason, number in list(admission.rejected.items()):
-        refused.add_metric([reason], number)
-    yield refused
+        rejected.add_metric([reason], number)
+    yield rejected
 
 
 def _engine_metrics(meter: EngineMetrics) -> Iterator[Any]:
-    verbs = _histogram("tessera_commit_verbs", "Operations per commit.", [])
-    _add(verbs, [], meter.batches, 1)
-    yield verbs
+    batch_sizes = _histogram("tessera_commit_verbs", "Operations per commit.", [])
+    _add(batch_sizes, [], meter.batches, 1)
+    yield batch_sizes
     syncs = _histogram("tessera_sync_seconds", "Duration of disk syncs.", [])
     _add(syncs, [], meter.syncs, SECOND_US)
     yield syncs

@@ -49,8 +49,8 @@ class AsgiWriter:
         cycle = self._cycle
         if cycle.disconnected:
             return
-        shown = body if cycle.scope["method"] != "HEAD" else b""
-        text, cycle.keep_alive = encode_response(status, headers, shown, cycle.keep_alive)
+        sent_body = body if cycle.scope["method"] != "HEAD" else b""
+        text, cycle.keep_alive = encode_response(status, headers, sent_body, cycle.keep_alive)
         self.write(text)
         cycle.response_started = cycle.response_complete = True
         cycle.message_event.set()

@@ -95,13 +95,13 @@ class LongPolling:
         """Run a claim once it is admitted, waiting up to its `wait_seconds` for a task."""
         self.admission.check_rate_limit(caller.key_id)
         waiters = self._waiters_for(target)
-        mark = waiters.mark(params)
+        notifications_before = waiters.mark(params)
         result = await self._attempt_claim(target, is_disconnected, False, caller, params)
         if isinstance(result, Empty):
             if not params.wait_seconds:
                 return result
             async with self.admission.waiting():
-                result = await until_disconnect(waiters.wait(caller, params, mark), receive)
+                result = await until_disconnect(waiters.wait(caller, params, notifications_before), receive)
         if is_disconnected():
             self.release_unseen(caller, params, result)
             raise ClientDisconnected

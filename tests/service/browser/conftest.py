@@ -1,4 +1,4 @@
-"""A real browser on a real service."""
+"""Fixtures that drive a real service with a real browser."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ WAIT_MS = 15_000
 
 @pytest.fixture(scope="module")
 def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
-    """A service with a busy swarm, shared by all. Nothing unforeseen may be in its log at the end."""
+    """Serve a busy store for the module, and check afterwards that the log has no tracebacks."""
     folder = tmp_path_factory.mktemp("service")
     fill(folder / "store.db")
     with serving(folder) as running:
@@ -31,7 +31,7 @@ def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
 
 @contextmanager
 def chromium() -> Iterator[Browser]:
-    """The system's chromium, without its window. (It has no sandbox for the superuser.)"""
+    """Launch the system's Chromium in headless mode. Its sandbox is unavailable to root."""
     program = shutil.which("chromium") or shutil.which("google-chrome")
     assert program is not None, "run `make browser`"
     with sync_playwright() as playwright:
@@ -44,16 +44,14 @@ def chromium() -> Iterator[Browser]:
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Browser]:
-    """One browser for all. It ends with the file: while it runs, no other test can run an event loop."""
+    """Share one browser per module, because no other test can run an event loop while it is open."""
     with chromium() as browser:
         yield browser
 
 
 @pytest.fixture
 def opened(service: Running, browser: Browser) -> Iterator[Callable[..., Page]]:
-    """New pages, each of a visitor of its own. At the end none of them may have said anything on its console:
-    neither an error nor a broken policy.
-    """
+    """Open pages in separate browser contexts, and check afterwards that none logged a console error."""
     contexts: list[BrowserContext] = []
     said: list[str] = []
 
@@ -76,7 +74,7 @@ def opened(service: Running, browser: Browser) -> Iterator[Callable[..., Page]]:
 
 
 def sign_in(page: Page, key: str) -> None:
-    """Fill in the form and send it, with the keyboard alone."""
+    """Sign in using only the keyboard."""
     page.get_by_label("API key", exact=True).focus()
     page.keyboard.type(key)
     page.keyboard.press("Enter")
@@ -84,8 +82,9 @@ def sign_in(page: Page, key: str) -> None:
 
 
 def faults(page: Page, *rules: str) -> list[str]:
-    """What axe-core finds wrong with a page, by all its rules or by some. It is run from outside the page,
-    whose policy lets no other script in.
+    """Return the page's axe-core violations, for all rules or the given ones.
+
+    The script is injected by the test, because the page's Content Security Policy would block it.
     """
     assert AXE.is_file(), "run `make browser`"
     page.evaluate("axe => { if (!window.axe) (0, eval)(axe); }", AXE.read_text(encoding="utf-8"))

@@ -1,4 +1,4 @@
-"""Takes the pictures of the pages that the guide shows: `make pictures`."""
+"""Screenshots of the web UI for the guide. Run with `make pictures`."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ QUALITY = 82
 
 
 def main() -> None:
-    """Take them all, on a swarm made for it."""
+    """Take all screenshots, using a generated store."""
     FOLDER.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory() as folder, chromium() as browser:
         fill(Path(folder) / "store.db")
@@ -48,7 +48,7 @@ def _picture(page: Page, path: str) -> bytes:
 
 
 def _webp(page: Page) -> bytes:
-    """What the window shows, in the small format that Playwright itself does not know."""
+    """Capture the viewport as WebP, which Playwright's own screenshot API does not support."""
     taken = page.context.new_cdp_session(page).send(
         "Page.captureScreenshot", {"format": "webp", "quality": QUALITY}
     )
@@ -56,7 +56,7 @@ def _webp(page: Page) -> bytes:
 
 
 def _beside(browser: Browser, pictures: list[bytes]) -> bytes:
-    """Several pictures as one."""
+    """Combine several pictures side by side."""
     width, height = PHONE["viewport"]["width"], PHONE["viewport"]["height"]
     gap = 16
     with browser.new_context(

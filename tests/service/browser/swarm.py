@@ -1,4 +1,4 @@
-"""A busy swarm: 5,000 tasks in 50 queues, 21 that died of three causes, 21 questions, workers, costs."""
+"""A busy store: 5,000 tasks in 50 queues, 21 dead tasks with three causes, questions, workers and costs."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ LAST = 100  # the priority by which a task is claimed at once
 
 
 def fill(path: Path) -> None:
-    """Make the store of that swarm."""
+    """Create the store."""
     with tessera.open(str(path)) as store:
         for name in QUEUES:
             store.define_queue(name, max_attempts=1, lease_seconds=3_600, heartbeat_seconds=600)
@@ -75,7 +75,7 @@ def _fail(store: tessera.Tessera) -> None:
 
 
 def _next(store: tessera.Tessera, queue: str, worker: str, number: int) -> tuple[str, int]:
-    """A new task, leased at once."""
+    """Enqueue a task and claim it."""
     store.enqueue({**_task(number), "queue": queue, "priority": LAST})
     lease = store.claim(queue, worker)
     assert lease is not None

@@ -1,4 +1,4 @@
-"""The pages as people meet them."""
+"""The web UI in a browser."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ LOOKS: tuple[tuple[int, int, Literal["light", "dark"]], ...] = (
 
 @pytest.fixture(scope="module")
 def places(service: Running) -> dict[str, str]:
-    """The pages of the swarm, by what they show."""
+    """Return the paths of the pages to check, by name."""
     dead = service.get("/v1/task-search?state=dead&limit=1").json["tasks"][0]["task_id"]
     queue = service.queue("family")
     first = service.enqueue(queue, kind="first")
@@ -75,8 +75,9 @@ def places(service: Running) -> dict[str, str]:
 
 
 def test_everybody_can_use_the_pages(service: Running, places: dict[str, str], opened: Opened) -> None:
-    """With 5,000 tasks in 50 queues, at 1,440 and at 390 pixels, in light and dark, axe-core finds nothing on
-    any page, and no page is wider than its window. (TESSERA_PICTURES names a folder for pictures of them.)
+    """No page has axe-core violations or horizontal overflow, on desktop or phone, in light or dark mode.
+
+    Set TESSERA_PICTURES to a directory to save screenshots.
     """
     page = opened("/admin", viewport={"width": 1_440, "height": 1_000}, reduced_motion="reduce")
     found = {"sign-in": faults(page)}
@@ -96,10 +97,7 @@ def test_everybody_can_use_the_pages(service: Running, places: dict[str, str], o
 
 
 def test_what_failed_is_understood_and_requeued(service: Running, opened: Opened) -> None:
-    """Twenty-one dead tasks with three causes: the overview says so at once. One click shows which tasks died
-    of a cause, the next leads back, and a click for each cause puts them on their queues again, without
-    leaving the page: five clicks. One more takes the last one back.
-    """
+    """Five clicks inspect and requeue 21 dead tasks with three causes. One more undoes the last requeue."""
     page = opened("/admin", viewport={"width": 390, "height": 844})
     sign_in(page, service.admin)
     clicks: list[str] = []
@@ -128,9 +126,7 @@ def test_what_failed_is_understood_and_requeued(service: Running, opened: Opened
 
 
 def test_finds_and_cancels_by_keyboard(service: Running, opened: Opened) -> None:
-    """Without a mouse: search, pick each task on the page, say why, and they are cancelled. What was picked
-    outlives a look at what is new.
-    """
+    """Tasks can be found, selected and cancelled by keyboard. The selection survives a live refresh."""
     queue = service.queue("keyboard")
     tasks = [service.enqueue(queue, brief={"title": f"Xyzzy {n}"}) for n in range(3)]
     page = opened("/admin/tasks")
@@ -161,7 +157,7 @@ def test_finds_and_cancels_by_keyboard(service: Running, opened: Opened) -> None
 
 
 def test_a_person_answers_a_park(service: Running, opened: Opened) -> None:
-    """From the link to the answer: sign in, read why, fill in the form; the worker's next lease has it."""
+    """A user follows a link, signs in and answers. The worker's next lease contains the answer."""
     queue = service.queue("answer")
     task_id = parked(service, queue, "Shall we?", input_schema=SCHEMA)
     page = opened(f"/work/tasks/{task_id}")
@@ -185,7 +181,7 @@ def test_a_person_answers_a_park(service: Running, opened: Opened) -> None:
 
 
 def test_ones_own_park_is_refused(service: Running, opened: Opened) -> None:
-    """Whoever parked a task is told that somebody else must answer it."""
+    """The key that parked a task cannot answer it."""
     queue = service.queue("own")
     key = service.key(queues=[queue])
     task_id = parked(service, queue, key=key)
@@ -198,7 +194,7 @@ def test_ones_own_park_is_refused(service: Running, opened: Opened) -> None:
 
 
 def test_a_refused_schedule_can_be_mended(service: Running, opened: Opened) -> None:
-    """The page says what was wrong and keeps what was typed."""
+    """An invalid schedule shows the error and keeps the input."""
     page = opened("/admin")
     sign_in(page, service.admin)
     page.goto("/admin/schedules")
@@ -219,7 +215,7 @@ def test_a_refused_schedule_can_be_mended(service: Running, opened: Opened) -> N
 
 
 def test_a_refused_limit_can_be_mended(service: Running, opened: Opened) -> None:
-    """The page says what was wrong and keeps what was typed."""
+    """An invalid limit shows the error and keeps the input."""
     page = opened("/admin")
     sign_in(page, service.admin)
     page.goto("/admin/queues/infra-build/limits")
@@ -235,9 +231,7 @@ def test_a_refused_limit_can_be_mended(service: Running, opened: Opened) -> None
 
 
 def test_a_forged_form_is_refused(service: Running, opened: Opened) -> None:
-    """A form whose token is not the session's does nothing; nor does one that another origin's page sends,
-    for the browser keeps the cookie back.
-    """
+    """Forms with a wrong CSRF token or from another origin are rejected."""
     queue = service.queue("forged")
     task_id = parked(service, queue)
     page = opened("/work")
@@ -259,7 +253,7 @@ def test_a_forged_form_is_refused(service: Running, opened: Opened) -> None:
 
 
 def test_a_key_that_ends_ends_the_session(service: Running, opened: Opened) -> None:
-    """Once the key has expired the next click leads to the sign-in, and says why."""
+    """After the key expires, the next click shows the sign-in form with the reason."""
     page = opened("/work")
     sign_in(page, service.key(name="short"))
     beside = sqlite3.connect(service.store)
@@ -272,9 +266,7 @@ def test_a_key_that_ends_ends_the_session(service: Running, opened: Opened) -> N
 
 
 def test_html_is_text(service: Running, opened: Opened) -> None:
-    """A brief, a reason and a schema full of HTML run nothing, load nothing, and are read as they were
-    written.
-    """
+    """HTML in a brief, reason or schema is shown as text and never runs or loads anything."""
     evil = "</textarea></pre><script>alert(1)</script><img src=/x onerror=alert(2)><svg onload=alert(3)>"
     schema = {"type": "object", "properties": {evil: {"enum": [evil], "description": evil}}}
     task_id = parked(service, service.queue("evil"), evil, brief={evil: evil}, input_schema=schema)
@@ -291,9 +283,7 @@ def test_html_is_text(service: Running, opened: Opened) -> None:
 
 
 def test_the_board_is_alive(service: Running, opened: Opened) -> None:
-    """The board shows what has changed without a reload, keeps the focus meanwhile, and holds still when
-    told; without scripts it shows the same.
-    """
+    """The board refreshes in place, keeps the focus, can be paused, and works without JavaScript."""
     queue = service.queue("alive")
     page = opened("/board")
     row = page.get_by_role("row").filter(has=page.get_by_role("rowheader", name=queue, exact=True))
@@ -312,9 +302,9 @@ def test_the_board_is_alive(service: Running, opened: Opened) -> None:
 
 @pytest.mark.parametrize(("width", "scheme"), [(1_440, "light"), (390, "dark")])
 def test_everybody_can_read_the_docs(opened: Opened, width: int, scheme: str) -> None:
-    """In both themes and widths the pages of the docs are no wider than their window, and axe-core finds
-    nothing serious on them: on what opens and the first few entries, for the others are made alike, and all
-    of them would take it half a minute.
+    """The API reference has no overflow or axe-core violations in either theme or width.
+
+    Only the first few entries are checked. The rest use the same template and would take half a minute.
     """
     page = opened("/docs", viewport={"width": width, "height": 900}, color_scheme=scheme)
     for path in ("/docs", "/docs/models"):
@@ -330,9 +320,7 @@ def test_everybody_can_read_the_docs(opened: Opened, width: int, scheme: str) ->
 
 
 def test_the_docs_are_read_without_a_script(opened: Opened) -> None:
-    """By keyboard and without scripts: from the list of operations to one of them, open what it takes and
-    gives, and go on to the model that it answers.
-    """
+    """The API reference can be navigated by keyboard and without JavaScript."""
     page = opened("/docs", java_script_enabled=False)
     page.get_by_role("navigation", name="Operations").get_by_role(
         "link", name="POST /v1/tasks/claim"

@@ -1,4 +1,4 @@
-"""Rows that nobody has told the description of: it is made from the row, its models and its verb's code."""
+"""New operations are documented from their row, models and code, without handwritten OpenAPI."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.service.openapi.error_scan import table_entry
 
 
 def test_a_new_row_is_described_by_itself(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A verb that nobody has told the description of is described from its row and its code alone."""
+    """A new operation needs only its row and the generated error list."""
 
     def paint(tx: Any, runtime: Any, caller: Any, ask: Any) -> Any:
         """Paint it. Twice is once."""
@@ -50,23 +50,23 @@ def test_a_new_row_is_described_by_itself(monkeypatch: pytest.MonkeyPatch) -> No
 
 
 class Won(Model, frozen=True, tag_field="status", tag="won"):
-    """It is yours."""
+    """A winning result."""
 
     prize: int
 
 
 class Lost(Model, frozen=True, tag_field="status", tag="lost"):
-    """It is not."""
+    """A losing result."""
 
 
 def bet(ask: models.QueueRef) -> Operation[Won | Lost]:
-    """Try one's luck."""
+    """Place a bet."""
     yield TakeBytes()
     return Lost()
 
 
 def test_an_answer_of_several_models_is_described() -> None:
-    """Where a verb answers one of several models, each is described, with the tag that tells which it is."""
+    """A union result is documented with each model and its discriminator."""
     schemas = Schemas()
     described = Operations(schemas, Responses(schemas)).of(
         [Row(bet, models.QueueRef, Won, "/v1/bets", "admin", "bet")]

@@ -1,4 +1,4 @@
-"""The description of the HTTP interface: whole, exact, and the same by every way to it."""
+"""The OpenAPI document is complete, accurate and the same however it is obtained."""
 
 from __future__ import annotations
 
@@ -37,18 +37,18 @@ OPERATIONS = {
 
 @pytest.fixture(scope="module")
 def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
-    """A service for this file."""
+    """Run a service for this module."""
     with serving(tmp_path_factory.mktemp("service")) as running:
         yield running
 
 
 def validator(schema: dict[str, Any]) -> jsonschema.Draft202012Validator:
-    """What checks a value against a schema of the description."""
+    """Return a validator for a schema in the document."""
     return jsonschema.Draft202012Validator({**schema, "components": document()["components"]})
 
 
 def followed(part: dict[str, Any]) -> dict[str, Any]:
-    """A part of the description, or what it points at."""
+    """Resolve a `$ref` in the document."""
     if "$ref" not in part:
         return part
     _, kind, name = part["$ref"][2:].split("/")
@@ -56,16 +56,14 @@ def followed(part: dict[str, Any]) -> dict[str, Any]:
 
 
 def operation_of(name: str) -> dict[str, Any]:
-    """The operation by which a row is met: its own, or that of the row without a flag."""
+    """Return a row's OpenAPI operation, which a row with a flag shares with its default row."""
     row = ROWS[name]
     return dict(document()["paths"][row.path][row.method.lower()])
 
 
 @pytest.mark.parametrize("name", ROWS)
 def test_every_row_is_described(name: str) -> None:
-    """Each row with a path is an operation under its own name, or a flag of the operation it shares; every
-    field of its ask is a parameter or a field of the body, exactly once.
-    """
+    """Each HTTP row is an operation or a flag of one, and each request field is documented exactly once."""
     row, operation = ROWS[name], operation_of(name)
     parameters = {one["name"].lower().replace("-", "_") for one in operation["parameters"]}
     if row.flag is None:
@@ -82,9 +80,7 @@ def test_every_row_is_described(name: str) -> None:
 
 
 def test_every_path_of_the_service_is_described(service: Running) -> None:
-    """Whatever path the service's modules name, for its own use or its clients', is a page or in the
-    description, and each path of the description is served.
-    """
+    """Every path in the service's source is a page or is documented, and every documented path is served."""
     named = set()
     for module in pkgutil.walk_packages(tessera.service.__path__, "tessera.service."):
         held = vars(importlib.import_module(module.name)).values()
@@ -101,8 +97,9 @@ def test_every_path_of_the_service_is_described(service: Running) -> None:
 
 @pytest.mark.parametrize("name", SURFACE)
 def test_refusals_are_those_that_the_tests_provoke(name: str) -> None:
-    """What is read off a verb's code is exactly what the tests of that verb provoke. Of a verb that answers
-    with some of its refusals it is at least that: what is caught on the way looks like what is raised.
+    """The errors found by the scan are exactly those that the operation's tests provoke.
+
+    For an operation that returns some errors as results, the scan may find more, since it cannot see catches.
     """
     found = {kind.code for kind in raised_by(SURFACE[name])}
     door = EVERY_VERB | {"invalid_request"}  # a request that is no ask, before any verb
@@ -113,9 +110,7 @@ def test_refusals_are_those_that_the_tests_provoke(name: str) -> None:
 
 
 def test_the_door_adds_its_own_refusals() -> None:
-    """Beside its verb's a row has those of the door: too many wrong keys where one is needed, a type where
-    there is a body; a batch whose answer holds refusals has no others.
-    """
+    """The HTTP layer adds 429 where a key is needed and 415 where there is a body. Batches add no more."""
     assert RateLimited in http_errors(SURFACE["queues"])
     assert RateLimited not in http_errors(SURFACE["health"])
     assert UnsupportedMedia in http_errors(SURFACE["put_blob"])
@@ -135,7 +130,7 @@ def test_the_door_adds_its_own_refusals() -> None:
 
 @pytest.mark.parametrize("name", OPERATIONS)
 def test_every_refusal_is_a_problem_document(name: str) -> None:
-    """Each documented 4xx and 5xx is a problem document whose code is one of its status, with an example."""
+    """Each documented 4xx and 5xx response is a problem document with matching codes and an example."""
     _, _, operation = OPERATIONS[name]
     for status, response in operation["responses"].items():
         if int(status) < 400:
@@ -147,7 +142,7 @@ def test_every_refusal_is_a_problem_document(name: str) -> None:
 
 
 def _contents() -> Iterator[tuple[str, dict[str, Any]]]:
-    """Every body of the description with its place, requests' and answers'."""
+    """Yield every request and response body in the document, with its location."""
     for name, (_, _, operation) in OPERATIONS.items():
         bodies = [operation["requestBody"]] if "requestBody" in operation else []
         for body in [*bodies, *map(followed, operation["responses"].values())]:
@@ -156,7 +151,7 @@ def _contents() -> Iterator[tuple[str, dict[str, Any]]]:
 
 
 def test_every_example_fits_its_schema() -> None:
-    """There is an example for every JSON body and required parameter, and it is what its schema says."""
+    """Every JSON body and required parameter has an example that matches its schema."""
     for _, _, operation in OPERATIONS.values():
         for parameter in operation["parameters"]:
             if parameter.get("required"):
@@ -170,7 +165,7 @@ def test_every_example_fits_its_schema() -> None:
 
 
 def test_every_parameter_says_what_it_is_for() -> None:
-    """No parameter of a path, a query or a header is without a text."""
+    """Every path, query and header parameter has a description."""
     silent = {
         (name, parameter["name"])
         for name, (_, _, operation) in OPERATIONS.items()
@@ -181,7 +176,7 @@ def test_every_parameter_says_what_it_is_for() -> None:
 
 
 def test_every_example_of_a_request_is_one() -> None:
-    """The models take the examples of their requests."""
+    """The request models accept their examples."""
     for name, row in ROWS.items():
         _, _, operation = OPERATIONS.get(name, ("", "", {}))
         content = operation.get("requestBody", {}).get("content", {}).get("application/json")
@@ -191,7 +186,7 @@ def test_every_example_of_a_request_is_one() -> None:
 
 
 def as_described(name: str, reply: Reply) -> None:
-    """The answer has a documented status, the headers of that, and a body of its type and schema."""
+    """Check that a response's status, headers, media type and body match the document."""
     response = followed(operation_of(name)["responses"][str(reply.status)])
     for header, described in response["headers"].items():
         if followed(described).get("required"):
@@ -208,7 +203,7 @@ def as_described(name: str, reply: Reply) -> None:
 
 @pytest.mark.parametrize("name", ROWS)
 def test_every_answer_is_as_described(service: Running, name: str) -> None:
-    """A real answer of each row has the described status, headers, type, and a body of its schema."""
+    """A real response from each operation matches the document."""
     stage, row = Stage(service), ROWS[name]
     worker = row.needs.startswith("the key that claimed") or issubclass(row.ask, Claim)
     reply = ask(stage, row, stage.worker_key if worker else service.admin)
@@ -218,7 +213,7 @@ def test_every_answer_is_as_described(service: Running, name: str) -> None:
 
 
 def test_the_second_answers_are_as_described(service: Running) -> None:
-    """What comes where nothing new was made, nothing is there, or only a part was asked for."""
+    """Replayed, empty and partial responses match the document."""
     stage = Stage(service)
     blob, key, task = stage.blob(), stage.object(), stage.ready()
     spec = {"queue": stage.queue, "kind": "k", "brief": {}, "task_id": task}
@@ -244,7 +239,7 @@ def test_the_second_answers_are_as_described(service: Running) -> None:
 
 
 def test_it_is_served_to_everybody(service: Running) -> None:
-    """`/openapi.json` needs no key, is what the command prints, and is read only."""
+    """`/openapi.json` needs no key, matches the command's output, and is read-only."""
     reply = service.get("/openapi.json", key=None)
     assert reply.headers["content-type"] == "application/json"
     assert reply.json == document()
@@ -263,7 +258,7 @@ def test_it_is_served_to_everybody(service: Running) -> None:
 
 
 def test_it_stands_behind_the_edge(tmp_path: Path) -> None:
-    """Where there is an edge, the description is answered through it alone, and says so."""
+    """With an edge secret, the document is served only through the edge, and describes the secret."""
     with serving(tmp_path, TESSERA_EDGE_SECRET="e" * 32) as service:
         assert service.get("/openapi.json", key=None).code == "forbidden"
         assert service.get("/openapi.json", key=None, headers={"x-edge-auth": "e" * 32}).status == 200
@@ -271,18 +266,14 @@ def test_it_stands_behind_the_edge(tmp_path: Path) -> None:
 
 
 def test_operations_are_rows_and_the_services_own() -> None:
-    """There is an operation for each row with a path, but for those that a flag picks, and nothing else but
-    what the service answers itself.
-    """
+    """The document has exactly one operation per HTTP row without a flag, plus the built-in routes."""
     assert set(OPERATIONS) == {name for name, row in ROWS.items() if row.flag is None} | {
         own.name for own in BUILTIN_ROUTES
     }
 
 
 def test_every_status_is_told_of() -> None:
-    """Each status of each code stands in the description and on the page of errors; and whatever is asked may
-    be refused before it is looked at.
-    """
+    """Every error status is in the document and the error reference. All routes list the common errors."""
     page = (Path(__file__).parents[3] / "docs" / "errors.md").read_text(encoding="utf-8")
     told = {status for _, _, operation in OPERATIONS.values() for status in operation["responses"]}
     for kind in KINDS:

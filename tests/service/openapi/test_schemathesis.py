@@ -1,4 +1,4 @@
-"""Whatever is sent to a route, its answer is one that the description tells of, and never a 5xx."""
+"""Fuzzing with Schemathesis: every response matches the OpenAPI document and is never a 5xx."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ ANY = {"type": "string"}
 
 
 def _operations() -> dict[str, APIOperation[Any, Any, Any]]:
-    """Every operation by its label. What it says of keys is left out: the test has its own."""
+    """Return the operations by label, without security schemes, because the test supplies its own keys."""
     description = json.loads(encoded())
     for methods in description["paths"].values():
         for operation in methods.values():
@@ -61,14 +61,14 @@ WAITS = {"wait", "wait_seconds"}
 
 @pytest.fixture(scope="module")
 def place(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Town]:
-    """One town for all of it: what a route changes, others meet."""
+    """Share one populated service, so that routes see each other's changes."""
     with town(tmp_path_factory.mktemp("town")) as place:
         yield place
 
 
 @pytest.fixture(scope="module")
 def session() -> Iterator[requests.Session]:
-    """Connections that are kept."""
+    """Provide a session with keep-alive connections."""
     with requests.Session() as session:
         yield session
 
@@ -76,9 +76,9 @@ def session() -> Iterator[requests.Session]:
 @pytest.mark.parametrize("key", EXAMPLES)
 @pytest.mark.parametrize("label", OPERATIONS)
 def test_every_answer_is_documented(place: Town, session: requests.Session, label: str, key: str) -> None:
-    """To requests that fit the description and to those that do not, of things that are there and of others,
-    with an admin's key, a narrow worker's, or none that counts: a documented status, type, headers and body;
-    what breaks a schema is refused.
+    """Valid and invalid requests, with an admin, worker or invalid key, get documented responses.
+
+    Requests that violate a schema are rejected.
     """
 
     @settings(
@@ -108,14 +108,14 @@ def test_every_answer_is_documented(place: Town, session: requests.Session, labe
 
 
 def _can_be_wrong(label: str) -> bool:
-    """Whether anything can be sent that breaks a schema: bytes and plain texts cannot."""
+    """Return True if any input can violate the schema. Raw bytes and unconstrained strings cannot."""
     raw = OPERATIONS[label].definition.raw
     bodies = raw.get("requestBody", {}).get("content", {}).values()
     return any(one["schema"] != ANY for one in raw["parameters"]) or any(one["schema"] for one in bodies)
 
 
 def _tame(value: Any) -> None:
-    """Let nothing be waited for, and no stream be opened, for it would not end: test_streams.py."""
+    """Turn off long polling and streaming, which would hang. Streams are covered by test_streams.py."""
     if not hasattr(value, "items"):
         return
     for name, one in list(value.items()):
@@ -126,7 +126,7 @@ def _tame(value: Any) -> None:
 
 
 def _aim(value: Any, known: dict[str, list[Any]], data: st.DataObject) -> None:
-    """Put what is there in the place of some of what was made up."""
+    """Replace some generated values with ids that exist in the store."""
     if isinstance(value, list):
         for one in value[:2]:
             _aim(one, known, data)

@@ -1,4 +1,4 @@
-"""A service whose store holds something of everything, and keys of three kinds."""
+"""A service whose store has data of every type, with three kinds of API key."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ UNKNOWN = ("Bearer tessera_of_nobody", "Basic dXNlcjpwYXNz", "Bearer ", "")
 
 @dataclass
 class Town:
-    """The service; what stands in it, by the names of fields; and the words of each kind of key."""
+    """The service, its existing values by field name, and its API keys by kind."""
 
     service: Running
     known: dict[str, list[Any]]
@@ -27,7 +27,7 @@ class Town:
 
 @contextmanager
 def town(folder: Path) -> Iterator[Town]:
-    """A town, whose service must not have met anything unforeseen by the end."""
+    """Run a populated service, and check afterwards that it had no internal errors."""
     with serving(folder) as service:
         yield _filled(service)
         assert service.process.poll() is None

@@ -1,4 +1,4 @@
-"""A visitor of the pages without a browser: cookies, and forms as they stand on the page."""
+"""A client for the web UI that handles cookies and forms without a browser."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.service.running import HOST, Running
 
 
 class Page(HTMLParser):
-    """What a page is made of: its elements, its forms, its text."""
+    """A parsed page: its elements, forms and text."""
 
     def __init__(self, text: str) -> None:
         super().__init__()
@@ -22,7 +22,7 @@ class Page(HTMLParser):
         self.close()
 
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
-        """An element begins."""
+        """Record an element, and any form or input."""
         given = dict(attrs)
         self.tags.append((tag, given))
         if tag == "form":
@@ -31,21 +31,21 @@ class Page(HTMLParser):
             self.forms[-1]["fields"][given.get("name")] = given.get("value") or ""
 
     def handle_data(self, data: str) -> None:
-        """Some text."""
+        """Record text."""
         self.text += data
 
     def form(self, action: str) -> dict[str, str]:
-        """The fields of the form that goes there, as they stand."""
+        """Return the prefilled fields of the form with the given action."""
         (found,) = [form["fields"] for form in self.forms if form["action"] == action]
         return dict(found)
 
     def named(self, tag: str) -> list[dict[str, str | None]]:
-        """The attributes of every such element."""
+        """Return the attributes of every element with the given tag."""
         return [attributes for name, attributes in self.tags if name == tag]
 
 
 class Visitor:
-    """Somebody at the pages of a service."""
+    """A web UI client with its own cookies."""
 
     def __init__(self, service: Running) -> None:
         self._service = service
@@ -57,33 +57,33 @@ class Visitor:
             cookie.secure = False  # a browser sends them to its own machine, with TLS or without
 
     def close(self) -> None:
-        """Leave."""
+        """Close the client."""
         self.http.close()
 
     def get(self, path: str, status: int = 200) -> Page:
-        """A page, answered with this status."""
+        """Fetch a page and check its status."""
         answer = self.http.get(path)
         assert answer.status_code == status, (answer.status_code, answer.text)
         return Page(answer.text)
 
     def post(self, path: str, fields: dict[str, Any], status: int = 303, **headers: str) -> httpx.Response:
-        """A form sent as it is."""
+        """Post form fields and check the status."""
         answer = self.http.post(path, data=fields, headers=headers)
         assert answer.status_code == status, (answer.status_code, answer.text)
         return answer
 
     def sign_in(self, key: str, area: str = "/work") -> httpx.Response:
-        """Sign in by the form of an area."""
+        """Sign in through an area's form."""
         form = self.get(area, status=401).form(f"{area}/sign-in")
         return self.post(f"{area}/sign-in", {**form, "key": key})
 
     def send(self, page: str, action: str, status: int = 303, **filled: Any) -> httpx.Response:
-        """Fill in the form of a page and send it."""
+        """Fill in a page's form and submit it."""
         return self.post(action, {**self.get(page).form(action), **filled}, status)
 
 
 def parked(service: Running, queue: str, reason: str = "may I?", **more: Any) -> str:
-    """A task of that queue, parked by a key of its own."""
+    """Enqueue a task, park it with a separate key, and return its id."""
     schema, within = more.pop("input_schema", None), more.pop("resume_within", None)
     key = more.pop("key", None) or service.key(
         name="worker", effect_classes=[more.get("effect_class", "read"), "read"]

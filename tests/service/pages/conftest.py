@@ -1,4 +1,4 @@
-"""Visitors of the shared service."""
+"""Fixtures for web UI clients of the shared service."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ _numbers = count(1)
 
 @pytest.fixture
 def queue(service: Running) -> str:
-    """A queue of the test's own."""
+    """Create a queue for one test."""
     return service.queue(f"q-{next(_numbers)}")
 
 
 @pytest.fixture
 def visit(service: Running) -> Iterator[Callable[..., Visitor]]:
-    """Visitors, signed in with a key if one is given."""
+    """Create web UI clients, signed in if a key is given."""
     visitors: list[Visitor] = []
 
     def visit(key: str | None = None, area: str = "/work") -> Visitor:

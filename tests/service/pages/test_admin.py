@@ -1,4 +1,4 @@
-"""`/admin`: who gets in, what one task's story holds, and that acts are the API's verbs."""
+"""The `/admin` pages: access control, task details and actions."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Visit = Callable[..., Visitor]
 
 
 def submit(service: Running, lease: dict[str, Any], **fields: Any) -> None:
-    """Hand in a lease's outcome."""
+    """Submit a result for a lease."""
     body = {"task_id": lease["task_id"], "fencing_token": lease["fencing_token"], **fields}
     key = f"{lease['task_id']}-{lease['fencing_token']}"
     reply = service.post("/v1/tasks/submit", body, headers={"idempotency-key": key})
@@ -22,15 +22,15 @@ def submit(service: Running, lease: dict[str, Any], **fields: Any) -> None:
 
 
 def fail(service: Running, queue: str, error: str, **fields: Any) -> str:
-    """A task of a queue with one attempt that died of an error."""
+    """Create a dead task with the given error, in a queue that allows one attempt."""
     task_id = service.enqueue(queue, **fields)
     submit(service, service.claim(queue).json, ok=False, error=error)
     return task_id
 
 
 def test_whoever_may_only_look(service: Running, visit: Visit) -> None:
-    """A key without the admin scope sees every page of its queues but the keys, finds no button that changes
-    anything, and is refused whatever it sends; nothing changes.
+    """A key without the admin scope can read its queues' pages, sees no buttons, and cannot change
+    anything.
     """
     queue = service.queue("looked-at", max_attempts=1)
     dead, ready = fail(service, queue, "no"), service.enqueue(queue)
@@ -62,9 +62,7 @@ def test_whoever_may_only_look(service: Running, visit: Visit) -> None:
 
 
 def test_finds_tasks(service: Running, queue: str, visit: Visit) -> None:
-    """The list has the newest first, is narrowed by each filter, and leads on to older tasks. What no task
-    can be is told above the form, which keeps what was asked.
-    """
+    """The task list is newest first, filters and paginates. An invalid filter shows an error and is kept."""
     tasks = [service.enqueue(queue, kind=kind) for kind in ["l"] * 2 + ["k"] * 50]
     service.claim(queue, kinds=["l"], worker="anna")
     visitor = visit(service.admin, "/admin")
@@ -91,9 +89,7 @@ def test_finds_tasks(service: Running, queue: str, visit: Visit) -> None:
 
 
 def test_requeues_all_that_failed_alike(service: Running, visit: Visit) -> None:
-    """The overview groups dead tasks by cause; one button requeues a group and nothing that failed since. The
-    page says how many, and undoes it.
-    """
+    """The overview groups dead tasks by cause. Requeuing a group skips later failures and can be undone."""
     queue = service.queue("alike", max_attempts=1)
     for number in range(3):
         fail(service, queue, f"quota of {number} used up")
@@ -121,7 +117,7 @@ def test_requeues_all_that_failed_alike(service: Running, visit: Visit) -> None:
 
 
 def test_changes_the_tasks_that_were_picked(service: Running, queue: str, visit: Visit) -> None:
-    """Picked tasks are cancelled with a reason; without one, or without a pick, nothing is done."""
+    """Cancelling requires both a selection and a reason."""
     tasks = [service.enqueue(queue) for _ in range(3)]
     tasks.append(service.enqueue(queue, depends_on=tasks[2:]))  # or the end of the one would start the other
     visitor = visit(service.admin, "/admin")
@@ -149,7 +145,7 @@ def test_changes_the_tasks_that_were_picked(service: Running, queue: str, visit:
 
 
 def test_who_works_and_what_it_costs(service: Running, queue: str, visit: Visit) -> None:
-    """A page tells who works on what, another what model jobs have cost, by queue, worker, model and day."""
+    """The workers page shows who holds which task. The costs page groups by queue, worker, model and day."""
     task_id = service.enqueue(queue, brief={"title": "Dig a well"})
     service.claim(queue, worker="digger")
     job = {"task_id": task_id, "fencing_token": 1, "job_id": f"job-{queue}", "model": "a-model"}
@@ -170,7 +166,7 @@ def test_who_works_and_what_it_costs(service: Running, queue: str, visit: Visit)
 
 
 def test_a_key_sees_its_queues(service: Running, queue: str, visit: Visit) -> None:
-    """An admin key sees the queues that it covers, and no others: on no page, in no picture."""
+    """Queues outside an admin key's grant appear on no page and in no graph."""
     other = service.queue(f"{queue}-hidden")
     secret = service.enqueue(other, kind="secret")
     task_id = service.enqueue(queue, depends_on=[secret])
@@ -185,9 +181,7 @@ def test_a_key_sees_its_queues(service: Running, queue: str, visit: Visit) -> No
 
 
 def test_one_tasks_whole_story(service: Running, visit: Visit) -> None:
-    """A task that failed, was parked, answered, split and finished: its page has every lease with its end,
-    every event, input and result, and a receipt that matches.
-    """
+    """A task's page shows every lease, event, input and result, and verifies the receipts."""
     queue = service.queue("story", backoff_base_seconds=0)
     task_id = service.enqueue(queue, brief={"chapter": 1})
     submit(service, service.claim(queue, worker="first").json, ok=False, error="out of ink")
@@ -221,7 +215,7 @@ def test_one_tasks_whole_story(service: Running, visit: Visit) -> None:
 
 
 def test_a_receipt_that_does_not_match(service: Running, visit: Visit) -> None:
-    """A result that was changed behind the store's back is shown as one whose receipt does not match."""
+    """A result altered directly in the database is flagged as not matching its receipt."""
     queue = service.queue("forged")
     task_id = service.enqueue(queue)
     submit(service, service.claim(queue).json, output={"paid": 10})
@@ -236,9 +230,7 @@ def test_a_receipt_that_does_not_match(service: Running, visit: Visit) -> None:
 
 
 def test_the_family_is_a_picture(service: Running, visit: Visit) -> None:
-    """A task's page draws its dependency, its children and what waits for it, each with its state in words
-    and a link, and a line for each bond, broken where one depends on another.
-    """
+    """The graph shows related tasks with states and links, and draws dependencies as dashed lines."""
     queue = service.queue("family")
     first = service.enqueue(queue, kind="first")
     task_id = service.enqueue(queue, kind="itself", depends_on=[first])
@@ -266,9 +258,7 @@ def test_the_family_is_a_picture(service: Running, visit: Visit) -> None:
 
 
 def test_cancels(service: Running, queue: str, visit: Visit) -> None:
-    """A cancel by the page is the verb's: task and reason as by the API, recorded under the operator's key;
-    what has ended already is 409.
-    """
+    """Cancelling in the UI is recorded like an API call by the same key. A finished task gives 409."""
     task_id = service.enqueue(queue)
     visitor = visit(service.admin, "/admin")
     page, act = f"/admin/tasks/{task_id}", f"/admin/tasks/{task_id}/cancel"
@@ -282,7 +272,7 @@ def test_cancels(service: Running, queue: str, visit: Visit) -> None:
 
 
 def test_requeues(service: Running, visit: Visit) -> None:
-    """A dead task is requeued as a new one, whose page follows; a living one is 409."""
+    """Requeuing a dead task redirects to its successor. An unfinished task gives 409."""
     queue = service.queue("dying", max_attempts=1)
     task_id = service.enqueue(queue, brief={"try": "again"})
     visitor = visit(service.admin, "/admin")
@@ -299,7 +289,7 @@ def test_requeues(service: Running, visit: Visit) -> None:
 
 
 def test_pauses_and_resumes_a_queue(service: Running, queue: str, visit: Visit) -> None:
-    """A queue that the page pauses gives no leases until the page resumes it; the board says so meanwhile."""
+    """A queue paused in the UI grants no leases until it is resumed, and the board shows the pause."""
     service.enqueue(queue)
     visitor = visit(service.admin, "/admin")
     visitor.send("/admin/queues", f"/admin/queues/{queue}/pause")
@@ -311,7 +301,7 @@ def test_pauses_and_resumes_a_queue(service: Running, queue: str, visit: Visit) 
 
 
 def test_revokes_a_key(service: Running, visit: Visit) -> None:
-    """A key that the page revokes counts no more at once; the list says so, and never shows a secret."""
+    """Revoking a key takes effect immediately. The list shows that, and never shows a secret."""
     issued = service.post("/v1/admin/keys", {"name": "<b>gone</b>"}).json
     visitor = visit(service.admin, "/admin")
     there = visitor.send("/admin/keys", f"/admin/keys/{issued['grant']['key_id']}/revoke").headers["location"]
@@ -324,7 +314,7 @@ def test_revokes_a_key(service: Running, visit: Visit) -> None:
 
 
 def test_pages_of_keys(own: Running) -> None:
-    """Beyond a hundred keys the list leads on to later ones, and revoking one there comes back there."""
+    """The key list paginates after 100 keys, and revoking a key returns to the same page."""
     issued = [own.post("/v1/admin/keys", {"name": f"key {n}"}).json["grant"]["key_id"] for n in range(101)]
     visitor = Visitor(own)
     visitor.sign_in(own.admin, "/admin")
@@ -341,7 +331,7 @@ def test_pages_of_keys(own: Running) -> None:
 
 
 def test_acts_need_the_forms_token(service: Running, queue: str, visit: Visit) -> None:
-    """Every act of the desk without its form's token is 403 and does nothing."""
+    """Every admin action without a CSRF token gives 403 and changes nothing."""
     task_id = service.enqueue(queue)
     visitor = visit(service.admin, "/admin")
     for act in (
@@ -361,7 +351,7 @@ def test_acts_need_the_forms_token(service: Running, queue: str, visit: Visit) -
 
 
 def test_limits(service: Running, queue: str, visit: Visit) -> None:
-    """An operator limits an account, sees what is in use and held back, pauses it, and lets go of it."""
+    """An admin can limit a resource, see its use, pause it and remove the limit."""
     for _ in range(3):
         service.enqueue(queue, uses=["account:a"])
     visitor = visit(service.admin, "/admin")
@@ -382,7 +372,7 @@ def test_limits(service: Running, queue: str, visit: Visit) -> None:
 
 
 def test_schedules(service: Running, queue: str, visit: Visit) -> None:
-    """An operator defines a schedule by the form, stops it, makes its task at once, and removes it."""
+    """An admin can define, pause, run and remove a schedule."""
     visitor = visit(service.admin, "/admin")
     fields = {
         "name": "nightly",
@@ -405,7 +395,7 @@ def test_schedules(service: Running, queue: str, visit: Visit) -> None:
 
 
 def test_a_term_is_tried_and_then_set(service: Running, queue: str, visit: Visit) -> None:
-    """The page says first how much a term would remove, sets it by the second form, and takes it back."""
+    """A retention period is previewed, then set, and can be removed."""
     service.enqueue(queue)
     service.post("/v1/tasks/cancel", {"task_id": service.enqueue(queue), "reason": "no"})
     visitor = visit(service.admin, "/admin")
@@ -420,9 +410,7 @@ def test_a_term_is_tried_and_then_set(service: Running, queue: str, visit: Visit
 
 
 def test_a_queue_has_a_page(service: Running, queue: str, visit: Visit) -> None:
-    """A queue's page has its numbers, takes instructions and notes, and pauses it; a worker's next lease
-    brings what was written there.
-    """
+    """A queue's page sets instructions and notes, which the next lease includes, and pauses the queue."""
     service.enqueue(queue)
     page = f"/admin/queues/{queue}"
     visitor = visit(service.admin, "/admin")

@@ -1,4 +1,4 @@
-"""The numbers behind the pictures: minutes, bars, places of a family, leases told by a log."""
+"""The calculations behind the web UI's charts, task graphs, lease history and text formatting."""
 
 from __future__ import annotations
 
@@ -17,25 +17,23 @@ from tessera.triage.rows import DoneInMinute
 
 
 def relative(serial: int, place: int, parent: int | None = None) -> Relative:
-    """A task of a family."""
+    """Build a related task."""
     return Relative(serial, f"t-{serial}", "q", "k", 0, parent, place)
 
 
 def event(type: str, token: int | None, at: str, worker: str = "w") -> Event:
-    """A line of a log."""
+    """Build an event."""
     return Event(1, at, type, "q", "t", worker, token, "k", NULL)
 
 
 def lately(minute: int, *done: tuple[str, int, int], since: int | None = None) -> DoneLately:
-    """What the log tells at the end of a minute."""
+    """Build the throughput data read at the end of a minute."""
     begin = None if since is None else since * MINUTE_US
     return DoneLately([DoneInMinute(*one) for one in done], minute, begin, (minute + 1) * MINUTE_US - 1)
 
 
 def test_counts_what_each_minute_did() -> None:
-    """What the log tells of a minute at several times is one number. An hour is remembered, however long
-    nobody looked; a log that was too long to be read whole says from when on, until an hour has passed.
-    """
+    """Counts for one minute are summed and kept for an hour. Partial data reports its start time."""
     activity = Activity()
     activity.add(lately(100, ("q", 98, 3), ("q", 100, 7), ("z", 100, 12), ("b", 41, 9), since=90))
     activity.add(lately(101, ("q", 100, 1), ("q", 101, 1), ("a", 101, 12)))
@@ -50,9 +48,7 @@ def test_counts_what_each_minute_did() -> None:
 
 
 def test_bars_fill_the_chart() -> None:
-    """The highest minute is as high as the chart, the least a pixel, a quiet one has no bar, and the current
-    minute is at the right edge.
-    """
+    """Bars scale to the busiest minute, are at least a pixel high unless zero, and end at the right edge."""
     path = bars([1_000, 0, 1])
 
     assert path.count("M") == 2
@@ -62,8 +58,8 @@ def test_bars_fill_the_chart() -> None:
 
 
 def test_a_family_stands_in_columns() -> None:
-    """What comes before a task is left of it, what comes of it right, nobody stands on anybody, everybody is
-    within the picture, and each bond has its line.
+    """Predecessors are on the left and successors on the right. Nodes fit without overlap; edges are
+    drawn.
     """
     children = [relative(10 + number, 1, 1) for number in range(5)]
     grandchild = relative(20, 2, 10)
@@ -83,8 +79,8 @@ def test_a_family_stands_in_columns() -> None:
 
 
 def test_leases_as_a_log_tells_them() -> None:
-    """Each claim is a lease, ended by the first event of its token that ends one: a question does not. What
-    is no lease's is passed over.
+    """Each claim starts a lease, which the first ending event with its token ends. Other events are
+    ignored.
     """
     told = leases_of(
         [
@@ -104,8 +100,8 @@ def test_leases_as_a_log_tells_them() -> None:
 
 
 def test_text_stays_in_its_place() -> None:
-    """Control characters are struck out of what others wrote, long texts are cut and say so, documents are
-    indented, and time spans have two units.
+    """Control characters are replaced, long text is truncated, JSON is indented and durations have two
+    units.
     """
     long: Any = "x" * 100_000
 

@@ -1,4 +1,4 @@
-"""`/board`: for everybody, true, small, and alive."""
+"""The public status board at `/board`."""
 
 from __future__ import annotations
 
@@ -18,15 +18,13 @@ BYTES_MAX = 50 << 10
 
 
 def cells(page: str, queue: str) -> list[str]:
-    """What the row of a queue says."""
+    """Return the cells of a queue's row."""
     row = re.search(rf'<tr><th scope="row"><a href="[^"]*">{queue}</a></th>(.*?)</tr>', page, re.DOTALL)
     return re.findall(r"<td>(.*?)</td>", row[1], re.DOTALL)
 
 
 def test_agrees_with_the_counts(own: Running) -> None:
-    """Without a key the board shows every queue's six counts as the API has them, the age of its oldest ready
-    task, and what is late.
-    """
+    """Without a key, the board shows each queue's counts, oldest ready task and expired leases."""
     queue = own.queue("q", max_attempts=1)
     for _ in range(9):
         own.enqueue(queue)
@@ -48,13 +46,13 @@ def test_agrees_with_the_counts(own: Running) -> None:
 
 
 def test_charts_the_last_hour(tmp_path: Path) -> None:
-    """What was done within the hour is a chart with its numbers in words, also what was done before the
-    service started or by another process; a queue in which nothing was done has none. Dead tasks that were
-    requeued or dismissed are not among the dead.
+    """Charts cover all tasks completed in the last hour, including by other processes. Idle queues have none.
+
+    Requeued and dismissed tasks are not counted as dead.
     """
 
     def work(store: tessera.Tessera, *outcomes: bool) -> list[str]:
-        """Do tasks well or badly; their ids."""
+        """Run tasks to success or failure, and return their ids."""
         store.enqueue_batch({"queue": "busy", "kind": "k", "brief": {}} for _ in outcomes)
         leases = store.claim_batch("busy", "w", len(outcomes))
         for lease, ok in zip(leases, outcomes, strict=True):
@@ -86,9 +84,7 @@ def test_charts_the_last_hour(tmp_path: Path) -> None:
 
 
 def test_two_hundred_queues_are_small(own: Running) -> None:
-    """With 200 queues, each of them busy, the compressed board is under 50 KiB, and is what the plain one
-    says.
-    """
+    """With 200 busy queues, the gzipped board is under 50 KiB and has the same content as the plain one."""
     for number in range(QUEUES):
         own.queue(f"a-queue-with-a-longer-name-{number}")
         own.enqueue(f"a-queue-with-a-longer-name-{number}")
@@ -105,7 +101,7 @@ def test_two_hundred_queues_are_small(own: Running) -> None:
 
 
 def test_refreshes_by_itself(visit: Visit) -> None:
-    """The board looks again by a script, without one by the browser's own means; `?still` does neither."""
+    """The board refreshes by script, or else by meta refresh. `?still` turns off both."""
     live, still = visit().http.get("/board").text, visit().http.get("/board?still=1").text
 
     assert '<noscript><meta http-equiv="refresh" content="15"></noscript>' in live
@@ -116,7 +112,7 @@ def test_refreshes_by_itself(visit: Visit) -> None:
 
 
 def test_many_look_at_one_rendering(service: Running, visit: Visit) -> None:
-    """Looks within a second are given the same page, so that a crowd costs no more than one."""
+    """Requests within one second share one rendering."""
     visitor = visit()
     texts = [visitor.http.get("/board").text for _ in range(20)]
 
@@ -124,7 +120,7 @@ def test_many_look_at_one_rendering(service: Running, visit: Visit) -> None:
 
 
 def test_shows_no_content(own: Running) -> None:
-    """Neither briefs, nor workers, nor task ids, nor keys are on the board."""
+    """The board reveals no briefs, workers, task ids or keys."""
     own.queue("q")
     task_id = own.enqueue("q", brief={"word": "xyzzy"}, kind="a-kind")
     own.claim("q", worker="a-worker")

@@ -1,4 +1,4 @@
-"""`/docs`: every operation is there, whole, and its shell lines run."""
+"""The API reference at `/docs` is complete, and its curl examples run."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ OPERATIONS = {
 
 
 def articles(service: Running, path: str) -> dict[str, str]:
-    """A page's articles, with their elements, by the operation or model they are about."""
+    """Return a page's articles by the name of their operation or model."""
     text = service.get(path, key=None).body.decode()
     found = re.findall(r'<article [^>]*aria-labelledby="([\w-]+)">(.*?)</article>', text, re.DOTALL)
     return {name: unescape(article) for name, article in found}
@@ -32,15 +32,13 @@ def articles(service: Running, path: str) -> dict[str, str]:
 
 @pytest.fixture(scope="module")
 def parts(service: Running) -> dict[str, str]:
-    """The operations as they are shown."""
+    """Return the HTML of each operation."""
     return articles(service, "/docs")
 
 
 @pytest.mark.parametrize("name", OPERATIONS)
 def test_every_operation_is_shown(parts: dict[str, str], name: str) -> None:
-    """Each operation is on the page with its method, path, what it needs, parameters, every status with its
-    codes, an example of an answer, and a shell line.
-    """
+    """Each operation shows its method, path, permission, parameters, statuses and examples."""
     path, method, operation = OPERATIONS[name]
     shown = parts[name]
 
@@ -56,9 +54,7 @@ def test_every_operation_is_shown(parts: dict[str, str], name: str) -> None:
 
 
 def test_every_model_is_shown(service: Running, parts: dict[str, str]) -> None:
-    """Each schema of the description is on the page of models with its fields, and every link to one, from
-    there or from an operation, leads somewhere.
-    """
+    """The models page lists every schema with its fields, and all links to models resolve."""
     models = articles(service, "/docs/models")
     for name, schema in document()["components"]["schemas"].items():
         for field in schema.get("properties", {}):
@@ -70,7 +66,7 @@ def test_every_model_is_shown(service: Running, parts: dict[str, str]) -> None:
 
 
 def test_the_list_leads_to_all_of_it(service: Running, parts: dict[str, str]) -> None:
-    """The contents link to every operation."""
+    """The table of contents links to every operation."""
     text = service.get("/docs", key=None).body.decode()
     (contents,) = re.findall(r'<nav aria-label="Operations".*?</nav>', text, re.DOTALL)
 
@@ -79,7 +75,7 @@ def test_the_list_leads_to_all_of_it(service: Running, parts: dict[str, str]) ->
 
 @pytest.mark.parametrize("path", ["/docs", "/docs/models"])
 def test_it_is_small_on_the_way(visit: Visit, path: str) -> None:
-    """Packed, the page is under 50 KiB, and says that it differs by what the browser takes."""
+    """The gzipped page is under 50 KiB and has a `Vary` header."""
     with visit().http.stream("GET", path, headers={"accept-encoding": "gzip"}) as answer:
         packed = b"".join(answer.iter_raw())
     assert answer.headers["content-encoding"] == "gzip"
@@ -88,14 +84,12 @@ def test_it_is_small_on_the_way(visit: Visit, path: str) -> None:
 
 
 def test_unknown_fields_are_refused(service: Running) -> None:
-    """A query that the page does not know is refused, as on every page."""
+    """Unknown query parameters are rejected."""
     assert service.get("/docs?x=1", key=None).status == 400
 
 
 def test_the_shell_lines_run(service: Running) -> None:
-    """Each shell line, pasted as it stands, is understood: what it asks for may not be there, but no line is
-    malformed, lacks a key or names a path that is none.
-    """
+    """Every curl example is a well-formed, authenticated request to a real route."""
     service.queue("review")
     lines = [
         f"{curl(*OPERATIONS[name])} -m 20 -o /dev/null -w '{name} %{{http_code}}\\n'" for name in OPERATIONS

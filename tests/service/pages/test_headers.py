@@ -1,4 +1,4 @@
-"""What every page carries, and what it does not."""
+"""Security headers, escaping and HTTP behaviour common to all pages."""
 
 from __future__ import annotations
 
@@ -28,9 +28,7 @@ PAGES = (
 @pytest.mark.parametrize("signed_in", [True, False])
 @pytest.mark.parametrize("path", PAGES)
 def test_pages_are_guarded(service: Running, visit: Visit, path: str, signed_in: bool) -> None:
-    """Every page, refusals and sign-ins too, allows nothing from elsewhere, no frame around it, no guess at
-    its type, no referrer, and no copy in a cache.
-    """
+    """Every page, including errors, forbids external content, framing, sniffing, referrers and caching."""
     answer = visit(service.admin if signed_in else None).http.get(path)
     policy = dict(part.split(" ", 1) for part in answer.headers["content-security-policy"].split("; "))
 
@@ -45,7 +43,7 @@ def test_pages_are_guarded(service: Running, visit: Visit, path: str, signed_in:
 
 @pytest.mark.parametrize("path", PAGES)
 def test_pages_hold_no_code_of_their_own(service: Running, visit: Visit, path: str) -> None:
-    """No page holds a script, a style or a handler in its text, and all that it loads is the service's."""
+    """No page has inline scripts, styles or event handlers, or loads anything from another origin."""
     answer = visit(service.admin).http.get(path)
     page = Page(answer.text)
 
@@ -62,9 +60,7 @@ def test_pages_hold_no_code_of_their_own(service: Running, visit: Visit, path: s
 
 
 def test_a_brief_full_of_html_is_text(service: Running, queue: str, visit: Visit) -> None:
-    """What workers wrote, in a brief, a reason, a schema, an error or a worker's name, adds no element to any
-    page, and stands there letter for letter.
-    """
+    """Text from workers is shown verbatim and never adds an element to a page."""
     evil = "</pre></textarea><script>alert(1)</script><img src=x onerror=alert(1)>\"'><a href=javascript:1>"
     schema = {"type": "object", "properties": {evil: {"enum": [evil], "title": evil, "description": evil}}}
     task_id = parked(service, queue, evil, brief={evil: evil}, input_schema=schema)
@@ -98,14 +94,14 @@ def test_a_brief_full_of_html_is_text(service: Running, queue: str, visit: Visit
 
 
 def test_the_bare_address_leads_to_the_board(visit: Visit) -> None:
-    """Whoever opens the address that `serve` has printed sees the board, which needs no key."""
+    """The root URL redirects to the board, which needs no key."""
     answer = visit().http.get("/", follow_redirects=False)
     assert (answer.status_code, answer.headers["location"]) == (303, "/board")
 
 
 @pytest.mark.parametrize("path", ["/work/tasks/a/b", "/admin/nothing", "/board/", "/docs/a"])
 def test_a_wrong_address_is_told_on_a_page(visit: Visit, path: str) -> None:
-    """Whoever follows a wrong link below a page reads so on a page, with a way back; elsewhere it is JSON."""
+    """An unknown path under a UI area gets an HTML 404 with a link back. Other paths get JSON."""
     answer = visit().http.get(path)
     assert (answer.status_code, answer.headers["content-type"]) == (404, "text/html; charset=utf-8")
     assert "this page does not exist" in answer.text
@@ -114,7 +110,7 @@ def test_a_wrong_address_is_told_on_a_page(visit: Visit, path: str) -> None:
 
 
 def test_other_methods_are_refused(visit: Visit) -> None:
-    """A method that a page has no use for is 405 with `Allow`; OPTIONS lists it, HEAD has no body."""
+    """An unsupported method gives 405 with `Allow`. OPTIONS lists the methods, and HEAD has no body."""
     visitor = visit()
     for path, allow in (("/board", "GET, HEAD, OPTIONS"), ("/work/sign-in", "POST, OPTIONS")):
         answer = visitor.http.request("DELETE", path)
@@ -126,7 +122,7 @@ def test_other_methods_are_refused(visit: Visit) -> None:
 
 
 def test_a_key_in_an_address_is_refused(service: Running, visit: Visit) -> None:
-    """A key in a query is 401, though a page would not look at it, and stands nowhere in the answer."""
+    """An API key in the query string gives 401 and is not echoed."""
     for path in ("/board", "/work", "/admin/tasks"):
         answer = visit(service.admin).http.get(f"{path}?queue={service.admin}")
         assert answer.status_code == 401

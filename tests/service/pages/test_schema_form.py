@@ -1,4 +1,4 @@
-"""Forms from JSON Schemas, and inputs from forms."""
+"""Generating forms from JSON Schemas, and converting submitted forms to JSON."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from tessera.service.pages.schema_form import Field, fields_of, input_of
 
 
 def form(**properties: Any) -> list[Field]:
-    """The fields of an object with these properties, none of them needed."""
+    """Return the fields for an object with the given optional properties."""
     fields = fields_of(json.dumps({"type": "object", "properties": properties}))
     assert fields is not None
     return fields
 
 
 def filled(fields: list[Field], *values: Any) -> Any:
-    """The input that comes of these values, one or several for each field."""
+    """Return the JSON produced by the given values, one or more per field."""
     given = {
         field.input: value if isinstance(value, list) else [value]
         for field, value in zip(fields, values, strict=True)
@@ -38,7 +38,7 @@ def filled(fields: list[Field], *values: Any) -> Any:
      ({"type": ["string", "null"]}, "json"), ({"anyOf": [{"type": "string"}]}, "json"), ({}, "json")],
 )  # fmt: skip
 def test_each_property_has_its_field(schema: Any, widget: str) -> None:
-    """A simple property has a field of its kind; everything else is a field for JSON."""
+    """Simple properties get a matching widget. Others get a JSON field."""
     (field,) = form(p=schema)
 
     assert (field.name, field.widget, field.required) == ("p", widget, False)
@@ -51,7 +51,7 @@ def test_each_property_has_its_field(schema: Any, widget: str) -> None:
      {"properties": {str(number): {} for number in range(41)}}, {"properties": [1]}],
 )  # fmt: skip
 def test_some_schemas_make_no_form(schema: Any) -> None:
-    """What fields cannot say is written as JSON: combined, open or endless objects, and lists."""
+    """Combined schemas, open-ended or oversized objects, and arrays fall back to JSON."""
     assert fields_of(json.dumps(schema)) is None
 
 
@@ -65,7 +65,7 @@ def test_some_schemas_make_no_form(schema: Any) -> None:
     ],
 )
 def test_one_simple_value_is_a_form(schema: Any, given: str, value: Any) -> None:
-    """A schema of one simple value makes one field, which is the input."""
+    """A schema for one simple value produces one field, whose value is the input."""
     fields = fields_of(json.dumps(schema))
     assert fields is not None
 
@@ -73,7 +73,7 @@ def test_one_simple_value_is_a_form(schema: Any, given: str, value: Any) -> None
 
 
 def test_what_is_filled_in_is_the_input() -> None:
-    """Each field gives a value of its type, by its property's name; empty ones are left out."""
+    """Each field produces a value of its type under its property name. Empty fields are omitted."""
     fields = form(
         a={"type": "string"},
         b={"type": "integer"},
@@ -104,7 +104,7 @@ def test_what_is_filled_in_is_the_input() -> None:
      ({}, '1,"more":2'), ({}, "[" * 5_000)],
 )  # fmt: skip
 def test_what_is_no_such_value_is_refused(schema: Any, given: str) -> None:
-    """What a field cannot read is refused with the field's label."""
+    """An invalid value is rejected with the field's label."""
     fields = form(p={**schema, "title": "The label"})
 
     with pytest.raises(InvalidRequest, match=r"^The label: "):
@@ -112,7 +112,7 @@ def test_what_is_no_such_value_is_refused(schema: Any, given: str) -> None:
 
 
 def test_what_is_needed() -> None:
-    """A needed field may not be empty, save a text, which is then empty, and a list, which has nothing."""
+    """A required field may not be empty, except for text and lists, which become empty values."""
     texts = {
         "s": {"type": "string"},
         "t": {"type": "array", "items": {"enum": [1]}},
@@ -131,9 +131,7 @@ def test_what_is_needed() -> None:
 
 
 def test_a_field_tells_what_its_property_says() -> None:
-    """Title, description, default and bounds of a property are its field's; what is no text or number there
-    is nothing.
-    """
+    """A field takes its property's title, description, default and bounds, ignoring wrongly typed ones."""
     (told,) = form(
         p={
             "type": "integer",

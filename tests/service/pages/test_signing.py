@@ -1,4 +1,4 @@
-"""Signing in at the pages: what a session opens, what it does not, and when it ends."""
+"""Web UI sessions: what they grant and when they end."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ ACTS = (
 
 @pytest.mark.parametrize("path", PLACES)
 def test_asks_to_sign_in(visit: Visit, path: str) -> None:
-    """Without a session every page of an area is a sign-in form and 401, and shows nothing else."""
+    """Without a session, every protected page returns 401 with only the sign-in form."""
     page = visit().get(path, status=401)
 
     assert [form["action"] for form in page.forms] == [f"/{path.split('/')[1]}/sign-in"]
@@ -34,16 +34,14 @@ def test_asks_to_sign_in(visit: Visit, path: str) -> None:
 
 @pytest.mark.parametrize("path", ACTS)
 def test_no_act_without_a_session(visit: Visit, path: str) -> None:
-    """Without a session no form does anything, whatever it says."""
+    """Without a session, forms change nothing."""
     answer = visit().post(path, {"form": "x", "park": "1"}, status=401)
 
     assert "nothing was changed" in answer.text
 
 
 def test_the_cookie_is_out_of_reach(service: Running, visit: Visit) -> None:
-    """The session's cookie is for HTTP alone, for this site alone and for eight hours, and it is not the
-    key.
-    """
+    """The session cookie is HttpOnly, SameSite=Strict, lasts eight hours and does not contain the key."""
     visitor = visit()
     answer = visitor.sign_in(service.admin)
     (cookie,) = [one for one in answer.headers.get_list("set-cookie") if "tessera-session=" in one]
@@ -54,7 +52,7 @@ def test_the_cookie_is_out_of_reach(service: Running, visit: Visit) -> None:
 
 
 def test_the_cookie_is_secure_off_loopback(tmp_path: Path) -> None:
-    """Behind an edge the cookies are `Secure`, under a name that browsers keep to the one host."""
+    """Behind an edge proxy, cookies are `Secure` and use the `__Host-` prefix."""
     with serving(tmp_path, TESSERA_EDGE_SECRET="an edge secret") as own:
         visitor = Visitor(own)
         assert visitor.http.get("/work").status_code == 403
@@ -67,7 +65,7 @@ def test_the_cookie_is_secure_off_loopback(tmp_path: Path) -> None:
 
 
 def test_a_session_opens_pages_alone(service: Running, visit: Visit) -> None:
-    """The cookie of a session is no key: `/v1` is 401 with it, and a key in a header signs nobody in."""
+    """A session cookie is not valid for the API, and an `Authorization` header is not valid for the UI."""
     visitor = visit(service.admin)
 
     assert visitor.http.get("/v1/queues").status_code == 401
@@ -77,7 +75,7 @@ def test_a_session_opens_pages_alone(service: Running, visit: Visit) -> None:
 
 
 def test_a_wrong_key_is_refused_and_throttled(own: Running) -> None:
-    """A wrong key is 401 with the form again, many are 429, and the right one is let in all the same."""
+    """An invalid key gives 401, and many give 429. A valid key is still accepted."""
     visitor = Visitor(own)
     form = visitor.get("/work", status=401).form("/work/sign-in")
     for number in range(WRONG_KEYS_AT_ONCE):
@@ -91,7 +89,7 @@ def test_a_wrong_key_is_refused_and_throttled(own: Running) -> None:
 
 
 def test_signing_in_leads_where_one_was_going(service: Running, visit: Visit) -> None:
-    """After the sign-in one is at the page that asked for it, and never at another site's."""
+    """Signing in returns to the requested page, and never redirects to another site."""
     visitor = visit()
     form = visitor.get("/work/tasks/some%20task", status=401).form("/work/sign-in")
     there = visitor.post("/work/sign-in", {**form, "key": service.admin})
@@ -104,9 +102,7 @@ def test_signing_in_leads_where_one_was_going(service: Running, visit: Visit) ->
 
 
 def test_forms_carry_a_token(service: Running, queue: str, visit: Visit) -> None:
-    """A form without the session's token, with another's, or sent by another site is 403, and does nothing;
-    so is a sign-in without the token of its own form.
-    """
+    """A missing or wrong CSRF token, or a cross-site request, gives 403. This also applies to signing in."""
     task_id = parked(service, queue)
     visitor, other = visit(service.admin), visit(service.admin)
     path = f"/work/tasks/{task_id}"
@@ -124,7 +120,7 @@ def test_forms_carry_a_token(service: Running, queue: str, visit: Visit) -> None
 
 
 def test_signing_out_ends_the_session(service: Running, visit: Visit) -> None:
-    """Once signed out, the old cookie opens nothing, though somebody kept it."""
+    """The old cookie is invalid after signing out."""
     visitor = visit(service.admin)
     kept = dict(visitor.http.cookies)
     visitor.send("/work", "/work/sign-out")
@@ -135,7 +131,7 @@ def test_signing_out_ends_the_session(service: Running, visit: Visit) -> None:
 
 
 def test_a_revoked_key_ends_its_sessions(service: Running, queue: str, visit: Visit) -> None:
-    """A key that is revoked by another process counts no more at the next request, for looks and for acts."""
+    """A key revoked by another process fails on the next read or write."""
     task_id = parked(service, queue)
     path = f"/work/tasks/{task_id}"
     with tessera.open(str(service.store)) as store:
@@ -151,7 +147,7 @@ def test_a_revoked_key_ends_its_sessions(service: Running, queue: str, visit: Vi
 
 
 def test_an_expired_key_ends_its_sessions(service: Running, visit: Visit) -> None:
-    """A key that has expired counts no more, though its session would last; nor does it sign in again."""
+    """An expired key ends its session and cannot sign in again."""
     key = service.key(name="until now")
     visitor = visit(key)
     visitor.get("/work")
@@ -166,7 +162,7 @@ def test_an_expired_key_ends_its_sessions(service: Running, visit: Visit) -> Non
 
 
 def test_a_session_lasts_eight_hours() -> None:
-    """A session is over at its eighth hour, not before; its secret is kept as a hash."""
+    """A session expires after exactly eight hours, and its secret is stored as a hash."""
     world = World()
     sessions = Sessions(world.runtime())
     secret = sessions.start(OWNER, "hash")
@@ -179,7 +175,7 @@ def test_a_session_lasts_eight_hours() -> None:
 
 
 def test_one_key_has_so_many_sessions() -> None:
-    """Beyond the limit of a key its oldest session ends, and nobody else's."""
+    """Exceeding the session limit for a key ends only that key's oldest session."""
     sessions = Sessions(World().runtime())
     other = sessions.start(OWNER, "other")
     secrets = [sessions.start(OWNER, "one") for _ in range(SESSIONS_PER_KEY_MAX + 1)]

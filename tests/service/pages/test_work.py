@@ -1,4 +1,4 @@
-"""`/work`: who sees which park, what an answer may look like, and that it is the API's own verb."""
+"""The `/work` pages: who sees which parked tasks, and how they are answered."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ SCHEMA = {
 
 
 def field(page: Page, label: str) -> str:
-    """What the form calls the field with that label."""
+    """Return the input name of the field with the given label."""
     properties = sorted(SCHEMA["properties"])
     assert label in properties
     return f"field-{properties.index(label)}"
 
 
 def answer(service: Running, task_id: str) -> Any:
-    """What the next lease of an answered task is told."""
+    """Return the answer as it appears on the task's next lease."""
     state = service.get(f"/v1/tasks/{task_id}").json
     assert state["state"] == "ready"
     lease = service.claim(state["queue"]).json
@@ -42,8 +42,8 @@ def answer(service: Running, task_id: str) -> Any:
 
 
 def test_shows_why_it_waits(service: Running, queue: str, visit: Visit) -> None:
-    """The list and the task's page show its reason, its brief, the time left and by the key of which name it
-    was parked, and later what was answered before; the key itself is not there.
+    """The pages show the reason, brief, time left, parking key's name and earlier answers, but not the
+    key.
     """
     key = service.key(name="the <painter>")
     task_id = parked(service, queue, "red or green?", brief={"wall": "north"}, resume_within=7_000, key=key)
@@ -66,7 +66,7 @@ def test_shows_why_it_waits(service: Running, queue: str, visit: Visit) -> None:
 
 
 def test_an_answer_as_text(service: Running, queue: str, visit: Visit) -> None:
-    """A text is the input, a JSON string with its line breaks, and the page says that it is answered."""
+    """A text answer becomes a JSON string with its line breaks, and the page confirms it."""
     task_id = parked(service, queue)
     visitor = visit(service.admin)
     path = f"/work/tasks/{task_id}"
@@ -78,7 +78,7 @@ def test_an_answer_as_text(service: Running, queue: str, visit: Visit) -> None:
 
 
 def test_an_answer_as_json(service: Running, queue: str, visit: Visit) -> None:
-    """JSON is the input as it is; text that is none is 400, changes nothing and is still there to mend."""
+    """A JSON answer is used as is. Invalid JSON gives 400, changes nothing and stays in the form."""
     task_id = parked(service, queue)
     visitor = visit(service.admin)
     path = f"/work/tasks/{task_id}"
@@ -91,9 +91,7 @@ def test_an_answer_as_json(service: Running, queue: str, visit: Visit) -> None:
 
 
 def test_a_form_from_the_schema(service: Running, queue: str, visit: Visit) -> None:
-    """A park's schema makes a field of each property, and what is filled in becomes the input; what is left
-    empty is left out.
-    """
+    """A schema produces one field per property. Filled fields become the input; empty ones are omitted."""
     task_id = parked(service, queue, input_schema=SCHEMA)
     visitor = visit(service.admin)
     path = f"/work/tasks/{task_id}"
@@ -129,9 +127,7 @@ def test_a_form_from_the_schema(service: Running, queue: str, visit: Visit) -> N
 def test_a_form_filled_in_wrongly(
     service: Running, queue: str, visit: Visit, label: str, value: str, says: str
 ) -> None:
-    """What a field or the schema does not allow is 400 and says which; the task stays parked, and what was
-    filled in is kept.
-    """
+    """An invalid value gives 400 and names the field. The task stays parked and the input is kept."""
     task_id = parked(service, queue, input_schema=SCHEMA)
     visitor = visit(service.admin)
     path = f"/work/tasks/{task_id}"
@@ -145,7 +141,7 @@ def test_a_form_filled_in_wrongly(
 
 
 def test_ones_own_park_is_refused(service: Running, queue: str, visit: Visit) -> None:
-    """Whoever parked a task neither finds it nor may answer it, though the form is right in every way."""
+    """The key that parked a task does not see it in the list and cannot answer it."""
     key = service.key(name="its own")
     task_id = parked(service, queue, key=key)
     elsewhere = parked(service, queue)
@@ -160,9 +156,7 @@ def test_ones_own_park_is_refused(service: Running, queue: str, visit: Visit) ->
 
 
 def test_lists_what_one_may_answer(service: Running, visit: Visit) -> None:
-    """The list holds the parks of the key's queues, kinds and effect classes, and those of `write-repo` only
-    for admin keys.
-    """
+    """The list is limited to the key's queues, kinds and effect classes. `write-repo` needs an admin key."""
     queues = [service.queue(f"rights-{name}") for name in ("a", "b")]
     tasks = {
         (queue, kind, effect): parked(service, queue, kind=kind, effect_class=effect, key=service.admin)
@@ -189,9 +183,7 @@ def test_lists_what_one_may_answer(service: Running, visit: Visit) -> None:
 
 
 def test_a_park_is_answered_once(service: Running, queue: str, visit: Visit) -> None:
-    """A form sent twice, or made for an earlier park, is 409 and changes nothing; the former is told that the
-    task was resumed already.
-    """
+    """A form that is submitted twice or belongs to an earlier park gives 409 and changes nothing."""
     task_id = parked(service, queue)
     first, second = visit(service.admin), visit(service.admin)
     path = f"/work/tasks/{task_id}"
@@ -209,9 +201,7 @@ def test_a_park_is_answered_once(service: Running, queue: str, visit: Visit) -> 
 
 
 def test_an_answer_is_recorded_with_its_key(service: Running, queue: str, visit: Visit) -> None:
-    """The log tells of an answer by the page as of one by the API, under the key that signed in; the result
-    that follows has a receipt that anybody can compute.
-    """
+    """An answer from the UI is logged like an API call by the same key, and the result's receipt verifies."""
     issued = service.post("/v1/admin/keys", {"name": "answerer", "queues": [queue]}).json
     task_id = parked(service, queue)
     path = f"/work/tasks/{task_id}"
@@ -227,7 +217,7 @@ def test_an_answer_is_recorded_with_its_key(service: Running, queue: str, visit:
 
 
 def test_an_answer_may_not_hold_the_key(service: Running, queue: str, visit: Visit) -> None:
-    """The key that signed in is no part of an answer: it would be stored and shown."""
+    """An answer that contains the signed-in key is rejected, because it would be stored and shown."""
     task_id = parked(service, queue)
     visitor = visit(service.admin)
     path = f"/work/tasks/{task_id}"
@@ -239,7 +229,7 @@ def test_an_answer_may_not_hold_the_key(service: Running, queue: str, visit: Vis
 
 
 def test_a_form_that_is_none(service: Running, queue: str, visit: Visit) -> None:
-    """A body that is no form, or names no park, is refused and changes nothing."""
+    """A body that is not a form or has no park number is rejected."""
     task_id = parked(service, queue)
     visitor = visit(service.admin)
     path = f"/work/tasks/{task_id}"
@@ -257,7 +247,7 @@ def test_a_form_that_is_none(service: Running, queue: str, visit: Visit) -> None
 
 
 def test_what_is_not_parked(service: Running, queue: str, visit: Visit) -> None:
-    """A task that does not exist is 404, one that does not wait 409, one of another queue 403."""
+    """A missing task gives 404, one that is not parked 409, and one in another queue 403."""
     visitor = visit(service.key(queues=[queue]))
     elsewhere = parked(service, service.queue(f"{queue}-other"))
     visitor.get("/work/tasks/nothing", status=404)
@@ -268,9 +258,7 @@ def test_what_is_not_parked(service: Running, queue: str, visit: Visit) -> None:
 
 
 def test_a_question_is_answered_while_its_asker_works(service: Running, queue: str, visit: Visit) -> None:
-    """What a worker asks without parking stands among the questions and on its task's page; the answer is on
-    the worker's lease, and is given once.
-    """
+    """A non-blocking question is listed, can be answered once, and the answer reaches the worker's lease."""
     task_id, key = service.enqueue(queue), service.key(queues=[queue])
     service.call("POST", "/v1/tasks/claim", {"queue": queue, "worker": "curious"}, key=key)
     ask = {"task_id": task_id, "fencing_token": 1, "question": "Tabs or spaces?"}

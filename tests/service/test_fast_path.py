@@ -1,4 +1,4 @@
-"""The express way of requests that are one transaction: it answers as the ordinary way does, and is one."""
+"""The fast path is really used, and responds exactly as the ASGI path does."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ VARIES = re.compile(rb"\d{4}-\d\d-\d\dT[0-9:.]+Z|\b[a-z]{1,3}_[0-9a-f]{12,}\b") 
 
 
 def request(service: Running, path: str, body: bytes, *headers: str, chunked: bool = False) -> bytes:
-    """A POST; in chunks it never goes the express way."""
+    """Encode a POST. A chunked one never takes the fast path."""
     head = [f"POST {path} HTTP/1.1", "host: h", f"authorization: Bearer {service.admin}", *headers]
     if chunked:
         head.append("transfer-encoding: chunked")
@@ -48,19 +48,19 @@ def request(service: Running, path: str, body: bytes, *headers: str, chunked: bo
 
 
 def ask(service: Running, path: str, body: bytes, *headers: str, chunked: bool = False) -> Reply:
-    """Its answer."""
+    """Send a POST and return the response."""
     with service.raw(request(service, path, body, *headers, chunked=chunked)) as bare:
         return reply_on(bare)
 
 
 def lasting(reply: Reply) -> tuple[Any, ...]:
-    """What does not differ between two answers to the same question."""
+    """Return the parts of a response that are the same for repeated requests."""
     headers = {name: value for name, value in reply.headers.items() if name not in ("date", "x-request-id")}
     return reply.status, headers, VARIES.sub(b"?", reply.body)
 
 
 def silent(bare: socket.socket, seconds: float) -> None:
-    """No answer comes for so long."""
+    """Check that no response arrives for the given time."""
     bare.settimeout(seconds)
     with pytest.raises(TimeoutError):
         bare.recv(1)
@@ -91,9 +91,7 @@ def silent(bare: socket.socket, seconds: float) -> None:
     ("/v1/tasks/claim", b"{" + b" " * FAST_PATH_BODY_BYTES_MAX + b"}", ()),
 ])  # fmt: skip
 def test_both_ways_answer_alike(service: Running, path: str, body: bytes, headers: tuple[str, ...]) -> None:
-    """A request in one piece and the same in chunks have the same status, headers and body, but for what
-    names one task or one instant.
-    """
+    """Plain and chunked forms of a request get the same response, apart from ids and times."""
     for queue in ("express", "express-empty"):
         service.queue(queue)
     for _ in range(8):
@@ -139,9 +137,7 @@ def test_both_ways_answer_alike(service: Running, path: str, body: bytes, header
 def test_a_head_that_was_seen_before_is_read_as_at_first(
     service: Running, path: str, asks: list[tuple[bytes, str]]
 ) -> None:
-    """Requests of one connection are answered as each of them is on a connection of its own, though only
-    what differs between their heads is read again.
-    """
+    """Requests that reuse a cached head get the same responses as on a new connection."""
     service.get("/v1/queues")  # the key is known from here on
     with service.raw(request(service, path, *asks[0][:1], asks[0][1])) as bare:
         first = reply_on(bare)
@@ -158,7 +154,7 @@ def test_a_head_that_was_seen_before_is_read_as_at_first(
 
 
 def test_a_wrong_key_is_refused_by_both(service: Running) -> None:
-    """A key that the service does not know, and none, are refused before the body is read."""
+    """A missing or unknown key is rejected before the body is read."""
     for line in ("authorization: Bearer tessera_wrong", "x: y"):
         head = f"POST /v1/tasks/claim HTTP/1.1\r\nhost: h\r\n{line}\r\ncontent-length: 5\r\n\r\n"
         with service.raw(head.encode()) as bare:
@@ -167,7 +163,7 @@ def test_a_wrong_key_is_refused_by_both(service: Running) -> None:
 
 @pytest.mark.parametrize("cut", [1, 20, -40, -20, -1])
 def test_a_request_in_two_pieces(service: Running, cut: int) -> None:
-    """Wherever a request is cut in two, it is answered as if it had come whole."""
+    """A request split at any byte gets the same response as a complete one."""
     service.queue("pieces")
     service.enqueue("pieces")
     service.get("/v1/queues")  # the key is known from here on
@@ -179,7 +175,7 @@ def test_a_request_in_two_pieces(service: Running, cut: int) -> None:
 
 
 def test_a_body_that_is_late_goes_the_ordinary_way(service: Running) -> None:
-    """A body that comes seconds after its head is still answered."""
+    """A body that arrives seconds after its head is still handled."""
     service.queue("late-body")
     service.enqueue("late-body")
     whole = request(service, "/v1/tasks/claim", b'{"queue":"late-body","worker":"w"}')
@@ -190,7 +186,7 @@ def test_a_body_that_is_late_goes_the_ordinary_way(service: Running) -> None:
 
 
 def test_requests_in_a_row_are_answered_in_order(service: Running) -> None:
-    """Requests of both ways that arrive in one piece are answered one after the other, on one connection."""
+    """Pipelined requests for both paths are answered in order."""
     service.queue("row")
     for _ in range(4):
         service.enqueue("row")
@@ -206,7 +202,7 @@ def test_requests_in_a_row_are_answered_in_order(service: Running) -> None:
 
 
 def test_a_request_on_its_way_is_answered_when_the_service_stops(own: Running) -> None:
-    """A request whose body arrives after the word to stop is answered, and told that this was the last."""
+    """A request whose body arrives during shutdown is answered with `Connection: close`."""
     own.queue("stopping")
     task_id = own.enqueue("stopping")
     own.claim("stopping")
@@ -224,7 +220,7 @@ def test_a_request_on_its_way_is_answered_when_the_service_stops(own: Running) -
 
 
 class Heard:
-    """A client's end: the answers that came."""
+    """A fake response writer that records responses."""
 
     def __init__(self) -> None:
         self.answers: list[tuple[int, bytes]] = []
@@ -232,26 +228,26 @@ class Heard:
         self.hung_up = False
 
     def has_unread_body(self) -> bool:
-        """Nothing is."""
+        """Return False, because the request has fully arrived."""
         return False
 
     def is_closing(self) -> bool:
-        """Whether the client has hung up."""
+        """Return True if the client has disconnected."""
         return self.hung_up
 
     def reply(self, status: int, headers: Any, body: bytes) -> None:
-        """An answer."""
+        """Record a response."""
         self.answers.append((status, body))
         self.came.set()
 
     def send(self, text: bytes) -> None:
-        """The same as it stands."""
+        """Record an encoded response."""
         head, _, body = text.partition(b"\r\n\r\n")
         self.reply(int(head.split()[1]), None, body)
 
 
 def express_of(engine: LoopEngine, keys: KeyCache) -> FastPath:
-    """The express way of a service on an engine."""
+    """Build a fast path for an engine."""
     runtime, metrics, settings = real_runtime(), Metrics(), Settings()
     log = RequestLog(StringIO(), runtime, False, asyncio.get_running_loop())
     replies = RequestTracker(runtime, Cors(()), metrics, log, None)
@@ -260,9 +256,7 @@ def express_of(engine: LoopEngine, keys: KeyCache) -> FastPath:
 
 
 def test_it_makes_no_task_and_knows_its_keys(tmp_path: Path) -> None:
-    """A claim, a heartbeat and a submit go from bytes to answer without a task of the loop; one under a key
-    that has not been looked up does not go this way.
-    """
+    """Claims, heartbeats and submits need no asyncio task. An uncached key does not take the fast path."""
     with tessera.open(str(tmp_path / "s.db")) as store:
         store.define_queue("q")
         task_id = store.enqueue(queue="q", kind="k", brief={})
@@ -303,7 +297,7 @@ def test_it_makes_no_task_and_knows_its_keys(tmp_path: Path) -> None:
 
 
 def test_a_head_is_parsed_once(tmp_path: Path) -> None:
-    """The second request with the same head but for its length and idempotency key needs no parser."""
+    """A request that differs only in length and idempotency key skips the parser."""
     with tessera.open(str(tmp_path / "s.db")) as store:
         secret = store.issue_key(scopes=["admin"]).key
 
@@ -349,9 +343,7 @@ def test_a_head_is_parsed_once(tmp_path: Path) -> None:
 def test_what_fails_unforeseen_is_answered_and_logged(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """An engine that fails in a way that nobody foresaw: 500 without detail for the client, all of it in the
-    log.
-    """
+    """An unexpected engine error gives a 500 without details, and is logged in full."""
     with tessera.open(str(tmp_path / "s.db")) as store:
         secret = store.issue_key(scopes=["admin"]).key
     headers = [(b"authorization", f"Bearer {secret}".encode()), (b"content-length", b"9")]

@@ -1,4 +1,4 @@
-"""The room of waiting claims by itself, with a claim verb that answers when told."""
+"""`WaitingClaims` in isolation, with claim attempts that the test completes by hand."""
 
 from __future__ import annotations
 
@@ -15,9 +15,7 @@ NEWS = News(ready=frozenset({"q"}))
 
 
 def test_news_that_meets_a_try_under_way_is_not_lost() -> None:
-    """A task that comes while the only waiting claim has looked already, and is yet to hear that there was
-    nothing, is offered to it at once, not when the clock next looks round.
-    """
+    """A task that arrives during an attempt triggers another attempt immediately, not at the next poll."""
 
     async def scene() -> tuple[Any, int]:
         tries: list[asyncio.Future[Any]] = []

@@ -1,4 +1,4 @@
-"""Admission: how many claims may be in the engine, shown by simulation."""
+"""The adaptive concurrency limit for claims, tested by simulation."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ MS = 1_000
 
 
 def disk(sync_us: int, spread: float = 0.15) -> Callable[[int], int]:
-    """A disk whose syncs take about so long, the same in every run."""
+    """Return a disk with reproducible sync times around the given duration."""
     chance = random.Random(7)
     return lambda now_us: int(sync_us * chance.lognormvariate(0, spread))
 
 
 def crowd(sync_us: int, fixed: int | None = None, seconds: int = 10) -> Seen:
-    """500 connections that claim without a pause, and heartbeats; the first four seconds do not count."""
+    """Simulate 500 continuously claiming connections plus heartbeats, after a four-second warm-up."""
     engine = Engine(disk(sync_us), fixed)
     engine.claimers("k", 500)
     engine.beats(20 * MS)
@@ -32,14 +32,15 @@ def crowd(sync_us: int, fixed: int | None = None, seconds: int = 10) -> Seen:
 
 
 def rate(seen: Seen) -> int:
-    """How many claims were answered."""
+    """Return the claim throughput."""
     return sum(seen.claims.values())
 
 
 @pytest.mark.parametrize("sync_ms", [20, 50])
 def test_it_settles_where_the_engine_is_busy_and_heartbeats_are_not_late(sync_ms: int) -> None:
-    """With 500 claiming connections, on a slow disk and a slower one: nine tenths of the claims of the best
-    fixed number, heartbeats within three times their idle p99, and a limit that stays in a narrow range.
+    """On slow disks, the limit is stable and reaches 90% of the best fixed limit's throughput.
+
+    Heartbeat p99 stays within three times its idle value.
     """
     idle = Engine(disk(sync_ms * MS))
     idle.beats(50 * MS)
@@ -56,9 +57,7 @@ def test_it_settles_where_the_engine_is_busy_and_heartbeats_are_not_late(sync_ms
 
 @pytest.mark.parametrize(("first_ms", "then_ms"), [(1, 20), (20, 1)])
 def test_it_follows_a_disk_that_changes(first_ms: int, then_ms: int) -> None:
-    """When the disk becomes twenty times slower or quicker in the middle of a crowd, there are three seconds
-    later nine tenths of the claims that a crowd has which knew no other disk.
-    """
+    """Three seconds after the disk's speed changes twentyfold, throughput is 90% of its steady state."""
     first, then = disk(first_ms * MS), disk(then_ms * MS)
     engine = Engine(lambda now_us: (first if now_us < 5 * SECOND else then)(now_us))
     engine.claimers("k", 500)
@@ -71,9 +70,7 @@ def test_it_follows_a_disk_that_changes(first_ms: int, then_ms: int) -> None:
 
 
 def test_it_recovers_after_a_stall() -> None:
-    """A sync that hangs for three seconds costs the claims of those seconds; two seconds later as many are
-    answered as before.
-    """
+    """Throughput recovers within two seconds after a sync stalls for three."""
     usual = disk(5 * MS)
     hung: list[int] = []
 
@@ -93,9 +90,7 @@ def test_it_recovers_after_a_stall() -> None:
 
 @pytest.mark.parametrize(("many", "few"), [(450, 50), (490, 10)])
 def test_it_is_fair(many: int, few: int) -> None:
-    """A key with few connections gets as many claims as one with many, as long as its connections ask for
-    them; and where they cannot, each of them goes ahead of the crowd.
-    """
+    """A key with few connections gets an equal share, or goes first if it cannot use that much."""
     engine = Engine(disk(5 * MS))
     engine.claimers("many", many)
     engine.claimers("few", few)
@@ -108,9 +103,7 @@ def test_it_is_fair(many: int, few: int) -> None:
 
 
 def test_it_costs_nothing_when_idle() -> None:
-    """A few connections never wait for their turn, and after a second without claims what a crowd has taught
-    is forgotten.
-    """
+    """A few connections never queue, and the limit resets after one idle second."""
     engine = Engine(disk(20 * MS))
     engine.claimers("k", CLAIMS_AT_ONCE_MIN, until_us=3 * SECOND)
     seen = engine.run(4 * SECOND)
@@ -125,7 +118,7 @@ def test_it_costs_nothing_when_idle() -> None:
 
 
 def test_the_limit_stays_within_its_bounds() -> None:
-    """Claims that take fifty syncs bring it to its least, claims that take no more than one to its most."""
+    """Very slow claims drive the limit to its minimum, and very fast ones to its maximum."""
     slow, quick = AdmissionLimit(), AdmissionLimit()
     now = 0
     for _ in range(5_000):
@@ -139,7 +132,7 @@ def test_the_limit_stays_within_its_bounds() -> None:
 
 @pytest.mark.parametrize(("sync_us", "crowded"), [(0, True), (1_000, False)])
 def test_nothing_is_learned_of_a_limit_that_holds_nobody_back(sync_us: int, crowded: bool) -> None:
-    """Without a crowd, or without a disk that tells how long it takes, the limit stays where it was."""
+    """The limit does not change without queued claims or without a known sync time."""
     admission = AdmissionLimit()
     for now in range(0, 5 * SECOND, MS):
         admission.record(now, 50_000, sync_us, crowded)
@@ -148,9 +141,7 @@ def test_nothing_is_learned_of_a_limit_that_holds_nobody_back(sync_us: int, crow
 
 
 def test_when_to_come_back() -> None:
-    """The seconds after which so many claims will have had their turn: whole, from 1 to 30, 1 when nothing
-    is known.
-    """
+    """The retry delay is a whole number of seconds from 1 to 30, and 1 without data."""
     admission = AdmissionLimit()
     assert admission.wait_seconds(10_000) == 1
     for now in range(0, 2 * SECOND, 10 * MS):  # 24 at a time, half a second each: 48 a second

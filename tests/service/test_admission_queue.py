@@ -1,4 +1,4 @@
-"""The gate of claims: who goes in, who stands in line, who is sent away."""
+"""The admission queue: which claims are admitted, queued or rejected."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tessera.storage.engine_metrics import EngineMetrics
 
 
 def play(scene: Callable[[AdmissionQueue], Awaitable[Any]], *, pending: int = 100, seconds: float = 5) -> Any:
-    """A scene before a new gate."""
+    """Run a scenario against a new admission queue."""
 
     async def main() -> Any:
         async with asyncio.timeout(10):
@@ -27,19 +27,19 @@ def play(scene: Callable[[AdmissionQueue], Awaitable[Any]], *, pending: int = 10
 
 
 async def filled(gate: AdmissionQueue) -> list[Any]:
-    """As many claims in the engine as may be there."""
+    """Acquire permits up to the concurrency limit."""
     return [await gate.acquire("k", 1) for _ in range(CLAIMS_AT_ONCE)]
 
 
 async def in_line(gate: AdmissionQueue, key: str, claims: int = 1) -> asyncio.Task[Any]:
-    """A claim that stands in line."""
+    """Queue a claim."""
     task = asyncio.create_task(gate.acquire(key, claims))
     await asyncio.sleep(0)
     return task
 
 
 def test_keys_take_turns() -> None:
-    """Of a key with many claims in line and one with few, those that leave let in one of each in turn."""
+    """Keys are admitted alternately, however many claims each has queued."""
 
     async def scene(gate: AdmissionQueue) -> list[str]:
         inside = await filled(gate)
@@ -56,9 +56,7 @@ def test_keys_take_turns() -> None:
 
 
 def test_a_full_line_says_when_to_come_back() -> None:
-    """Beyond the number that may wait a claim is refused with a whole second at least; one that has its place
-    among the parked already is not.
-    """
+    """A full queue rejects claims with a retry delay, except those that are already long polling."""
 
     async def scene(gate: AdmissionQueue) -> None:
         inside = await filled(gate)
@@ -78,7 +76,7 @@ def test_a_full_line_says_when_to_come_back() -> None:
 
 
 def test_nobody_waits_past_the_deadline() -> None:
-    """A claim in line is sent away when its time is up; whoever comes after is let in once there is room."""
+    """A queued claim is rejected at its deadline. Later claims are admitted when there is capacity."""
 
     async def scene(gate: AdmissionQueue) -> None:
         inside = await filled(gate)
@@ -95,7 +93,7 @@ def test_nobody_waits_past_the_deadline() -> None:
 
 
 def test_who_hangs_up_in_line_leaves_no_gap() -> None:
-    """A claim that is cancelled in line, or just after it was let in, gives its place to the next."""
+    """A claim cancelled while queued, or just after admission, passes its permit on."""
 
     async def scene(gate: AdmissionQueue) -> None:
         inside = await filled(gate)
@@ -111,7 +109,7 @@ def test_who_hangs_up_in_line_leaves_no_gap() -> None:
 
 
 def test_who_hangs_up_while_let_in_leaves_no_gap() -> None:
-    """A claim in line whose client hangs up in the instant in which it is let in keeps no place."""
+    """A claim cancelled at the moment of admission does not leak its permit."""
 
     async def scene(gate: AdmissionQueue) -> None:
         inside = await filled(gate)
@@ -126,7 +124,7 @@ def test_who_hangs_up_while_let_in_leaves_no_gap() -> None:
 
 
 def test_thousands_that_hung_up_in_line_are_passed_over() -> None:
-    """However many in line leave as soon as they are let in, the one behind them gets its turn."""
+    """Thousands of claims that release their permits immediately do not block the next one."""
 
     async def scene(gate: AdmissionQueue) -> None:
         inside = await filled(gate)
@@ -147,7 +145,7 @@ def test_thousands_that_hung_up_in_line_are_passed_over() -> None:
 
 
 def test_stopping_sends_everybody_away() -> None:
-    """Who stands in line when the service stops is told so, and nobody comes in any more."""
+    """Stopping rejects queued claims and all later ones."""
 
     async def scene(gate: AdmissionQueue) -> None:
         await filled(gate)

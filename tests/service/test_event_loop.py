@@ -1,4 +1,4 @@
-"""What does not wait for the loop to come round."""
+"""Work that must not wait for the next iteration of the event loop."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ main()
 
 
 def test_a_heartbeat_is_answered_where_it_arrives(tmp_path: Path) -> None:
-    """The client has the answer to a heartbeat while the loop still has other work in the same turn."""
+    """A heartbeat's response is sent while the same loop iteration still has other work."""
     heard = tmp_path / "heard"
     program = [sys.executable, "-c", BUSY_AFTERWARDS, str(heard), "serve"]
     with serving(tmp_path, program=program) as service:
@@ -57,7 +57,7 @@ main()
 
 
 def test_garbage_is_looked_for_in_small_steps(tmp_path: Path) -> None:
-    """A service does not keep the rare and long searches with which every command starts."""
+    """The service lowers the garbage collection threshold that the CLI sets."""
     with serving(tmp_path, program=[sys.executable, "-c", TELLS_OF_GARBAGE, "serve"]) as service:
         assert service.stop() == 0
     assert f"young objects: {YOUNG_OBJECTS_MAX}\n" in service.log.read_text()
@@ -91,7 +91,7 @@ main()
 
 
 def test_a_crowd_is_let_in_at_once(tmp_path: Path) -> None:
-    """Clients that connect together need not wait for a turn of the loop each."""
+    """Simultaneous connections are accepted several per loop iteration."""
     with serving(tmp_path, program=[sys.executable, "-c", SLOW_TURNS, "serve"]) as service:
         crowd = [service.raw() for _ in range(4 * ACCEPTS_PER_TURN)]
         crowd[-1].sendall(b"GET /healthz HTTP/1.1\r\nhost: h\r\n\r\n")
@@ -105,8 +105,9 @@ def test_a_crowd_is_let_in_at_once(tmp_path: Path) -> None:
 
 
 def test_what_is_no_http_after_a_request_harms_nobody(own: Running) -> None:
-    """A client that goes on with what is no request, while the answer to its last one is due, takes nobody
-    else's answer: neighbours of the same commit have theirs, and what it had claimed is ready again.
+    """Garbage sent while a response is pending does not affect other requests in the same commit.
+
+    The sender's lease is released.
     """
     own.queue("q")
     spec = json.dumps({"queue": "q", "kind": "k", "brief": {}}).encode()

@@ -1,4 +1,4 @@
-"""Bytes over HTTP: what is put comes back, whole or in part, and nothing that is damaged."""
+"""Uploading and downloading blobs and objects over HTTP."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ PATHS = [f"/v1/blobs/{SHA256}", "/v1/buckets/traces/objects/data"]
 
 @pytest.fixture(scope="module", autouse=True)
 def stored(service: Running) -> None:
-    """The bytes, as a blob and as an object."""
+    """Store the test bytes as a blob and as an object."""
     blob = service.post("/v1/blobs", DATA)
     assert (blob.status, blob.json) == (201, {"sha256": SHA256, "size": len(DATA)})
     made = service.post(PATHS[1], DATA, headers={"content-type": "image/png"})
@@ -30,8 +30,8 @@ def stored(service: Running) -> None:
 
 @pytest.mark.parametrize("path", PATHS)
 def test_bytes_come_back_inert(service: Running, path: str) -> None:
-    """A whole answer has the bytes, their hash as its tag, and headers that let no browser run them; HEAD has
-    the same headers.
+    """A download has the content, its hash as ETag, and headers that stop browsers running it. So does
+    HEAD.
     """
     whole, head = service.get(path), service.call("HEAD", path)
 
@@ -55,7 +55,7 @@ def test_bytes_come_back_inert(service: Running, path: str) -> None:
     ("BYTES=1-2", 1, 2),
 ])  # fmt: skip
 def test_a_range_is_a_part(service: Running, path: str, asked: str, first: int, last: int) -> None:
-    """One range gives 206, its bytes, and where they are."""
+    """A single range gives 206 with `Content-Range`."""
     reply = service.get(path, headers={"range": asked})
 
     assert reply.status == 206
@@ -67,7 +67,7 @@ def test_a_range_is_a_part(service: Running, path: str, asked: str, first: int, 
 @pytest.mark.parametrize("path", PATHS)
 @pytest.mark.parametrize("asked", ["bytes=1-2,4-5", "bytes=a-b", "bytes=2-1", "items=0-1", "bytes=", "0-1"])
 def test_a_malformed_range_is_ignored(service: Running, path: str, asked: str) -> None:
-    """What is malformed, or several ranges, gives the whole."""
+    """A malformed range or several ranges return the full content."""
     reply = service.get(path, headers={"range": asked})
 
     assert (reply.status, reply.body == DATA) == (200, True)
@@ -76,7 +76,7 @@ def test_a_malformed_range_is_ignored(service: Running, path: str, asked: str) -
 
 @pytest.mark.parametrize("path", PATHS)
 def test_a_range_beyond_the_end(service: Running, path: str) -> None:
-    """A range that begins at the end or later is 416, and says how many bytes there are."""
+    """A range that starts at or after the end gives 416 with the total size."""
     for asked in (f"bytes={len(DATA)}-", "bytes=99999999999999999999-", "bytes=-0"):
         reply = service.get(path, headers={"range": asked})
         assert (reply.status, reply.code) == (416, "range_not_satisfiable")
@@ -85,7 +85,7 @@ def test_a_range_beyond_the_end(service: Running, path: str) -> None:
 
 @pytest.mark.parametrize("path", PATHS)
 def test_who_has_the_bytes_gets_none(service: Running, path: str) -> None:
-    """`If-None-Match` with the tag, among others, weak, or `*`, gives 304 and no body; another gives all."""
+    """`If-None-Match` gives 304 for a strong, weak or wildcard match, and the content otherwise."""
     for tags in (ETAG, f'"x", {ETAG}', f"W/{ETAG}", "*"):
         reply = service.get(path, headers={"if-none-match": tags, "range": "bytes=0-1"})
         assert (reply.status, reply.body, reply.headers["etag"]) == (304, b"", ETAG)
@@ -93,16 +93,14 @@ def test_who_has_the_bytes_gets_none(service: Running, path: str) -> None:
 
 
 def test_if_range_is_for_the_same_bytes(service: Running) -> None:
-    """`If-Range` with another tag gives the whole, with this one the part."""
+    """`If-Range` returns the range if the tag matches, and the full content otherwise."""
     asked = {"range": "bytes=0-1"}
     assert service.get(PATHS[1], headers={**asked, "if-range": ETAG}).status == 206
     assert service.get(PATHS[1], headers={**asked, "if-range": '"older"'}).status == 200
 
 
 def test_versions_are_compared_and_kept(service: Running) -> None:
-    """A put that expects another version is 409 with the current one; each version can be read, told of, and
-    listed.
-    """
+    """A version conflict gives 409 with the current version. Every version can be read and listed."""
     path = "/v1/buckets/cases/objects/story"
     assert service.post(path, b"one").json["version"] == 1
     lost = service.post(path, b"two")
@@ -121,7 +119,7 @@ def test_versions_are_compared_and_kept(service: Running) -> None:
 
 
 def test_nothing_is_a_blob_too(service: Running) -> None:
-    """No bytes at all are stored, and come back as none."""
+    """Empty content can be stored and read."""
     sha256 = service.post("/v1/blobs", b"").json["sha256"]
     reply = service.get(f"/v1/blobs/{sha256}")
 
@@ -134,7 +132,7 @@ def _head(service: Running, *lines: str) -> bytes:
 
 
 def test_the_limit_is_exact(service: Running) -> None:
-    """16 MiB are stored; a byte more is refused by its length, and in chunks at the limit, in flat memory."""
+    """16 MiB can be stored. One byte more is rejected in constant memory, with a length or chunked."""
     assert service.post("/v1/blobs", bytes(BLOB_BYTES_MAX)).json["size"] == BLOB_BYTES_MAX
     before = service.memory_bytes()
     with service.raw(_head(service, f"content-length: {BLOB_BYTES_MAX + 1}")) as bare:
@@ -156,7 +154,7 @@ def _send(bare: object, body: bytes) -> None:
 
 
 def test_an_upload_torn_off_leaves_no_blob(service: Running) -> None:
-    """A client that hangs up in the middle has stored nothing that can be read."""
+    """An interrupted upload stores nothing readable."""
     torn = os.urandom(2 << 20)
     for size in (10, 1 << 20, len(torn) - 1):
         with service.raw(_head(service, f"content-length: {len(torn)}") + torn[:size]):
@@ -166,9 +164,7 @@ def test_an_upload_torn_off_leaves_no_blob(service: Running) -> None:
 
 
 def test_damaged_bytes_are_not_given_out(own: Running) -> None:
-    """A blob that was damaged on disk is 503, whole, in part and by HEAD, before its first byte; it is
-    logged, and putting it again mends it.
-    """
+    """A corrupted blob gives a logged 503 before any bytes are sent. Uploading it again repairs it."""
     own.post("/v1/blobs", DATA)
     other = sqlite3.connect(own.store)
     with other:
@@ -185,7 +181,7 @@ def test_damaged_bytes_are_not_given_out(own: Running) -> None:
 
 
 def test_a_client_that_reads_slowly_holds_up_nobody(service: Running) -> None:
-    """Twenty clients that ask for megabytes and read none leave heartbeats and memory as they are."""
+    """Twenty stalled downloads affect neither heartbeats nor memory."""
     before = service.memory_bytes()
     ask = f"GET /v1/blobs/{SHA256} HTTP/1.1\r\nhost: h\r\nauthorization: Bearer {service.admin}\r\n\r\n"
     slow = [service.raw(ask.encode()) for _ in range(20)]
@@ -199,9 +195,7 @@ def test_a_client_that_reads_slowly_holds_up_nobody(service: Running) -> None:
 
 @pytest.mark.parametrize("path", PATHS)
 def test_if_match_is_for_these_bytes(service: Running, path: str) -> None:
-    """`If-Match` with another tag, or a weak one, is 412: a download that goes on must not get the rest of
-    other bytes.
-    """
+    """`If-Match` with a different or weak tag gives 412, so a resumed download cannot mix content."""
     for tags in (ETAG, f'"other", {ETAG}', "*"):
         assert service.get(path, headers={"if-match": tags, "range": "bytes=0-1"}).status == 206
     for tags in ('"other"', f"W/{ETAG}"):
@@ -210,7 +204,7 @@ def test_if_match_is_for_these_bytes(service: Running, path: str) -> None:
 
 
 def test_lines_of_a_list_header_are_one_list() -> None:
-    """A tag in any of several `If-None-Match` lines counts; of a range that is sent twice none does."""
+    """Repeated `If-None-Match` headers are combined. A repeated `Range` header is ignored."""
     headers = Headers(
         [(b"if-none-match", b'"a"'), (b"if-none-match", b'"b"'), (b"range", b"x"), (b"range", b"y")]
     )

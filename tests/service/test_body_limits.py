@@ -1,4 +1,4 @@
-"""Bodies of more lists and objects than the loop has time for are refused unread; all others are let in."""
+"""The limit on the number of arrays and objects in a request body."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ JSON = st.recursive(
 
 
 def number_of_parts(value: Any) -> int:
-    """The lists and objects of a value."""
+    """Count the arrays and objects in a value."""
     if isinstance(value, dict):
         return 1 + sum(map(number_of_parts, value.values()))
     return 1 + sum(map(number_of_parts, value)) if isinstance(value, list) else 0
@@ -35,14 +35,14 @@ def number_of_parts(value: Any) -> int:
 
 @given(JSON, st.booleans())
 def test_the_brackets_outside_of_strings_are_counted(value: Any, ascii: bool) -> None:
-    """Of any JSON exactly its lists and objects are counted, whatever its strings and names hold."""
+    """The count is exact for any JSON, whatever its strings and keys contain."""
     bare = body_limits._without_strings(json.dumps(value, ensure_ascii=ascii).encode())
     assert body_limits._count_brackets(bare) == len(bare) == number_of_parts(value)
 
 
 @pytest.mark.parametrize("one", [b"[]", b"{}", b'{"a":1}', b"[", b"]["])
 def test_so_many_and_no_more(one: bytes) -> None:
-    """As many as allowed are let in, and one more is refused, well formed or not."""
+    """A body at the limit is accepted and one over it is rejected, even if it is malformed."""
     check_container_count(b",".join([one] * PARTS_PER_BODY_MAX))
     with pytest.raises(InvalidRequest) as raised:
         check_container_count(b",".join([one] * (PARTS_PER_BODY_MAX + 1)))
@@ -50,12 +50,12 @@ def test_so_many_and_no_more(one: bytes) -> None:
 
 
 def test_a_body_of_the_express_way_cannot_hold_too_many() -> None:
-    """What goes the express way is too short to be counted."""
+    """Fast-path bodies are too short to exceed the limit."""
     assert FAST_PATH_BODY_BYTES_MAX <= PARTS_PER_BODY_MAX
 
 
 def test_too_many_are_refused_unread(service: Running) -> None:
-    """At a verb's path and at /mcp the count comes before any reading: it is told though the JSON is torn."""
+    """The limit is checked before parsing, on operation routes and on /mcp."""
     for path, headers in (("/v1/tasks", {}), ("/v1/tasks/batch", {}), ("/mcp", ACCEPT)):
         for body in (b"[" * (PARTS_PER_BODY_MAX + 1), b'{"a": [' + b"[]," * 1_000_000):
             reply = service.post(path, body, headers=headers)
@@ -63,9 +63,7 @@ def test_too_many_are_refused_unread(service: Running) -> None:
 
 
 def test_what_people_send_is_let_in(service: Running) -> None:
-    """A large text full of brackets, a list of 10,000 objects, half a million numbers, a mebibyte of points,
-    and a thousand tasks of fifty lists each are stored.
-    """
+    """Large but legitimate bodies are stored."""
     service.queue("parts")
     for value in (
         "[{,}]" * 200_000,

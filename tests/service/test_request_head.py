@@ -1,4 +1,4 @@
-"""What comes before a request can be looked at: heads that are none, or too long, and requests in a row."""
+"""Malformed and oversized request heads, and pipelined requests."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ NONE = {
 
 
 def last_on(bare: socket.socket) -> Reply:
-    """The last answer on a bare connection, which ends after it."""
+    """Read the final response from a socket, and check that the connection closes."""
     with bare:
         reply = reply_on(bare)
         assert reply.headers["connection"] == "close"
@@ -51,8 +51,9 @@ def last_on(bare: socket.socket) -> Reply:
 
 @pytest.mark.parametrize("name", NONE)
 def test_what_is_no_request_is_answered_like_any_other(service: Running, name: str) -> None:
-    """It is 400, a problem document that repeats nothing of it, with an id that is in the log, and the end of
-    its connection; in one piece, and in as many as it has bytes.
+    """A malformed request gets a 400 problem with a logged id and no echo, however it is split.
+
+    The connection then closes.
     """
     text = NONE[name].replace(b"KEY", service.admin.encode())  # else the head alone is refused, by 401
     for size in (len(text), 1):
@@ -68,9 +69,7 @@ def test_what_is_no_request_is_answered_like_any_other(service: Running, name: s
 
 
 def test_the_log_has_what_was_no_request(own: Running) -> None:
-    """Each is a line of the log under the id of its answer, with its status and nothing of what was sent; and
-    it is counted.
-    """
+    """Each malformed request is counted and logged with its id and status, but not its content."""
     ids = []
     for text in NONE.values():
         with own.raw(text) as bare:
@@ -92,7 +91,7 @@ def _send(bare: socket.socket, data: bytes) -> None:
 
 @pytest.mark.parametrize("host", ["h", "", "h:1", "127.0.0.1:8787", "[::1]", "[::1]:80", "a_b.example"])
 def test_a_host_is_a_name(service: Running, host: str) -> None:
-    """HTTP/1.1 is answered under any name; HTTP/1.0 without one too."""
+    """HTTP/1.1 accepts any host name, and HTTP/1.0 needs none."""
     with service.raw(f"GET /healthz HTTP/1.1\r\nhost: {host}\r\n\r\n".encode()) as bare:
         assert reply_on(bare).status == 200
     with service.raw(b"GET /healthz HTTP/1.0\r\n\r\n") as bare:
@@ -100,9 +99,7 @@ def test_a_host_is_a_name(service: Running, host: str) -> None:
 
 
 def test_a_target_is_as_long_as_the_limit(service: Running) -> None:
-    """A target at the limit is looked at; a byte more is 414 and the end, while it arrives: nobody waits for
-    the rest of it.
-    """
+    """A target at the limit is accepted. One byte more gives 414 without waiting for the rest."""
     start, end = b"GET /v1/nouns?query=", b" HTTP/1.1\r\nhost: h\r\n\r\n"
     most = start + b"x" * (TARGET_BYTES_MAX - len(start) + len(b"GET "))
     with service.raw(most + end) as bare:
@@ -114,15 +111,13 @@ def test_a_target_is_as_long_as_the_limit(service: Running) -> None:
 
 
 def test_a_search_may_be_as_long_in_percents(service: Running) -> None:
-    """The longest query of the longest characters is no longer than a target may be."""
+    """The longest valid query fits within the limit for targets."""
     reply = service.get(f"/v1/nouns?query={'%F0%9F%90%9D' * 4_096}")
     assert (reply.status, reply.json["nouns"]) == (200, [])
 
 
 def test_headers_are_as_long_and_as_many_as_the_limits(service: Running) -> None:
-    """Headers at both limits are taken; a byte or a header more is 431 and the end, whether they are there
-    whole, or one of them has no end.
-    """
+    """Headers at the size and count limits are accepted. More gives 431, even if they are incomplete."""
     line, rest = b"GET /healthz HTTP/1.1\r\nhost: h\r\n", HEAD_BYTES_MAX - len(b"/healthzhost: h\r\n")
     long = b"x: " + b"y" * (rest - len(b"x: \r\n"))
     many = b"x: y\r\n" * (HEADERS_MAX - 1)
@@ -136,9 +131,7 @@ def test_headers_are_as_long_and_as_many_as_the_limits(service: Running) -> None
 
 
 def test_what_follows_a_body_is_no_header(service: Running) -> None:
-    """A trailer with the name of a header changes nothing: it was not there when the headers were looked at.
-    Trailers without end are 431, and so is a chunk's extension.
-    """
+    """Trailers cannot override headers. Endless trailers or chunk extensions give 431."""
     service.queue("trailers")
     body = json.dumps({"queue": "trailers", "kind": "k", "brief": {}}).encode()
     head = CHUNKED.replace(b"KEY", service.admin.encode())
@@ -154,7 +147,7 @@ def test_what_follows_a_body_is_no_header(service: Running) -> None:
 
 
 def test_a_request_may_come_a_byte_at_a_time(service: Running) -> None:
-    """However it is cut, a request of either way has the same answer."""
+    """A request gets the same response on either path, however it is split."""
     service.queue("cut")
     body = json.dumps({"queue": "cut", "worker": "w"}).encode()
     key = f"authorization: Bearer {service.admin}\r\n".encode()
@@ -177,7 +170,7 @@ def test_a_request_may_come_a_byte_at_a_time(service: Running) -> None:
 
 @pytest.mark.parametrize("target", ["http://h/healthz", "HTTP://h:80/healthz", "https://h/healthz?x"])
 def test_a_target_may_be_a_whole_url(service: Running, target: str) -> None:
-    """A whole URL means its path; one that has none means `/`, which leads to the board."""
+    """An absolute URL is treated as its path, or as `/` if it has none."""
     with service.raw(f"GET {target} HTTP/1.1\r\nhost: h\r\n\r\n".encode()) as bare:
         assert reply_on(bare).status == 200
     for bare_url in ("http://h", "http://h?x=1"):
@@ -187,9 +180,7 @@ def test_a_target_may_be_a_whole_url(service: Running, target: str) -> None:
 
 
 def test_an_offer_to_speak_otherwise_is_passed_over(service: Running) -> None:
-    """Whoever offers another protocol is answered in this one, and so is what it sends behind; the log has
-    nothing to say of it.
-    """
+    """Upgrade requests are ignored silently, and the connection continues with HTTP/1.1."""
     for offer in ("h2c", "websocket"):
         asked = GET[:-2] + f"connection: Upgrade\r\nupgrade: {offer}\r\n\r\n".encode()
         with service.raw(asked + asked + GET) as bare:
@@ -198,8 +189,9 @@ def test_an_offer_to_speak_otherwise_is_passed_over(service: Running) -> None:
 
 
 def test_what_is_no_request_waits_for_the_answers_before_it(service: Running) -> None:
-    """Behind requests that are still to be answered, what is none is answered last: else its 400, which says
-    that nothing was changed, would be taken for the answer of a request that changed something.
+    """The 400 for a malformed pipelined request is sent last.
+
+    Otherwise the client would take it as the response to an earlier request that did succeed.
     """
     service.queue("behind")
     key = f"authorization: Bearer {service.admin}\r\n".encode()
@@ -216,7 +208,7 @@ def test_what_is_no_request_waits_for_the_answers_before_it(service: Running) ->
 
 
 def test_requests_without_end_are_read_as_they_are_answered(service: Running) -> None:
-    """Megabytes of requests that come at once are all answered, in flat memory, while others are served."""
+    """Megabytes of pipelined requests are all answered in constant memory, without starving others."""
     before, number = service.memory_bytes(), 10_000
     with service.raw() as bare:
         sending = Aside(_send, bare, GET * number)
@@ -232,7 +224,7 @@ def test_requests_without_end_are_read_as_they_are_answered(service: Running) ->
 
 
 def _skip(answers: object) -> None:
-    """Read one answer of /healthz."""
+    """Read one response from /healthz."""
     assert answers.readline() == b"HTTP/1.1 200 OK\r\n"
     while answers.readline() != b"\r\n":
         pass
@@ -240,7 +232,7 @@ def _skip(answers: object) -> None:
 
 
 def test_who_reads_no_answers_is_given_no_more(service: Running) -> None:
-    """A client that asks for much again and again and reads nothing does not fill the memory."""
+    """A client that sends many requests and reads nothing cannot exhaust memory."""
     stored = service.post("/v1/stores/large/records/one", {"value": "x" * (1 << 19)})
     assert stored.status in (200, 201), stored.body
     key = f"authorization: Bearer {service.admin}\r\n".encode()
@@ -256,9 +248,7 @@ def test_who_reads_no_answers_is_given_no_more(service: Running) -> None:
 
 
 def test_who_hangs_up_is_missed_also_behind_another_request(service: Running) -> None:
-    """A follower of the log, or a claim that waits, behind which another request came, ends with its
-    connection, or when the client closes its own side of it.
-    """
+    """A stream or waiting claim ends on disconnect or half-close, even with a request pipelined behind it."""
     service.queue("left")
     key = f"authorization: Bearer {service.admin}\r\n".encode()
     body = json.dumps({"queue": "left", "worker": "w", "wait_seconds": 30}).encode()
