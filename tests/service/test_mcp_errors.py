@@ -221,7 +221,7 @@ def test_an_unknown_tool_is_a_fault_of_the_protocol(service: Running) -> None:
 
     async def act(client: Client) -> None:
         for tool in ("nothing", "enqueue"):
-            with pytest.raises(MCPError, match="no such tool"):
+            with pytest.raises(MCPError, match="unknown tool"):
                 await client.call_tool(tool, {})
 
     talk(service, act)
