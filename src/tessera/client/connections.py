@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Generic, Protocol, TypeVar
 
 
-class Http(Protocol):
+class Pool(Protocol):
     """A pool of HTTP connections."""
 
     @property
@@ -15,23 +15,23 @@ class Http(Protocol):
         """True if the pool has been closed."""
 
 
-AnyHttp = TypeVar("AnyHttp", bound=Http)
+AnyPool = TypeVar("AnyPool", bound=Pool)
 
 
-class Connections(Generic[AnyHttp]):
+class Connections(Generic[AnyPool]):
     """A connection pool that is recreated in a forked child.
 
     Two processes that read from the same connection would receive each other's responses.
     """
 
-    def __init__(self, make: Callable[[], AnyHttp]) -> None:
+    def __init__(self, make: Callable[[], AnyPool]) -> None:
         self._make = make
         self._pool = make()
         self._process = os.getpid()
         # inherited pools; closing them would disturb the parent's connections
-        self._inherited: list[AnyHttp] = []
+        self._inherited: list[AnyPool] = []
 
-    def current(self) -> AnyHttp:
+    def current(self) -> AnyPool:
         """Return the current process's pool. A closed pool stays closed after a fork."""
         if os.getpid() != self._process and not self._pool.is_closed:
             self._inherited.append(self._pool)

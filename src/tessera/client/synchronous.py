@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, BinaryIO, Protocol
 
-from tessera.client.connections import Connections
+from tessera.client.connections import Connections, Pool
 from tessera.client.http_messages import Received, Sent, Wire, key_or_none
 from tessera.client.plain_http import PlainHttp, supports
 from tessera.client.retries import RETRIES, RetryPolicy
@@ -15,12 +15,8 @@ from tessera.core.proxies import proxy_for
 from tessera.library import Tessera
 
 
-class Http(Protocol):
+class Http(Pool, Protocol):
     """A thread-safe pool of HTTP connections to a service."""
-
-    @property
-    def is_closed(self) -> bool:
-        """True if the pool has been closed."""
 
     def exchange(self, sent: Sent) -> Received:
         """Send a request and return the response. Raise `TesseraError` if there is none."""

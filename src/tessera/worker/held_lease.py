@@ -77,9 +77,7 @@ class HeldLease:
         self.when_renewed: Callable[[models.Lease], None] = lambda lease: None
         self.shows_life: Callable[[], bool] = lambda: False  # True if the work was active since the last call
         self._made_progress = False  # this process reported progress under the current lease
-        self._last_progress_at: str | None = (
-            None  # time of the progress report that justified the last renewal
-        )
+        self._last_progress_at: str | None = None  # of the report that justified the last renewal
         self._may_renew = True
         self._renewing_token: int | None = None  # the fencing token for which a renewal was requested
 
@@ -136,9 +134,8 @@ class HeldLease:
         except (*TRANSIENT_ERRORS, TimeoutError):
             self._unsent_progress = progress | self._unsent_progress
             left = self.seconds_left
-            return (LeaseStatus.UNKNOWN if left > 0 else LeaseStatus.EXPIRED), min(
-                RETRY_SECONDS, self.interval_seconds, max(0, left)
-            )
+            status = LeaseStatus.UNKNOWN if left > 0 else LeaseStatus.EXPIRED
+            return status, min(RETRY_SECONDS, self.interval_seconds, max(0, left))
         except errors.TesseraError as error:
             if renew and isinstance(error, errors.InvalidRequest | errors.Forbidden):
                 self._may_renew = False  # an older service, or a workspace task
@@ -150,9 +147,8 @@ class HeldLease:
                 return await self.heartbeat()
             return LeaseStatus.LOST, RETRY_SECONDS
         self._update(lease)
-        return LeaseStatus.LIVE, min(
-            self.interval_seconds, self.seconds_left / 2
-        ) if renew else self.interval_seconds
+        interval = self.interval_seconds
+        return LeaseStatus.LIVE, min(interval, self.seconds_left / 2) if renew else interval
 
     def _update(self, lease: models.Lease) -> None:
         """Update the deadline from a heartbeat response, and the token if the lease was renewed."""

@@ -62,9 +62,6 @@ class Release(Struct, frozen=True):
     resource: str | None = None
 
 
-Act = Split | Park | Release
-
-
 class Stopped(Exception):
     """Raised by `Context.check` and `Context.wait` when the worker is shutting down.
 
