@@ -179,3 +179,22 @@ def test_costs_of_one_day(cli: Cli, url: str) -> None:
     assert total("--day", "yesterday") == 0
     assert total("--since", "yesterday") == 7
     cli("costs", "--day", "2099-03-02", "--since", "2d", code=2)
+
+
+def test_retry_suggests_the_queue_for_a_typo(cli: Cli, failed: Tessera) -> None:
+    """The error repeats the unknown name, and nothing is requeued."""
+    assert "no task or queue is named 'cdoe': did you mean code?" in cli("retry", "cdoe", code=1).stderr
+    assert failed.count_tasks(state="dead", unresolved=True) == 4
+
+
+def test_a_requeued_task_still_shows_its_error(cli: Cli, failed: Tessera) -> None:
+    """`search` keeps the error that matched, and `logs` explains why the state is no longer `dead`."""
+    successor = failed.requeue("manual")
+
+    assert f"KeyError: 'zeppelin' (requeued as {successor})" in cli("search", "zeppelin").stdout
+    assert cli("logs", "manual").stdout.startswith("Build manual (requeued, now ready, queue docs)")
+
+
+def test_a_mistyped_command_gets_one_suggestion(cli: Cli) -> None:
+    """Only the closest command is suggested."""
+    assert "Did you mean 'status'?" in cli("stauts", code=2).stderr

@@ -31,12 +31,12 @@ COMMANDS: Final[Headings] = {
         "alerts": ("monitoring.alerts", "Get notified of questions, failures and stalled queues."),
     },
     "Tasks": {
-        "enqueue": ("tasks.commands", "Add a task to a queue."),
+        "enqueue": ("tasks.commands", "Add a task, given its type and its input."),
         "enqueue-batch": ("tasks.batches", "Add tasks from JSON or CSV files."),
         "tasks": ("tasks.commands", "List, show, edit and cancel tasks."),
         "search": ("tasks.search:find", "Find tasks by text, state, error or worker."),
         "retry": ("tasks.bulk:requeue_many", "Run failed tasks again."),
-        "requeue": ("tasks.commands", "Run one failed task again and print the new task's id."),
+        "requeue": ("tasks.commands", "Retry one task and print only the new id, for scripts."),
         "cancel": ("tasks.commands", "Cancel a task and its unfinished descendants."),
         "results": ("tasks.results", "List or export the results of a queue."),
         "questions": ("handover.commands", "Ask, list and answer questions about tasks."),
@@ -61,14 +61,14 @@ COMMANDS: Final[Headings] = {
         "work": ("workers.work", "Run a command or an agent for each task."),
         "claim": ("leases.commands", "Lease the next task from one or more queues."),
         "heartbeat": ("leases.commands", "Extend a lease and report progress."),
-        "read-lease": ("leases.commands", "Read a leased task's input in chunks."),
+        "read-lease": ("leases.commands", "Read part of a claimed task's input, if it is large."),
         "submit": ("leases.commands", "Submit a task's result."),
         "submit-batch": ("tasks.batches", "Submit the results of many tasks."),
         "split": ("leases.commands", "Split a task into child tasks and wait for them."),
         "park": ("leases.commands", "Suspend a task until it receives input."),
-        "resume": ("leases.commands", "Give a parked task its input (for a queue, see `unpause`)."),
+        "resume": ("leases.commands", "Give a parked task the input that it is waiting for."),
         "release": ("leases.commands", "Return a task to its queue without counting a failure."),
-        "jobs": ("leases.jobs", "Record and list LLM usage and costs."),
+        "jobs": ("leases.jobs", "Record and list a task's LLM calls and their costs."),
         "guide": ("leases.guide", "Print a one-page guide for workers."),
     },
     "Documents and files": {
@@ -77,15 +77,15 @@ COMMANDS: Final[Headings] = {
         "blobs": ("data.blobs", "Store and fetch files by their hash."),
         "buckets": ("data.objects", "Create and list buckets for objects."),
         "objects": ("data.objects", "Store versioned files in buckets."),
-        "nouns": ("data.nouns", "Search and read records and objects."),
-        "reflex": ("data.reflex", "Save what to do in a situation and look it up later."),
+        "nouns": ("data.nouns", "Search the text of stored documents and files."),
+        "reflex": ("data.reflex", "Save and look up reusable procedures for agents."),
     },
     "Server and access": {
         "serve": ("service.serve", "Start the HTTP API and the web UI."),
         "openapi": ("service.openapi", "Print the OpenAPI description of the HTTP API."),
         "mcp": ("mcp.commands", "Give an agent worker tools over MCP."),
         "keys": ("access.keys", "Issue, list and revoke API keys."),
-        "approvals": ("access.keys", "Approve an API key for the `public` effect class."),
+        "approvals": ("access.keys", "Approve an API key for tasks with public side effects."),
     },
     "Maintenance": {
         "doctor": ("maintenance.commands", "Diagnose problems with the store."),
@@ -97,18 +97,18 @@ COMMANDS: Final[Headings] = {
         "migrate-store": ("maintenance.migrate_store", "Move a store between SQLite, PostgreSQL and D1."),
         "retention": ("maintenance.retention", "Set retention periods and delete old data."),
         "reap": ("monitoring.commands", "Expire leases and process other overdue work now."),
-        "new-epoch": ("maintenance.commands", "Invalidate all outstanding leases and fencing tokens."),
+        "new-epoch": ("maintenance.commands", "Invalidate all leases after an external database restore."),
     },
     "Agent coordination": {
         "message": ("message.commands", "Send, read and verify messages between agents."),
         "wake": ("wake", "Send prompts to running agents and track their delivery."),
-        "lite": ("lite", "Run multi-tenant workspaces with verifiable claims."),
+        "lite": ("lite", "Isolate tenants and prove which agent claimed a task."),
     },
 }
 # The commands that `tessera --help` lists, as they are typically called.
 FRONT_PAGE: Final = (
     "status",
-    "queues define NAME",
+    "queues define|list|...",
     "enqueue QUEUE KIND JSON",
     "work QUEUE --worker W -- CMD",
     "search [WORD]...",
@@ -129,8 +129,7 @@ _REFERENCE: Final = """\
 The store is ./tessera.db unless --store or TESSERA_STORE names another. A task id may be shortened to a
 unique prefix.
 
-Exit codes: 0 on success; 1 on failure, with "error: CODE: DETAIL" on stderr (a rejected lite claim is printed
-on stdout); 2 on incorrect usage."""
+Exit codes: 0 on success; 1 on failure, with "error: CODE: DETAIL" on stderr; 2 on incorrect usage."""
 
 
 class CommandError(click.ClickException):
@@ -189,12 +188,15 @@ class Commands(Table):
             raise
 
     def _suggestions(self, ctx: click.Context, word: str) -> list[str]:
-        """Return the synonym of an unknown command, or the first subcommands with that name."""
+        """Return the synonym of an unknown command, subcommands with that name, or the closest command."""
+        from difflib import get_close_matches
+
         if word in SYNONYMS:
             return [SYNONYMS[word]]
         groups = ((name, self.get_command(ctx, name)) for name in self.rows)
         found = [name for name, group in groups if isinstance(group, click.Group) and word in group.commands]
-        return [f"{name} {word}" for name in sorted(found, key=lambda name: name != "tasks")[:3]]
+        subcommands = [f"{name} {word}" for name in sorted(found, key=lambda name: name != "tasks")[:3]]
+        return subcommands or get_close_matches(word, self.rows, n=1)
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command. This is the only place that turns store and OS errors into messages."""

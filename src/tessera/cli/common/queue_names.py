@@ -13,7 +13,7 @@ from tessera.core.limits import PAGE_MAX
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
-_UNKNOWN: Final = re.compile(r"queue (\S+?)(?: does not exist)?: (define it first)")
+_UNKNOWN: Final = re.compile(r"queue (\S+?)(?: does not exist)?(: define it first)")
 
 
 @contextmanager
@@ -23,15 +23,16 @@ def suggesting_queues(store: Tessera) -> Iterator[None]:
         yield
     except NotFound as error:
         unknown = _UNKNOWN.search(error.detail)
-        closest = unknown and _nearest(store, unknown[1])
-        if not unknown or not closest:
+        if not unknown or not (hint := queue_hint(store, unknown[1])):
             raise
-        raise NotFound(error.detail.replace(unknown[2], f"did you mean {closest}?"), **error.extra) from error
+        raise NotFound(error.detail.replace(unknown[2], hint), **error.extra) from error
 
 
-def _nearest(store: Tessera, name: str) -> str | None:
+def queue_hint(store: Tessera, name: str) -> str:
+    """Return a suffix for an error message that suggests a similar queue name, or an empty string."""
     from tessera.core.decoding_errors import nearest
 
     with suppress(TesseraError):  # the original error is enough
-        return nearest(name, [queue.name for queue in store.queues_page(limit=PAGE_MAX).queues])
-    return None
+        if closest := nearest(name, [queue.name for queue in store.queues_page(limit=PAGE_MAX).queues]):
+            return f": did you mean {closest}?"
+    return ""

@@ -136,7 +136,7 @@ def workers(store: Tessera, say: Any) -> None:
 @options.queue_filter
 @click.option("--day", type=options.TIMESTAMP, help="Only this day: today, yesterday, 2026-12-01.")
 @click.option("--since", type=options.TIMESTAMP, help="Only from this time on: 7d, yesterday, 2026-12-01.")
-@click.option("--until", type=options.TIMESTAMP, help="Only before this time. A date means its midnight.")
+@click.option("--until", type=options.TIMESTAMP, help="Only before this time, or before this date begins.")
 @options.prints
 @options.takes_store
 def costs(
@@ -144,8 +144,8 @@ def costs(
 ) -> None:
     """Show the cost of LLM calls by queue, worker, model and day.
 
-    Dates in options are local, and the table of days is in UTC. The same date for --since and --until selects
-    that whole day.
+    Dates in options are local, and the table of days is in UTC. Giving --since and --until the same date is
+    equivalent to --day.
 
     \b
     Example:

@@ -147,7 +147,7 @@ def read_dashboard(store: Tessera, root: Path | None = None) -> Dashboard:
             ),
             Section(
                 "Queues",
-                ("queue", "", "leased", "ready", "waiting", "dead", "done", "USD in 24 h"),
+                ("queue", "", "running", "ready", "waiting", "failed", "done", "USD in 24 h"),
                 _queues(totals, costs, paused, stalled)[:ROWS_MAX],
                 "No queues yet. Create one: tessera queues define NAME",
             ),

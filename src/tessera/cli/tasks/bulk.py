@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from tessera.cli.common import options
+from tessera.cli.common.queue_names import queue_hint
 from tessera.cli.common.task_ids import expand, is_unknown
 from tessera.cli.tasks.search import filter_options
 from tessera.core.errors import NotFound
@@ -46,9 +47,9 @@ requeue_options = options.combined(
 def requeue_many(store: Tessera, say: Any, downstream: bool, from_scratch: bool, **selection: Any) -> None:
     """Run failed tasks again.
 
-    Name tasks or one queue, or use the filters. With none of these, it requeues every dead task that has not
-    been requeued or dismissed. `--state cancelled` selects cancelled tasks instead. Each task gets a
-    successor with a new id. In a terminal, it asks for confirmation unless you name tasks.
+    Pass task ids or the name of one queue, or use the filters. With none of these, it requeues every dead
+    task that has not been requeued or dismissed. `--state cancelled` selects cancelled tasks instead. Each
+    task gets a successor with a new id. In a terminal, it asks for confirmation unless you name tasks.
 
     `tessera retry` exits 1 if a task that you named was skipped.
 
@@ -56,7 +57,8 @@ def requeue_many(store: Tessera, say: Any, downstream: bool, from_scratch: bool,
     Example:
       tessera retry t_0198c2 t_0198c3
       tessera retry builds
-      tessera tasks requeue --error timeout --dry-run
+      tessera retry --error timeout --dry-run
+      tessera tasks requeue --state cancelled
     """
     if selection["state"] not in (None, "dead", "cancelled"):
         raise click.UsageError("only dead and cancelled tasks can be requeued")
@@ -203,6 +205,8 @@ def _change(
         result = _apply(action, apply, _take_prefixes(store, result.passed_over), result)
         _report(say, result)
         if result.passed_over and click.get_current_context().info_name == "retry":
+            if may_be_queue and is_unknown(store, task_ids[0]):
+                raise NotFound(f"no task or queue is named {task_ids[0]!r}{queue_hint(store, task_ids[0])}")
             raise click.exceptions.Exit(1)  # only here: scripts rely on `tasks requeue` exiting 0
 
 

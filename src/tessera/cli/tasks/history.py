@@ -159,7 +159,8 @@ class HistoryReader:
 
 
 def _history(history: TaskHistory) -> Shown:
-    title = visible(f"{history.title or history.task_id} ({history.state}, queue {history.queue})")
+    requeued = "requeued, now " * any(entry.task_id != history.task_id for entry in history.entries)
+    title = visible(f"{history.title or history.task_id} ({requeued}{history.state}, queue {history.queue})")
     return Group(Text(title, "bold"), *map(_entry, history.entries))
 
 

@@ -33,9 +33,8 @@ def found(answer: models.FoundTasks) -> Shown:
 
 
 def _latest(task: models.FoundTask) -> str:
-    if task.requeued_as:
-        return f"requeued as {task.requeued_as}"
-    return shortened(task.progress or (telling_line(task.last_error) if task.last_error else ""), ERROR_CHARS)
+    text = shortened(task.progress or (telling_line(task.last_error) if task.last_error else ""), ERROR_CHARS)
+    return f"{text} (requeued as {task.requeued_as})".lstrip() if task.requeued_as else text
 
 
 def count(answer: models.TaskCount) -> Shown:
@@ -56,7 +55,7 @@ def failures(answer: models.FailureGroups) -> Shown:
         for group in answer.failures
     )
     return text_layout.table(
-        "tasks, error, queues, latest, cause", rows, none="No failed tasks need attention."
+        "tasks, error, queues, latest, cause id", rows, none="No failed tasks need attention."
     )
 
 
@@ -135,7 +134,10 @@ def costs(answer: models.Costs) -> Shown:
         ("day (UTC)", answer.days),
     ):
         if entries:
-            parts.append(text_layout.table(f"{name}, USD, jobs, without a price?", _rows(entries), none=""))
+            parts += (
+                Text(),
+                text_layout.table(f"{name}, USD, jobs, without a price?", _rows(entries), none=""),
+            )
     return Group(*parts)
 
 
