@@ -1112,7 +1112,7 @@ class AsyncVerbs:
         return await self._call("overview", queue=queue, state=state, kind=kind, limit=limit, after=after)
 
     async def handover(self, task_id: str) -> models.Handover:
-        """Get the information left for whoever works on a task next.
+        """Get the information left for a task's next worker.
 
         `claim(..., handover=True)` includes the same information in the lease.
 
@@ -1257,7 +1257,7 @@ class AsyncVerbs:
         Args:
             question_id: The question's id.
             answer: Any JSON value of up to 1 MiB.
-            worker: The name of whoever answers. Defaults to the API key's name.
+            worker: The respondent's name. Defaults to the API key's name.
 
         Returns:
             The answered question.
