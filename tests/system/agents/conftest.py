@@ -1,5 +1,5 @@
-"""What tests with real agent programs share: a scripted model and a home for each file of tests, and
-terminals for each test.
+"""Fixtures for tests with real agent programs: a scripted model and home per module, and terminals per
+test.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from tests.system.agents.model import Model
 from tests.system.agents.scripts import say
 from tests.system.agents.terminals import Terminal
 
-pytest.register_assert_rewrite("agents.live_scenes", "agents.wake_scenes")
+pytest.register_assert_rewrite("tests.system.agents.live_scenes", "tests.system.agents.wake_scenes")
 
 
 @pytest.fixture(scope="module")
 def shared_model() -> Iterator[Model]:
-    """The model of all tests of a file."""
+    """The scripted model that all tests in a module share."""
     model = Model()
     yield model
     model.close()
@@ -26,8 +26,9 @@ def shared_model() -> Iterator[Model]:
 
 @pytest.fixture
 def model(shared_model: Model) -> Model:
-    """The model, which says a word and ends its turn until a test gives it a script. It remembers what other
-    tests asked, so prompts differ between tests.
+    """The shared model, reset to reply "Understood." until the test sets a script.
+
+    It keeps the requests of earlier tests, so each test must use distinct prompts.
     """
     shared_model.script = say("Understood.")
     return shared_model
@@ -35,8 +36,9 @@ def model(shared_model: Model) -> Model:
 
 @pytest.fixture(scope="module")
 def home(shared_model: Model) -> Iterator[Home]:
-    """A home whose agents ask that model. Codex copies itself into a new home, so all tests of a file have
-    the same one.
+    """A home directory whose agents use the scripted model.
+
+    It is shared within a module, because Codex copies itself into every new home.
     """
     assert (PROGRAMS / "claude").exists(), "the agent programs are not installed: run `make agent-programs`"
     home = Home(shared_model)
@@ -46,7 +48,7 @@ def home(shared_model: Model) -> Iterator[Home]:
 
 @pytest.fixture
 def terminal(home: Home) -> Iterator[Callable[..., Terminal]]:
-    """Opens terminals; they close with the test."""
+    """A factory for terminals, which are closed after the test."""
     opened: list[Terminal] = []
 
     def make(*, plain: bool = False) -> Terminal:
@@ -54,5 +56,5 @@ def terminal(home: Home) -> Iterator[Callable[..., Terminal]]:
         return opened[-1]
 
     yield make
-    for one in opened:
-        one.close()
+    for screen in opened:
+        screen.close()

@@ -1,22 +1,22 @@
 #!/usr/bin/env bash
-# make.sh FOLDER: what a user of the `tessera` on the PATH leaves behind, as data for the tests of later versions.
+# make.sh DIRECTORY: create fixtures for the tests of later versions, using the `tessera` on the PATH.
 #
-# FOLDER gets three stores, a backup and an export, a wake store, a catalog of messages, and a repository with a stopped
-# swarm; and in answers/ questions to them, each as a command with what that version answered. The services that this
-# starts end with it. Take a FOLDER that no machine has, for the wake store names it, and pack it with:
+# DIRECTORY receives three stores, backups, an export, a wake store, a message catalog and a repository with a stopped
+# swarm. answers/ records some queries with their output. Services that this script starts are stopped when it exits.
+# The wake store records the path, so choose a DIRECTORY that exists on no other machine. Pack it with:
 #
-#     tar --sort=name --owner=0 --group=0 --numeric-owner -C FOLDER -cJf tests/system/released/COMMIT.tar.xz .
+#     tar --sort=name --owner=0 --group=0 --numeric-owner -C DIRECTORY -cJf tests/system/released/COMMIT.tar.xz .
 set -euo pipefail
-agent=$(realpath "$(dirname "$0")/../swarm/scripted_agent.py")
+agent=$(realpath "$(dirname "$0")/../../swarm/scripted_agent.py")
 mkdir -p "$1/answers" && cd "$1" && here=$PWD
 id() { python3 -c 'import json, sys; print(json.load(sys.stdin)[sys.argv[1]])' "$1"; }
-ask() { # ask NAME COMMAND...: note the command and its answer
+ask() { # ask NAME COMMAND...: record the command and its output
   tessera "${@:2}" --json | python3 -c 'import json, sys
 json.dump({"command": sys.argv[1:], "answer": json.load(sys.stdin)}, sys.stdout, ensure_ascii=False)' "${@:2}" > "answers/$1.json"
 }
 lease() { tessera claim "$1" --worker "$2" --json > lease.json; task=$(id task_id < lease.json); token=$(id fencing_token < lease.json); }
 
-# The store: a task in each state, and one thing of every other kind.
+# The main store: a task in each state, and one of every other kind of object.
 export TESSERA_STORE=$here/tessera.db
 tessera queues define builds --max-attempts 2 --backoff-base-seconds 0 --weight 3
 tessera queues define paused && tessera queues pause paused
@@ -84,7 +84,7 @@ tessera notes add 'naïve 🙂' --task first
 
 # A third store with workflows, and its export.
 export TESSERA_STORE=$here/workflows.db
-put() { tessera enqueue "${queue:-flow}" "$1" '{}' --task-id "$@"; } # put ID OPTION...: a task of its own kind
+put() { tessera enqueue "${queue:-flow}" "$1" '{}' --task-id "$@"; } # put ID OPTION...: enqueue a task whose kind is its id
 take() { tessera claim "${queue:-flow}" --worker w1 --kind "$1" --json > lease.json; task=$(id task_id < lease.json); token=$(id fencing_token < lease.json); }
 succeed() { take "$1" && tessera submit "$task" "$token" "$2" --idempotency-key "$1-key"; }
 fail() { take "$1" && tessera submit "$task" "$token" --failed --error 'a bug'; }
@@ -98,7 +98,7 @@ put parent && take parent
 tessera split "$task" "$token" '[{"brief": {}, "kind": "a", "task_id": "a"}, {"brief": {}, "kind": "b", "task_id": "b"}]'
 succeed a 1 && succeed b 2 && fail parent
 for one in sum parent; do tessera requeue $one && fail $one; done # their successors are dead too
-put total --depends-on left --depends-on right && fail total && tessera requeue total # this one's is ready
+put total --depends-on left --depends-on right && fail total && tessera requeue total # its successor is ready
 put retried --unique-key retried && take retried
 tessera notes add 'Mind the gap.' --task retried
 tessera heartbeat "$task" "$token" --checkpoint '{"page": 3}'
@@ -118,7 +118,7 @@ tessera verify
 tessera backup workflows-backup.db
 tessera export --blobs --output export.jsonl
 
-# A swarm that was stopped with a task in each stage: landed, waiting to land, asking for permission, and cut off.
+# A swarm that was stopped with a task in each stage: landed, waiting to land, asking for permission, and interrupted.
 unset TESSERA_STORE
 mkdir -p bin sessions project && cd project
 printf '#!/bin/sh\nexec python3 -S %s\n' "$agent" > ../bin/scripted-agent && chmod +x ../bin/scripted-agent
@@ -143,7 +143,7 @@ tessera down && wait
 trap - EXIT
 cd "$here" && printf %s "$here" > folder.txt
 
-# The wake store: a wake in each state, three endpoints that have ended and one that has not.
+# The wake store: a wake in each state, three detached endpoints and an attached one.
 export TESSERA_WAKE_HOME=$here/run TESSERA_WAKE_STATE=$here/wake TESSERA_WAKE_GITA_DIR=$here/gita
 mkdir -p gita repos/api/.git repos/web/.git
 printf '%s\r\n' "$here/repos/api,api,," "$here/repos/web,web,," > gita/repos.csv
@@ -168,7 +168,7 @@ tessera wake detach "$slow"
 until tessera wake history | grep -q endpoint_detached; do sleep 0.2; done
 printf '[[rule]]\nname = "builds"\nqueue = "builds"\nwake = "api"\n' > rules.toml
 tessera wake bridge --store tessera.db --rules rules.toml --once
-for _ in 1 2; do # each takes up what the one before has left in the capture
+for _ in 1 2; do # the second run also replays what the first added to the capture
   cp wake/capture.jsonl copy.jsonl
   tessera wake replay copy.jsonl 2> /dev/null || true
 done
@@ -178,7 +178,7 @@ ask endpoints wake endpoints --all
 kill $serve && wait $serve || true
 trap - EXIT
 
-# The catalog: two agents, an archived message, an answer, an address that has moved, a send that was cut off.
+# The catalog: two agents, an archived message, a reply, a moved address and an interrupted send.
 export TESSERA_CATALOG=$here/catalog
 tessera message agents add dev3.builder && tessera message agents add dev4.reviewer
 first=$(tessera message send dev4.reviewer --as dev3.builder --subject 'pull 7' --tags a,b -m 'naïve 🙂' --idempotency-key pull-7)
