@@ -1,4 +1,4 @@
-"""A store's tables, read by nobody's help: a SQLite file or a PostgreSQL database, in the same words."""
+"""Direct SQL access to a store's tables, with one interface for SQLite and PostgreSQL."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ import apsw
 
 
 class Raw(Protocol):
-    """A connection. A context is one snapshot."""
+    """A database connection. Reads within a `with` block share one snapshot."""
 
     def execute(self, sql: str, values: Any = ()) -> Any:
-        """Rows as tuples; parameters are question marks."""
+        """Run a statement with `?` placeholders and return its rows as tuples."""
 
     def __enter__(self) -> Any: ...
 
@@ -22,12 +22,12 @@ class Raw(Protocol):
 
 
 def connect(store: str) -> Raw:
-    """The store at a path, or at the URL of a database."""
+    """Connect to the store at a file path or PostgreSQL URL."""
     return Database(store) if store.startswith("postgresql://") else apsw.Connection(store)
 
 
 def dicts(connection: Raw, sql: str) -> list[dict[str, Any]]:
-    """Rows by column name."""
+    """Run a query and return its rows as dicts."""
     if isinstance(connection, Database):
         return connection.dicts(sql)
     assert isinstance(connection, apsw.Connection)
@@ -39,22 +39,23 @@ def dicts(connection: Raw, sql: str) -> list[dict[str, Any]]:
 
 
 class Database:
-    """A PostgreSQL database."""
+    """A PostgreSQL connection that implements `Raw`."""
 
     def __init__(self, dsn: str) -> None:
-        import psycopg  # slow to import, and each crash test starts a process that does not need it
+        # Imported here because it is slow, and each crash test starts a process that does not need it.
+        import psycopg
 
         self._connection = psycopg.connect(dsn, autocommit=True)
         self._connection.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
         self._snapshot = ExitStack()
 
     def execute(self, sql: str, values: Any = ()) -> list[tuple[Any, ...]]:
-        """Rows, if the statement answers with any."""
+        """Run a statement and return its rows, if any."""
         cursor = self._connection.execute(sql.replace("%", "%%").replace("?", "%s").encode(), tuple(values))
         return cursor.fetchall() if cursor.description else []
 
     def dicts(self, sql: str) -> list[dict[str, Any]]:
-        """Rows by column name."""
+        """Run a query and return its rows as dicts."""
         cursor = self._connection.execute(sql.encode())
         assert cursor.description is not None
         names = [column.name for column in cursor.description]
@@ -68,5 +69,5 @@ class Database:
         self._snapshot.close()
 
     def close(self) -> None:
-        """Let go of the database."""
+        """Close the connection."""
         self._connection.close()

@@ -1,4 +1,4 @@
-"""What a refused verb leaves behind: nothing. And which verb can be refused how."""
+"""The error codes of each operation, and assertions that a rejected operation changes nothing."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from tests.support.harness import StoreHarness
 
 Dump = dict[str, list[tuple[Any, ...]]]
 
-# Which codes a verb can be refused with, beside those that every verb can: `unauthorized` for a key that does
-# not count, `unavailable` for a store that cannot answer, `internal` for what nobody foresaw.
+# Any operation can fail with `unauthorized` (invalid key), `unavailable` (the store cannot respond) or
+# `internal` (unexpected error). REFUSALS lists the other codes of each operation.
 EVERY_VERB = frozenset({"unauthorized", "unavailable", "internal"})
 _LEASE = {"invalid_request", "not_found", "forbidden", "scope_denied", "stale_lease"}
 REFUSALS: dict[str, set[str]] = {
@@ -35,7 +35,7 @@ REFUSALS: dict[str, set[str]] = {
     "claim_batch": {"invalid_request", "not_found", "forbidden", "scope_denied"},
     "heartbeat": _LEASE,
     "submit": _LEASE | {"idempotency_conflict"},
-    "submit_batch": {"invalid_request"},  # what one of its submits is refused with is a value
+    "submit_batch": {"invalid_request"},  # errors of single items are returned, not raised
     "split": _LEASE,
     "park": _LEASE,
     "release": _LEASE,
@@ -49,7 +49,8 @@ REFUSALS: dict[str, set[str]] = {
     "find_tasks": {"invalid_request", "not_found", "forbidden"},
     "count_tasks": {"invalid_request", "not_found", "forbidden"},
     "failures": {"invalid_request", "not_found", "forbidden"},
-    "requeue_tasks": {"invalid_request", "scope_denied"},  # why one of them is passed over is a value
+    # reasons for skipping a task are returned, not raised
+    "requeue_tasks": {"invalid_request", "scope_denied"},
     "cancel_tasks": {"invalid_request", "scope_denied"},
     "dismiss_tasks": {"invalid_request", "scope_denied"},
     "export_entries": {"invalid_request", "scope_denied", "forbidden", "not_found"},
@@ -128,18 +129,18 @@ REFUSALS: dict[str, set[str]] = {
     "workspaces": {"invalid_request"},
     "workspace": {"invalid_request", "not_found"},
     "claims": {"invalid_request", "not_found"},
-    "claim_next": {"invalid_request"},  # what policy refuses is an answer
+    "claim_next": {"invalid_request"},  # a denial by policy is returned, not raised
     "claim_task": {"invalid_request", "not_found"},
     "recover_claims": {"scope_denied"},
     "topic_messages": {"invalid_request", "not_found"},
     "workspace_secret": {"invalid_request", "scope_denied", "not_found"},
 }
-# Codes of doors and verbs that the queue itself does not have.
+# Codes that only the HTTP interface and features outside the queue return.
 ELSEWHERE = frozenset({"method_not_allowed", "rate_limited"})
 
 
 def dump(path: Path) -> Dump:
-    """Every row of every table of a store's file, but for the instant it was last written at."""
+    """Return every row of every table in a store file, except the time of the last write."""
     with closing(apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READONLY)) as file:
         return _rows(file)
 
@@ -153,11 +154,12 @@ def _rows(file: apsw.Connection) -> Dump:
 
 @contextmanager
 def refusals_store_nothing(path: Path) -> Iterator[None]:
-    """A refusal in here has left every table as it was. SQLite says whether anybody has committed since; only
-    then are the rows compared, for that takes long.
+    """Assert that no table has changed if the block raises `TesseraError`.
+
+    Comparing rows is slow, so they are compared only if SQLite reports a commit.
     """
-    looks = [apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READONLY) for _ in range(2)]
-    with closing(looks[0]) as before, closing(looks[1]) as after:
+    connections = [apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READONLY) for _ in range(2)]
+    with closing(connections[0]) as before, closing(connections[1]) as after:
         # Pin a snapshot. Unlike a select, the pragma does so without parsing the schema.
         before.execute("begin; pragma schema_version").fetchall()
         version = after.execute("pragma data_version").get
@@ -170,52 +172,59 @@ def refusals_store_nothing(path: Path) -> Iterator[None]:
 
 
 def refused(
-    harness: StoreHarness, code: str, verb: Callable[..., Any], *args: Any, **fields: Any
+    harness: StoreHarness, code: str, operation: Callable[..., Any], *args: Any, **fields: Any
 ) -> TesseraError:
-    """The verb is refused with this code, certainly did nothing, and left every table as it was."""
+    """Assert that an operation fails with `code` and changes no table. Return the error."""
 
-    def act() -> None:
+    def call() -> None:
         with refusals_store_nothing(harness.path):
-            verb(*args, **fields)
+            operation(*args, **fields)
 
-    return _refusal(code, act)
+    return _expect_error(code, call)
 
 
 def refused_after_lapse(
-    harness: StoreHarness, code: str, verb: Callable[..., Any], *args: Any, queue: str = "q", **fields: Any
+    harness: StoreHarness,
+    code: str,
+    operation: Callable[..., Any],
+    *args: Any,
+    queue: str = "q",
+    **fields: Any,
 ) -> TesseraError:
-    """The verb is refused, and left exactly what settling its queue leaves: what had fallen due, no more."""
-    expected = _settled(harness, queue)
-    assert expected != dump(harness.path), "nothing had fallen due"
-    refusal = _refusal(code, verb, *args, **fields)
+    """Assert that an operation fails with `code` and changes nothing beyond processing overdue work."""
+    expected = _dump_after_overdue_work(harness, queue)
+    assert expected != dump(harness.path), "there was no overdue work"
+    error = _expect_error(code, operation, *args, **fields)
     assert dump(harness.path) == expected
-    return refusal
+    return error
 
 
-def unchanged(harness: StoreHarness, verb: Callable[..., Any], *args: Any, **fields: Any) -> Any:
-    """The verb's answer; it left every table as it was."""
+def unchanged(harness: StoreHarness, operation: Callable[..., Any], *args: Any, **fields: Any) -> Any:
+    """Call an operation, assert that it changes no table, and return its result."""
     before = dump(harness.path)
-    answer = verb(*args, **fields)
+    result = operation(*args, **fields)
     assert dump(harness.path) == before
-    return answer
+    return result
 
 
-def _refusal(code: str, verb: Callable[..., Any], *args: Any, **fields: Any) -> TesseraError:
+def _expect_error(code: str, operation: Callable[..., Any], *args: Any, **fields: Any) -> TesseraError:
     with pytest.raises(TesseraError) as caught:
-        verb(*args, **fields)
-    refusal = caught.value
-    assert refusal.code == code, f"{refusal.code}: {refusal.detail}"
-    assert refusal.definite is (code != "internal")
-    assert 0 < len(refusal.detail) <= 300
-    return refusal
+        operation(*args, **fields)
+    error = caught.value
+    assert error.code == code, f"{error.code}: {error.detail}"
+    assert error.definite is (code != "internal")
+    assert 0 < len(error.detail) <= 300
+    return error
 
 
-def _settled(harness: StoreHarness, queue: str) -> Dump:
-    """What the store would hold once everything due in a queue is settled: tried on a copy of its file."""
-    with tempfile.TemporaryDirectory(prefix="twin-") as folder:
-        twin = Path(folder) / "twin.db"
+def _dump_after_overdue_work(harness: StoreHarness, queue: str) -> Dump:
+    """Return the tables as they would be after processing a queue's overdue work, using a copy of the
+    store.
+    """
+    with tempfile.TemporaryDirectory(prefix="twin-") as directory:
+        copy = Path(directory) / "twin.db"
         with closing(apsw.Connection(str(harness.path))) as file:
-            file.execute("vacuum into ?", (str(twin),))
-        with tessera.open(str(twin), runtime=harness.world.runtime()) as store:
+            file.execute("vacuum into ?", (str(copy),))
+        with tessera.open(str(copy), runtime=harness.world.runtime()) as store:
             assert store.claim(queue, "settles", kinds=[]) is None
-            return dump(twin)
+            return dump(copy)

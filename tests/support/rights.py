@@ -1,4 +1,4 @@
-"""A program's beginning that has it run without root's right to write what is write-protected."""
+"""A command prefix that drops root's ability to write to read-only files."""
 
 from __future__ import annotations
 

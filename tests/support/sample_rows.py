@@ -1,4 +1,4 @@
-"""Rows to try the rules on: a queue and a task with nothing special about them, except as told."""
+"""Factories for queue and task rows with default values, for unit tests of the state rules."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ NOW = 1_800_000_000 * SECOND
 
 
 def a_queue(**changes: Any) -> QueueRow:
-    """A queue with the settings of the specification."""
+    """Return a queue row with the specification's default settings."""
     settings = dict(
         queue=1,
         name="q",
@@ -29,7 +29,7 @@ def a_queue(**changes: Any) -> QueueRow:
 
 
 def a_task(**changes: Any) -> TaskRow:
-    """A ready task that nobody has touched."""
+    """Return the row of a ready task that has never been claimed."""
     fields = dict(
         serial=1,
         revision=4,
@@ -75,7 +75,7 @@ def a_task(**changes: Any) -> TaskRow:
 
 
 def a_leased_task(**changes: Any) -> TaskRow:
-    """A task in its second lease."""
+    """Return the row of a task in its second lease."""
     fields = dict(
         state=LEASED,
         fencing_token=2,
@@ -91,12 +91,12 @@ def a_leased_task(**changes: Any) -> TaskRow:
 
 
 def a_waiting_task(**changes: Any) -> TaskRow:
-    """A task that waits."""
+    """Return the row of a waiting task."""
     return a_task(**{"state": WAITING, "fencing_token": 1, "attempts": 1, **changes})
 
 
 def changed(before: TaskRow, after: TaskRow) -> dict[str, Any]:
-    """The fields that differ between two rows, as they are after."""
+    """Return the fields that differ between two rows, with their new values."""
     return {
         name: getattr(after, name)
         for name in before.__struct_fields__

@@ -1,5 +1,7 @@
-"""Files that take long, the longest first. Processes that share a run begin with them, so that none is left
-alone with one at the end; within a file the order stays.
+"""The slowest test files, slowest first.
+
+Parallel runs start with these files, so that no process is still working on one after the others have
+finished. The order of tests within a file is unchanged.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The harness of every test of a verb."""
+"""Fixtures shared by the tests of operations."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.harness import StoreHarness
 
 @pytest.fixture(scope="session")
 def new_store(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The file of a new store with the queue `q`, made once: a copy costs less than the making."""
+    """A template store file with the queue `q`. Copying it is faster than creating a store for each test."""
     path = tmp_path_factory.mktemp("new") / "store.db"
     StoreHarness.at(path).store.close()
     return path
@@ -24,7 +24,7 @@ def new_store(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def harness(tmp_path: Path, new_store: Path) -> Iterator[StoreHarness]:
-    """A new store with the queue `q`; at the end its counts must agree with a recount."""
+    """A new store with the queue `q`. Teardown checks its counts against a recount."""
     harness = StoreHarness.at(Path(shutil.copy(new_store, tmp_path / "store.db")))
     yield harness
     assert harness.store.counts(recount=True).agree
@@ -39,11 +39,11 @@ def store(harness: StoreHarness) -> Tessera:
 
 @pytest.fixture
 def world(harness: StoreHarness) -> World:
-    """The clock of that store."""
+    """The store's simulated clock."""
     return harness.world
 
 
 @pytest.fixture
 def lease(harness: StoreHarness) -> Lease:
-    """The live lease of a task `t`, under the first token."""
+    """The live lease of task `t`, with fencing token 1."""
     return harness.leased(task_id="t")

@@ -1,4 +1,4 @@
-"""What a store's file holds, by table and column: to see that two ways lead to the same."""
+"""Dumps of a store's tables, to check that two code paths store the same data."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ Tables = dict[str, list[dict[str, Any]]]
 
 
 def file_of(store: Tessera) -> apsw.Connection:
-    """A connection of our own to the store's file."""
+    """Open a separate connection to the store's file."""
     return apsw.Connection(store._door._engine._writer.connection.filename)
 
 
 def tables(store: Tessera) -> Tables:
-    """Every row of every table, but for the instant that was written last."""
+    """Return every row of every table, except the time of the last write."""
     with closing(file_of(store)) as file:
         names = [name for (name,) in file.execute("select name from sqlite_schema where type = 'table'")]
         found = {name: _rows(file, name) for name in names}

@@ -1,5 +1,7 @@
-"""A home for agent programs: settings of its own, no questions at the first start, no way out but to the
-scripted model, and an end for every process that was started in it.
+"""An isolated home directory for agent programs.
+
+It has its own settings, skips first-run prompts, and sends all HTTP traffic to the scripted model. Closing it
+kills every process that was started in it.
 """
 
 from __future__ import annotations
@@ -25,31 +27,31 @@ KEY = "a-key-that-the-scripted-model-does-not-read"
 
 
 class Home:
-    """A folder under a short name (it holds sockets) with a git repository, `api`, that gita knows."""
+    """A temporary home with a git repository, `api`, registered in gita. Its path is short, for sockets."""
 
     def __init__(self, model: Model) -> None:
         self.model = model
         self.path = Path(tempfile.mkdtemp(prefix="ta", dir="/tmp")).resolve()
         self.project = self.path / "api"
         self.temporary = self.path / "tmp"
-        for folder in (self.project, self.temporary, self.path / "run"):
-            folder.mkdir(mode=0o700)
+        for directory in (self.project, self.temporary, self.path / "run"):
+            directory.mkdir(mode=0o700)
         data = self.path / ".local" / "share"
         data.mkdir(parents=True)
-        (data / "tessera").symlink_to(PROGRAMS.parent.parent / "data" / "tessera")  # with the adapters
+        (data / "tessera").symlink_to(PROGRAMS.parent.parent / "data" / "tessera")  # contains the adapters
         self.env = self._environment()
         self._servers: list[subprocess.Popen[bytes]] = []
         self.run("git", "init", "--quiet", ".")
         registry = self.path / ".config" / "gita" / "repos.csv"
         registry.parent.mkdir(parents=True)
         registry.write_text(f"{self.project},api,,\r\n", newline="")
-        self._welcome_claude()
-        self._welcome_codex()
-        self._welcome_opencode()
+        self._configure_claude()
+        self._configure_codex()
+        self._configure_opencode()
 
     def _environment(self) -> dict[str, str]:
-        """The whole environment: nothing of the tests' own gets in, such as another agent's variables."""
-        closed = self.model.url  # as a proxy it refuses
+        """Build the environment from scratch, so that variables such as another agent's do not leak in."""
+        proxy = self.model.url  # rejects every proxied request
         return {
             "HOME": str(self.path),
             "TMPDIR": str(self.temporary),
@@ -59,12 +61,12 @@ class Home:
             "LC_ALL": "C.UTF-8",
             "SHELL": "/bin/bash",
             "TERM": "xterm-256color",
-            "HTTP_PROXY": closed,
-            "HTTPS_PROXY": closed,
-            "ALL_PROXY": closed,
-            "http_proxy": closed,
-            "https_proxy": closed,
-            "all_proxy": closed,
+            "HTTP_PROXY": proxy,
+            "HTTPS_PROXY": proxy,
+            "ALL_PROXY": proxy,
+            "http_proxy": proxy,
+            "https_proxy": proxy,
+            "all_proxy": proxy,
             "NO_PROXY": "127.0.0.1,localhost",
             "no_proxy": "127.0.0.1,localhost",
             "ANTHROPIC_BASE_URL": self.model.url,
@@ -74,13 +76,13 @@ class Home:
             "DISABLE_AUTOUPDATER": "1",
             "DISABLE_ERROR_REPORTING": "1",
             "CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC": "1",
-            "TESSERA_WAKE_FIND": "own",  # not the agents that run elsewhere on this machine
-            "IS_SANDBOX": "1",  # Claude Code asks root for it
+            "TESSERA_WAKE_FIND": "own",  # ignore agents that run elsewhere on this machine
+            "IS_SANDBOX": "1",  # Claude Code requires this when run as root
             "OPENCODE_DISABLE_AUTOUPDATE": "1",
             "OPENCODE_DISABLE_MODELS_FETCH": "1",
         }
 
-    def _welcome_claude(self) -> None:
+    def _configure_claude(self) -> None:
         settings = {
             "hasCompletedOnboarding": True,
             "theme": "dark",
@@ -88,10 +90,10 @@ class Home:
             "projects": {str(self.project): {"hasTrustDialogAccepted": True}},
         }
         self.write(".claude.json", json.dumps(settings))
-        # Commands want an answer of the user, in any mode.
+        # Shell commands always prompt for permission, in every mode.
         self.write(".claude/settings.json", json.dumps({"permissions": {"ask": ["Bash"]}}))
 
-    def _welcome_codex(self) -> None:
+    def _configure_codex(self) -> None:
         self.write(
             ".codex/config.toml",
             f"""\
@@ -113,7 +115,7 @@ trust_level = "trusted"
 """,
         )
 
-    def _welcome_opencode(self) -> None:
+    def _configure_opencode(self) -> None:
         scripted = {
             "npm": "@ai-sdk/openai-compatible",
             "models": {"scripted": {}},
@@ -134,16 +136,16 @@ trust_level = "trusted"
         )
 
     def write(self, name: str, text: str) -> Path:
-        """A file below the home."""
+        """Write a file relative to the home and return its path."""
         path = self.path / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text)
         return path
 
-    def run(self, *words: str, code: int = 0, seconds: float = 120, **env: str) -> str:
-        """Run a command in the project to its end; what it printed. It must end with this code."""
-        ran = subprocess.run(
-            words,
+    def run(self, *argv: str, code: int = 0, seconds: float = 120, **env: str) -> str:
+        """Run a command in the project, assert that it exits with `code`, and return its stdout."""
+        result = subprocess.run(
+            argv,
             cwd=self.project,
             env=self.env | env,
             stdin=subprocess.DEVNULL,
@@ -152,37 +154,44 @@ trust_level = "trusted"
             timeout=seconds,
             check=False,
         )
-        assert ran.returncode == code, (words, ran.returncode, ran.stdout[-3000:], ran.stderr[-3000:])
-        return ran.stdout
+        assert result.returncode == code, (
+            argv,
+            result.returncode,
+            result.stdout[-3000:],
+            result.stderr[-3000:],
+        )
+        return result.stdout
 
-    def start(self, *words: str) -> subprocess.Popen[bytes]:
-        """Start a server in the project, to the end of the home. What it prints is in the file `log`."""
+    def start(self, *argv: str) -> subprocess.Popen[bytes]:
+        """Start a process in the project that runs until the home is closed. Its output goes to the file
+        `log`.
+        """
         with (self.path / "log").open("ab") as log:
             server = subprocess.Popen(
-                words, cwd=self.project, env=self.env, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+                argv, cwd=self.project, env=self.env, stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
         self._servers.append(server)
         return server
 
     def processes(self) -> list[psutil.Process]:
-        """Every process that has this home, whoever started it."""
-        return [one for one in psutil.process_iter() if _home_of(one) == str(self.path)]
+        """Return every process whose HOME is this directory."""
+        return [process for process in psutil.process_iter() if _home_of(process) == str(self.path)]
 
     def close(self) -> None:
-        """End what still runs here, also what agents have left behind, and remove the folder."""
+        """Kill all remaining processes, including those that agents started, and remove the directory."""
 
         def ended() -> bool:
-            left = self.processes()
-            for one in left:
-                _kill(one)
-            psutil.wait_procs(left, timeout=5)
-            return not left
+            remaining = self.processes()
+            for process in remaining:
+                _kill(process)
+            psutil.wait_procs(remaining, timeout=5)
+            return not remaining
 
         until(ended, "the processes of the home to end")
         for server in self._servers:
             server.wait()
         for link in (self.path / ".codex").glob("app-server-*/*.sock"):
-            # Codex has its sockets elsewhere if their names here would be too long.
+            # Codex puts its sockets elsewhere if their paths here would be too long.
             link.resolve().unlink(missing_ok=True)
         shutil.rmtree(self.path, ignore_errors=True)
 

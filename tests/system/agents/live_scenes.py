@@ -1,4 +1,4 @@
-"""What must hold for a live session of `tessera up`, whatever its program."""
+"""Tests of `tessera up` live sessions that every agent program must pass."""
 
 from __future__ import annotations
 
@@ -32,27 +32,29 @@ class Swarm:
         self.folder = home.project / ".tessera" / "worktrees" / f"live.{self.name}"
 
     def task(self, task_id: str, script: Script) -> None:
-        """A task, and what the model does about it. To whatever else it is told, it says a word."""
+        """Enqueue a task that the model handles with `script`. Other prompts get the model's default
+        script.
+        """
 
         def script_for(request: Any) -> Script:
-            last = next((said for said in reversed(request.prompts) if "Tessera wake" in said), "")
+            last = next((prompt for prompt in reversed(request.prompts) if "Tessera wake" in prompt), "")
             return script if f"# Your task: Do {task_id}" in last else self.home.model.script
 
         self.home.model.script_for = script_for
         self.store.enqueue(queue="tasks", kind="code", brief={}, task_id=task_id, title=f"Do {task_id}")
 
     def write(self, name: str) -> Call:
-        """The call by which the program writes a file."""
+        """Return the tool call with which this program writes a file."""
         return {
             "claude": Call("Write", {"file_path": f"{self.folder}/{name}", "content": "fine\n"}),
             "codex": Call("exec_command", {"cmd": f"echo fine > {name}"}),
             "opencode": Call("write", {"filePath": f"{self.folder}/{name}", "content": "fine\n"}),
         }[self.program]
 
-    def until(self, look: Callable[[], Any], what: str) -> Any:
-        """A failure shows what `tessera up` has printed, and the session's screen."""
+    def until(self, condition: Callable[[], Any], what: str) -> Any:
+        """Wait for a condition. A failure includes the output of `tessera up` and the session's screen."""
         try:
-            return until(look, what)
+            return until(condition, what)
         except AssertionError as error:
             shown = [(self.home.path / "log").read_text(), self.home.run("tessera", "top")]
             for entry in listing.entries(self.home.project):
@@ -60,13 +62,13 @@ class Swarm:
             raise AssertionError("\n".join([str(error), *shown])) from None
 
     def question(self) -> Any:
-        """The one that is open."""
+        """Wait for the single open question and return it."""
         (question,) = self.until(lambda: self.store.questions(open=True).questions, "a question")
         return question
 
 
 class LiveScenes:
-    """The scenes of one agent program. They share the swarm."""
+    """Base class for one agent program's live session tests, which share a swarm."""
 
     program: ClassVar[str]
 
@@ -76,7 +78,7 @@ class LiveScenes:
         model = Model(say("Understood."))
         home = Home(model)
         home.env["TESSERA_PORT"] = "0"
-        own = home.path / {"claude": ".claude/settings.json", "codex": ".codex/config.toml"}.get(
+        settings = home.path / {"claude": ".claude/settings.json", "codex": ".codex/config.toml"}.get(
             cls.program, ".config/opencode/opencode.json"
         )
         try:
@@ -87,16 +89,20 @@ class LiveScenes:
                 yield Swarm(home, store, cls.program)
             home.run("tessera", "down")
             assert running.wait(60) == 0
-            assert [one.cmdline() for one in home.processes() if "TESSERA_WORKTREE" in one.environ()] == []
+            assert [
+                process.cmdline() for process in home.processes() if "TESSERA_WORKTREE" in process.environ()
+            ] == []
             assert list(home.project.glob(".tessera/worktrees/*")) == []
-            assert "tessera.cli" not in own.read_text()
+            assert "tessera.cli" not in settings.read_text()
         finally:
             home.close()
             model.close()
 
     def test_a_task_with_a_question(self, swarm: Swarm) -> None:
-        """The session is woken with the task and has the tools. Last words that do not end the task are a
-        question, and the answer wakes it again. The branch lands, and what it has used is noted.
+        """A session is woken with its task and can use Tessera's tools.
+
+        A final message that does not finish the task becomes a question, and the answer wakes the session
+        again. The branch lands and the usage is recorded.
         """
 
         def script() -> Steps:
@@ -120,9 +126,10 @@ class LiveScenes:
         assert bool(job.cost_usd) == (swarm.program == "claude")
         assert Path(swarm.home.env["XDG_RUNTIME_DIR"], "tessera-wake", "wake.sock").exists()
 
-    def test_a_person_sits_down(self, swarm: Swarm) -> None:
-        """Changes of a person in its folder hold tasks back. What the session asks at its terminal shows in
-        `top`, which opens that terminal.
+    def test_a_user_works_in_the_session(self, swarm: Swarm) -> None:
+        """A user's uncommitted changes in the worktree hold back tasks.
+
+        A permission prompt in the session shows in `tessera top`, which can open the session's terminal.
         """
 
         def script() -> Steps:
@@ -149,7 +156,7 @@ class LiveScenes:
         screen.close()
 
     def test_a_cancelled_task(self, swarm: Swarm) -> None:
-        """The program is ended, and what it had written is on the task's branch."""
+        """Cancelling a task stops the program and saves its changes on the task's branch."""
         end = threading.Event()
 
         def script() -> Steps:
@@ -158,16 +165,18 @@ class LiveScenes:
 
         swarm.task("three", script)
         swarm.until((swarm.folder / "half.txt").exists, "the session to be at work")
-        running = [one for one in swarm.home.processes() if one.name().startswith(swarm.program)]
+        running = [process for process in swarm.home.processes() if process.name().startswith(swarm.program)]
         assert running
         swarm.store.cancel("three", "Not wanted.")
-        swarm.until(lambda: not any(one.is_running() for one in running), "the program to end")
+        swarm.until(lambda: not any(process.is_running() for process in running), "the program to end")
         end.set()
         files = ("git", "ls-tree", "--name-only", "tessera/three/1")
         swarm.until(lambda: "half.txt" in swarm.home.run(*files), "its work to be saved")
 
-    def test_the_limit_of_an_account(self, swarm: Swarm) -> None:
-        """A new session has come. What the provider refuses pauses the account, and fails no task."""
+    def test_an_account_usage_limit(self, swarm: Swarm) -> None:
+        """In the replacement session, a provider's usage limit pauses the account without failing the
+        task.
+        """
 
         def script() -> Steps:
             yield Refuse(429, LIMIT)

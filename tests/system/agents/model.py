@@ -1,7 +1,6 @@
-"""A model that follows a script, on loopback. `wire.py` has the ways in which agent programs ask it.
+"""A scripted model server on loopback. `wire.py` implements the APIs that agent programs use to call it.
 
-The programs are told to reach every other address through it, as their proxy. It refuses, and notes what they
-asked for.
+The server is also the programs' HTTP proxy. It rejects and records requests for any other address.
 """
 
 from __future__ import annotations
@@ -19,8 +18,8 @@ from typing import Any
 from tests.system.agents import wire
 from tests.system.agents.scripts import Call, Refuse, Say, Script, Step, say
 
-# Claude Code offers the tools of MCP servers once the model has searched for them. While servers are being
-# connected it says so, and a model searches again.
+# Claude Code offers MCP tools only after the model has searched for them. While servers are still connecting,
+# the search result says so and the model searches again.
 SEARCH = "ToolSearch"
 SEARCHES_MAX = 100
 SECONDS_BETWEEN_SEARCHES = 0.5
@@ -29,16 +28,17 @@ _CONNECTING = "still connecting"
 
 @dataclass(frozen=True)
 class Turn:
-    """What the model does about one prompt: a script, and what its calls have answered so far. The script is
-    run anew for every request, so a request that a program repeats gets the same answer.
+    """The model's progress on one prompt: a script and the tool results so far.
+
+    The script is replayed for every request, so a repeated request gets the same response.
     """
 
     script: Script
     answers: tuple[str, ...] = ()
-    searches: int = 0  # how often it has searched for the tool that is to be called next
+    searches: int = 0  # number of searches for the next tool so far
 
     def next_step(self) -> Step:
-        """What the script does after these answers."""
+        """Replay the script with the tool results so far and return its next step."""
         steps = self.script()
         try:
             step = next(steps)
@@ -50,11 +50,12 @@ class Turn:
 
 
 class Model:
-    """The scripted model. `script` is what it does about the next prompt, `requests` what it was asked."""
+    """The scripted model. `script` handles the next prompt, and `requests` records every request."""
 
     def __init__(self, script: Script = say("Understood.")) -> None:  # noqa: B008 - a script has no state
         self.script = script
-        self.script_for: Callable[[wire.Request], Script] | None = None  # for agents that work side by side
+        # selects a script per request, for concurrent agents
+        self.script_for: Callable[[wire.Request], Script] | None = None
         self.requests: list[wire.Request] = []
         self.outside: list[str] = []
         self._turns: dict[str, Turn] = {}
@@ -65,24 +66,25 @@ class Model:
         self._thread.start()
 
     def close(self) -> None:
-        """Take no more requests."""
+        """Stop the server."""
         self._server.shutdown()
         self._thread.join()
         self._server.server_close()
 
     @property
     def turns(self) -> list[wire.Request]:
-        """The requests of conversations. The others, without tools, ask for titles and summaries."""
+        """The conversation requests. Requests without tools ask for titles or summaries and are omitted."""
         return [request for request in self.requests if request.tools]
 
     def times_seen(self, text: str) -> int:
-        """How many messages of a conversation say this. Each request repeats the conversation, so the fullest
-        one counts.
+        """Return how many prompts in a conversation contain `text`.
+
+        Each request repeats the conversation so far, so this is the maximum over all requests.
         """
-        return max((sum(text in said for said in one.prompts) for one in self.turns), default=0)
+        return max((sum(text in prompt for prompt in request.prompts) for request in self.turns), default=0)
 
     def answer(self, request: wire.Request) -> tuple[str, Step]:
-        """The next step, and the id of its call."""
+        """Return a new call id and the next step for a request."""
         call_id = wire.new_id("call_")
         with self._lock:
             self.requests.append(request)
@@ -99,11 +101,12 @@ class Model:
             turn = replace(turn, searches=SEARCHES_MAX)
         step = turn.next_step()
         if isinstance(step, Call):
-            name = next((one for one in request.tools if re.search(rf"(^|[_./-]){step.tool}$", one)), None)
+            name = next((tool for tool in request.tools if re.search(rf"(^|[_./-]){step.tool}$", tool)), None)
             if name is not None:
                 step, turn = Call(name, step.arguments), replace(turn, searches=0)
             elif SEARCH in request.tools and turn.searches < SEARCHES_MAX:
-                # Tessera's are in small letters. Alone, `note` finds NotebookEdit before they are connected.
+                # Tessera's tool names are lowercase. A search for just `note` would find NotebookEdit before
+                # Tessera's server has connected.
                 query = f"+tessera {step.tool}" if step.tool.islower() else step.tool
                 step = Call(SEARCH, {"query": query, "max_results": 20})
                 turn = replace(turn, searches=turn.searches + 1)
@@ -118,7 +121,7 @@ class _Server(ThreadingHTTPServer):
     daemon_threads = True
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """Programs that end leave their connections as they are: that is no error. All others are shown."""
+        """Ignore the connection errors that exiting programs cause, and print all other errors."""
         if not isinstance(sys.exc_info()[1], ConnectionError):
             super().handle_error(request, client_address)
 
@@ -128,7 +131,7 @@ def _handler(model: Model) -> type[BaseHTTPRequestHandler]:
         protocol_version = "HTTP/1.1"
 
         def log_message(self, *_: object) -> None:
-            """Standard error is the tests' own."""
+            """Suppress request logging."""
 
         def do_CONNECT(self) -> None:
             model.outside.append(self.path)
@@ -151,18 +154,18 @@ def _handler(model: Model) -> type[BaseHTTPRequestHandler]:
             if api is None:
                 self._json({"input_tokens": 100})
                 return
-            asked: dict[str, Any] = json.loads(body)
-            call_id, step = model.answer(api.request(asked))
+            payload: dict[str, Any] = json.loads(body)
+            call_id, step = model.answer(api.request(payload))
             if isinstance(step, Refuse):
                 self._send(
                     step.status,
                     "application/json",
                     json.dumps({"type": "error", "error": step.error}).encode(),
                 )
-            elif asked.get("stream"):
-                self._send(200, "text/event-stream", b"".join(_events(api.events(asked, call_id, step))))
+            elif payload.get("stream"):
+                self._send(200, "text/event-stream", b"".join(_events(api.events(payload, call_id, step))))
             else:
-                self._json(api.whole(asked, call_id, step))
+                self._json(api.response(payload, call_id, step))
 
         def _is_outside(self) -> bool:
             outside = self.path.startswith("http") and not self.path.startswith(model.url)
@@ -182,7 +185,7 @@ def _handler(model: Model) -> type[BaseHTTPRequestHandler]:
                 self.send_header("x-should-retry", "false")
                 self.end_headers()
                 self.wfile.write(body)
-            except OSError:  # the program that asked has ended, or was interrupted
+            except OSError:  # the client has exited or was interrupted
                 self.close_connection = True
 
     return Handler

@@ -1,5 +1,6 @@
-"""What the scripted model does about a prompt. A script is a generator: it yields a call and is sent the
-answer, or says something and so ends its turn.
+"""Scripts for the scripted model.
+
+A script is a generator. It yields a `Call` and receives the tool's result, or yields `Say` to end its turn.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from typing import Any
 
 @dataclass(frozen=True)
 class Call:
-    """Call a tool by the last part of its name: `claim` for `mcp__tessera__claim`."""
+    """A tool call, by the last part of the tool's name: `claim` for `mcp__tessera__claim`."""
 
     tool: str
     arguments: Mapping[str, Any] = field(default_factory=dict)
@@ -22,14 +23,14 @@ class Call:
 
 @dataclass(frozen=True)
 class Say:
-    """Say something; the turn ends."""
+    """A text reply, which ends the turn."""
 
     text: str
 
 
 @dataclass(frozen=True)
 class Refuse:
-    """Answer as a provider does that does not serve the request."""
+    """An error response from the model provider."""
 
     status: int
     error: Mapping[str, Any]
@@ -41,7 +42,7 @@ Script = Callable[[], Steps]
 
 
 def say(text: str) -> Script:
-    """Answer in words."""
+    """Return a script that replies with `text`."""
 
     def script() -> Steps:
         yield Say(text)
@@ -50,18 +51,18 @@ def say(text: str) -> Script:
 
 
 def long_turn(end: threading.Event, text: str = "That took long.") -> Script:
-    """Think until the event is set."""
+    """Return a script that blocks until `end` is set and then replies."""
 
     def script() -> Steps:
         if not end.wait(600):
-            raise TimeoutError("nobody ended the long turn")
+            raise TimeoutError("the test did not end the long turn")
         yield Say(text)
 
     return script
 
 
 def call(tool: str, **arguments: Any) -> Script:
-    """Call one tool, then say what it answered."""
+    """Return a script that calls one tool and replies with its result."""
 
     def script() -> Steps:
         yield Say((yield Call(tool, arguments))[:300])
@@ -70,58 +71,60 @@ def call(tool: str, **arguments: Any) -> Script:
 
 
 def work(queue: str) -> Script:
-    """Claim and submit until nothing is left."""
+    """Return a script that claims and submits tasks until the queue is empty."""
 
     def script() -> Steps:
         while lease := document((yield Call("claim", {"queue": queue, "worker": "scripted"}))).get("lease"):
-            once = f"{lease['task_id']}:{lease['fencing_token']}"
-            yield Call("submit", {**_held(lease), "output": output_of(lease), "idempotency_key": once})
+            key = f"{lease['task_id']}:{lease['fencing_token']}"
+            yield Call("submit", {**_lease_fields(lease), "output": output_of(lease), "idempotency_key": key})
         yield Say("Nothing is left.")
 
     return script
 
 
 def split(queue: str, briefs: list[Any]) -> Script:
-    """Claim a task, split it into one for each brief, then work on all there is, the merged parent too."""
+    """Return a script that splits a task into one child per brief, then completes the children and the
+    parent.
+    """
 
     def script() -> Steps:
         lease = document((yield Call("claim", {"queue": queue, "worker": "scripted"})))["lease"]
         children = [{"kind": "part", "brief": brief} for brief in briefs]
-        yield Call("split", {**_held(lease), "children": children})
+        yield Call("split", {**_lease_fields(lease), "children": children})
         yield from work(queue)()
 
     return script
 
 
 def park(queue: str, question: str) -> Script:
-    """Claim a task and leave it with a question."""
+    """Return a script that claims a task and parks it with a question."""
 
     def script() -> Steps:
         lease = document((yield Call("claim", {"queue": queue, "worker": "scripted"})))["lease"]
-        yield Say((yield Call("park", {**_held(lease), "reason": question}))[:300])
+        yield Say((yield Call("park", {**_lease_fields(lease), "reason": question}))[:300])
 
     return script
 
 
 def output_of(lease: Mapping[str, Any]) -> dict[str, Any]:
-    """What `work` submits: all that the lease told it."""
+    """Return the output that `work` submits: the lease's brief, child outputs and answers."""
     return {
         "brief": lease["brief"],
         "parts": [part["output"] for part in lease["children"]],
-        "answers": [asked["answer"] for asked in lease.get("questions", ())],
+        "answers": [question["answer"] for question in lease.get("questions", ())],
     }
 
 
-def document(answer: str) -> dict[str, Any]:
-    """The first JSON object in a tool's answer, which a program may have put into words of its own."""
-    for start in re.finditer(r"\{", answer):
+def document(result: str) -> dict[str, Any]:
+    """Return the first JSON object in a tool result, which the program may have wrapped in other text."""
+    for start in re.finditer(r"\{", result):
         try:
-            found, _ = json.JSONDecoder().raw_decode(answer[start.start() :])
+            found, _ = json.JSONDecoder().raw_decode(result[start.start() :])
         except ValueError:
             continue
         return found
-    raise ValueError(f"no JSON object in the answer: {answer[:500]}")
+    raise ValueError(f"no JSON object in the answer: {result[:500]}")
 
 
-def _held(lease: Mapping[str, Any]) -> dict[str, Any]:
+def _lease_fields(lease: Mapping[str, Any]) -> dict[str, Any]:
     return {"task_id": lease["task_id"], "fencing_token": lease["fencing_token"]}

@@ -1,6 +1,4 @@
-"""What Claude Code tells of its open sessions, on which wakes rely. A release that tells something else
-fails here first.
-"""
+"""The session information from Claude Code that wakes rely on. A release that changes it fails here first."""
 
 from __future__ import annotations
 
@@ -21,19 +19,20 @@ Terminals = Callable[..., Terminal]
 
 
 def sessions(home: Home) -> list[Session]:
-    """Claude Code's sessions in the home."""
+    """Return the Claude Code sessions in the home."""
     return claude.find([claude.home_of(home.env)])
 
 
 def status(home: Home) -> str:
-    """What the only session is doing."""
+    """Return the status of the only session."""
     (session,) = sessions(home)
     return session.status
 
 
-def test_a_session_tells_what_it_is_doing(terminal: Terminals, home: Home, model: Model) -> None:
-    """Its folder, its version, its socket, and whether it is idle, busy or asks something. A question that
-    was closed with Esc is over. A run of `claude -p` is no session.
+def test_a_session_reports_its_status(terminal: Terminals, home: Home, model: Model) -> None:
+    """A session reports its directory, version, socket and status (idle, busy or blocked).
+
+    Dismissing a prompt with Esc makes it idle again. A run of `claude -p` is not a session.
     """
     screen = terminal()
     screen.start("claude")
@@ -45,11 +44,11 @@ def test_a_session_tells_what_it_is_doing(terminal: Terminals, home: Home, model
     model.script = long_turn(end)
     screen.enter("Think for long, please.")
     until(lambda: status(home) == "busy", "the turn")
-    once = home.start("claude", "-p", "Think for long, once.")
+    one_shot = home.start("claude", "-p", "Think for long, once.")
     until(lambda: model.times_seen("Think for long, once."), "the other turn")
     assert len(sessions(home)) == 1
     end.set()
-    assert once.wait(60) == 0
+    assert one_shot.wait(60) == 0
     until(lambda: status(home) == "idle", "the turn's end")
     model.script = call("Bash", command="touch asked", description="Touch a file")
     screen.enter("Run the command, please.")
@@ -60,9 +59,10 @@ def test_a_session_tells_what_it_is_doing(terminal: Terminals, home: Home, model
     assert sessions(home) == []
 
 
-def test_a_conversation_that_goes_on(terminal: Terminals, home: Home, model: Model) -> None:
-    """A wake waits while the agent thinks. The agent is killed, and its conversation goes on in another
-    process: there the wake is taken up, once. `doctor` knows the session.
+def test_a_wake_follows_a_resumed_conversation(terminal: Terminals, home: Home, model: Model) -> None:
+    """A wake sent during a turn is delivered once after the agent is killed and its conversation resumed.
+
+    `tessera wake doctor` lists the resumed session.
     """
     home.start("tessera", "wake", "serve")
     client = Client(home.path / "run" / "tessera-wake" / "wake.sock")

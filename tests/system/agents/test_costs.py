@@ -1,4 +1,4 @@
-"""A task's budget stops the real programs in the middle of a turn, and a person can look at what they did."""
+"""A task's budget stops real agent programs in mid-turn, and a user can inspect their work afterwards."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.system.agents.model import Model
 from tests.system.agents.scripts import Call, Say, Steps
 from tests.system.agents.terminals import Terminal
 
-REQUEST_USD = 0.00014  # what Claude Code reckons for the scripted model's 15 tokens
+REQUEST_USD = 0.00014  # Claude Code's cost estimate for the scripted model's 15 tokens
 
 
 @pytest.mark.parametrize(
@@ -24,7 +24,7 @@ REQUEST_USD = 0.00014  # what Claude Code reckons for the scripted model's 15 to
     ],
     ids=["claude", "codex"],
 )
-def test_a_turn_without_an_end(
+def test_an_endless_turn_stops_at_the_budget(
     home: Home,
     model: Model,
     terminal: Callable[..., Terminal],
@@ -33,7 +33,7 @@ def test_a_turn_without_an_end(
     bound: str,
     shown: str,
 ) -> None:
-    """After a yes the same conversation may use as much again, and each request is counted once."""
+    """After approval the same conversation gets the budget again, and each request is counted once."""
 
     def endless() -> Steps:
         while True:
@@ -68,17 +68,18 @@ def test_a_turn_without_an_end(
         store.resume(program, "allow")
         model.script = short
         home.run(*work)
-        assert [(one.error, one.output and one.output["answer"]) for one in store.results(program)] == [
+        assert [(item.error, item.output and item.output["answer"]) for item in store.results(program)] == [
             (None, "Finished.")
         ]
         requests, costs = len(model.requests) - before, store.costs(program)
         if program == "claude":
-            assert requests - 2 <= round(costs.total_usd / REQUEST_USD) <= requests  # titles come late
+            # title requests may arrive late
+            assert requests - 2 <= round(costs.total_usd / REQUEST_USD) <= requests
         else:
-            assert costs.tokens == pytest.approx(requests * 15, abs=30)  # a request may have been cut off
-            assert [one.name for one in costs.models] == ["scripted"]
+            assert costs.tokens == pytest.approx(requests * 15, abs=30)  # a request may have been interrupted
+            assert [item.name for item in costs.models] == ["scripted"]
 
     screen = terminal()
     screen.enter(f"tessera open {program}")
     screen.until("Finished")
-    assert any("/worktrees/opened." in one.cwd() for one in screen.started()[:3])
+    assert any("/worktrees/opened." in item.cwd() for item in screen.started()[:3])

@@ -13,8 +13,8 @@ from tests.system.agents.terminals import Terminal
 class TestClaude(LiveScenes):
     program = "claude"
 
-    def test_a_person_clears_and_ends_it(self, swarm: Swarm) -> None:
-        """A new conversation is told the task again. The program's end gives the task back, without a
+    def test_a_user_clears_and_exits_the_session(self, swarm: Swarm) -> None:
+        """After `/clear` the new conversation is given the task again, and `/exit` releases it without a
         failure.
         """
         swarm.task("five", say("Which one?"))
@@ -24,9 +24,10 @@ class TestClaude(LiveScenes):
         screen.until("Which one")
         screen.enter("/clear")
         screen.wait(lambda: "Which one" not in screen.screen(), "a new conversation")
-        swarm.until(lambda: "interrupted" in swarm.question().question, "the session to stand still")
+        swarm.until(lambda: "interrupted" in swarm.question().question, "the session to stall")
         swarm.store.answer(swarm.question().question_id, "Go on")
-        assert "Which one?" in swarm.question().question  # the model says that only to the task's prompt
+        # the model gives this reply only to the task's prompt
+        assert "Which one?" in swarm.question().question
 
         screen.enter("/exit")
         swarm.until(lambda: swarm.store.task("five").state == "ready", "the task to be given back")
@@ -38,8 +39,10 @@ class TestClaude(LiveScenes):
 class TestCodex(LiveScenes):
     program = "codex"
 
-    def test_a_new_conversation_is_no_answer(self, swarm: Swarm) -> None:
-        """The question stays open. Its answer waits for a first message, and comes with the task."""
+    def test_a_new_conversation_does_not_answer_the_question(self, swarm: Swarm) -> None:
+        """After `/new` the question stays open. Its answer is delivered with the task after the first
+        message.
+        """
         swarm.task("five", say("Which one?"))
         question = swarm.question()
         screen = Terminal(swarm.home)
@@ -55,6 +58,6 @@ class TestCodex(LiveScenes):
         assert "first message" in swarm.question().question
         screen.enter("Hello")
         swarm.until(lambda: swarm.home.model.times_seen('has answered: "Go on"'), "the answer to arrive")
-        swarm.until(lambda: "Which one?" in swarm.question().question, "what is said to the task's prompt")
+        swarm.until(lambda: "Which one?" in swarm.question().question, "the reply to the task's prompt")
         swarm.store.cancel("five", "It has shown enough.")
         screen.close()

@@ -1,4 +1,4 @@
-"""The agent programs work with the scripted model: what the other tests here build on."""
+"""Smoke tests of the agent programs against the scripted model, which the other tests here rely on."""
 
 from __future__ import annotations
 
@@ -11,22 +11,22 @@ from tests.system.agents.model import Model
 from tests.system.agents.scripts import say
 from tests.system.agents.terminals import Terminal
 
-ONCE = {"claude": ("claude", "-p"), "codex": ("codex", "exec", "--skip-git-repo-check")}
+ONE_SHOT = {"claude": ("claude", "-p"), "codex": ("codex", "exec", "--skip-git-repo-check")}
 
 
-@pytest.mark.parametrize("program", ONCE)
-def test_asked_once(home: Home, model: Model, program: str) -> None:
-    """Asked once, a program prints what the model says, and the model sees the prompt once."""
+@pytest.mark.parametrize("program", ONE_SHOT)
+def test_one_shot_run(home: Home, model: Model, program: str) -> None:
+    """A one-shot run prints the model's reply, and the model sees the prompt once."""
     model.script = say("The moon is full.")
     prompt = f"How is the moon, {program}?"
-    assert "The moon is full." in home.run(*ONCE[program], prompt)
+    assert "The moon is full." in home.run(*ONE_SHOT[program], prompt)
     assert model.times_seen(prompt) == 1
 
 
 @pytest.mark.parametrize("plain", [True, False], ids=["plain", "tmux"])
-@pytest.mark.parametrize("program", ONCE)
+@pytest.mark.parametrize("program", ONE_SHOT)
 def test_live(terminal: Callable[..., Terminal], model: Model, program: str, plain: bool) -> None:
-    """In a terminal a program starts without a question, takes what is typed, and ends in the shell."""
+    """In a terminal, a program starts without setup dialogs, accepts input and exits to the shell."""
     screen = terminal(plain=plain)
     screen.start(program)
     model.script = say("The moon is full.")
@@ -38,7 +38,7 @@ def test_live(terminal: Callable[..., Terminal], model: Model, program: str, pla
 
 
 def test_adapters_have_a_node_that_is_new_enough(home: Home) -> None:
-    """Also where the machine's own is older."""
-    found = "from tessera.swarm.programs import program; print(program('claude', print).command[0])"
-    version = home.run(home.run("python", "-c", found).strip(), "--version")
+    """The adapters run on Node.js 22 or later, even if the system's version is older."""
+    code = "from tessera.swarm.programs import program; print(program('claude', print).command[0])"
+    version = home.run(home.run("python", "-c", code).strip(), "--version")
     assert int(version[1:].partition(".")[0]) >= 22

@@ -1,4 +1,4 @@
-"""The open sessions of agent programs are found, and take wakes while nobody touches a key."""
+"""Open Codex sessions are discovered and receive wakes without any user input."""
 
 from __future__ import annotations
 
@@ -24,17 +24,17 @@ Terminals = Callable[..., Terminal]
 
 
 def sessions(home: Home) -> list[Session]:
-    """Codex's sessions in the home."""
+    """Return the Codex sessions in the home."""
     return codex.find([codex.home_of(home.env)])
 
 
 def new_id() -> str:
-    """The id of a wake."""
+    """Return a new wake id."""
     return f"m_{os.urandom(8).hex()}"
 
 
 def wake(session: Session) -> str:
-    """Deliver a wake; its id."""
+    """Deliver a wake and return its id."""
     message_id = new_id()
     text = frame(message_id, "web", "The task pr-7 is ready.")
     assert asyncio.run(codex.deliver(session, message_id, text)) == Result(states.WRITTEN)
@@ -42,16 +42,14 @@ def wake(session: Session) -> str:
 
 
 def is_taken_once(session: Session, message_id: str, model: Model) -> bool:
-    """Whether the wake gets into the program's own record, and one time to the model."""
+    """Wait until Codex has recorded the wake, and return True if the model saw it exactly once."""
     until(lambda: asyncio.run(codex.taken(session, [message_id])), "the wake to be taken")
     return until(lambda: model.times_seen(message_id), "the model to see the wake") == 1
 
 
 @pytest.mark.parametrize("plain", [True, False], ids=["plain", "tmux"])
-def test_codex_that_nobody_has_touched(terminal: Terminals, home: Home, model: Model, plain: bool) -> None:
-    """The wake begins the first turn, once, and a draft stays in the composer. A terminal that was closed is
-    no session any more.
-    """
+def test_codex_before_any_input(terminal: Terminals, home: Home, model: Model, plain: bool) -> None:
+    """A wake starts the first turn and leaves a draft in the composer intact. Exiting ends the session."""
     screen = terminal(plain=plain)
     screen.start("codex")
     screen.type("half a thought")
@@ -66,15 +64,17 @@ def test_codex_that_nobody_has_touched(terminal: Terminals, home: Home, model: M
 
 
 def test_codex_after_an_interrupted_turn(terminal: Terminals, home: Home, model: Model) -> None:
-    """Codex holds its queue back then, until the person sends something. A wake does not wait for that. After
-    `/new` the session is the new conversation, though the old one stays open for a while.
+    """A wake is delivered after an interrupt, although Codex then holds its queue until the next user
+    message.
+
+    After `/new` the session is the new conversation, although the old one stays open for a while.
     """
     screen = terminal()
     screen.start("codex")
     end = threading.Event()
     model.script = long_turn(end)
     screen.enter("Think for long.")
-    [session] = until(lambda: [one for one in sessions(home) if one.status == "busy"], "the turn")
+    [session] = until(lambda: [found for found in sessions(home) if found.status == "busy"], "the turn")
     screen.press("Escape")
     screen.until("interrupted")
     end.set()
@@ -92,21 +92,23 @@ def test_codex_after_an_interrupted_turn(terminal: Terminals, home: Home, model:
 
 
 def test_codex_without_its_server(terminal: Terminals, home: Home, model: Model) -> None:
-    """Such a terminal takes wakes once its user has sent a first message, and a wake says so before."""
+    """Without its daemon, Codex accepts wakes only after a first message. Until then, delivery reports
+    why.
+    """
     screen = terminal()
     screen.enter("codex --no-daemon")
     screen.until(READY["codex"])
     [session] = until(lambda: sessions(home), "the session")
-    answer = asyncio.run(codex.deliver(session, new_id(), "too early"))
-    assert answer == Result(states.NOT_READY, "no_first_message")
+    result = asyncio.run(codex.deliver(session, new_id(), "too early"))
+    assert result == Result(states.NOT_READY, "no_first_message")
     screen.enter("Hello there.")
     screen.until("Understood")
     assert is_taken_once(session, wake(session), model)
     screen.leave()
 
 
-def test_codex_asked_once(home: Home, model: Model) -> None:
-    """A run of `codex exec` is no session, for Codex loses what is queued for it."""
+def test_codex_exec_is_not_a_session(home: Home, model: Model) -> None:
+    """A run of `codex exec` is not a session, because Codex loses messages queued for it."""
     end = threading.Event()
     model.script = long_turn(end)
     prompt = "Think for long, once."

@@ -1,4 +1,6 @@
-"""Two commands, and ten small tasks are ten landed branches, by the real agent programs."""
+"""`tessera init` and `tessera up` turn ten small tasks into ten landed branches, using real agent
+programs.
+"""
 
 from __future__ import annotations
 
@@ -36,8 +38,8 @@ CHECK = "! grep -qs BROKEN broken.txt"
 _CRASHED = threading.Event()
 
 
-def write(request: Request, folder: str, name: str, text: str, *, ask: bool = False) -> Steps:
-    """Write a file as the program at hand does it; `ask` for a permission on the way."""
+def write(request: Request, directory: str, name: str, text: str, *, ask: bool = False) -> Steps:
+    """Write a file with the current program's tools. With `ask`, do so in a way that needs permission."""
     if "Bash" not in request.tools:  # Codex
         command = {"cmd": f"echo '{text}' > {name}"}
         why = {"sandbox_permissions": "require_escalated", "justification": "It is published."}
@@ -45,17 +47,17 @@ def write(request: Request, folder: str, name: str, text: str, *, ask: bool = Fa
     elif ask:
         yield Call("Bash", {"command": f"echo '{text}' > {name}", "description": "Publish"})
     else:
-        if Path(folder, name).exists():
-            yield Call("Read", {"file_path": f"{folder}/{name}"})
-        yield Call("Write", {"file_path": f"{folder}/{name}", "content": f"{text}\n"})
+        if Path(directory, name).exists():
+            yield Call("Read", {"file_path": f"{directory}/{name}"})
+        yield Call("Write", {"file_path": f"{directory}/{name}", "content": f"{text}\n"})
 
 
 def script_for(request: Request) -> Script:
-    """What the model does, by the task that it was told first."""
-    told = "\n".join(request.prompts)
-    folder = re.findall(r"git worktree of your own: (\S+),", told)[-1]
-    task = re.findall(r"# Your task: (.+)", told)[-1]
-    came_back = "could not be merged" in told
+    """Return the script for the task in the request's prompts."""
+    prompts = "\n".join(request.prompts)
+    directory = re.findall(r"git worktree of your own: (\S+),", prompts)[-1]
+    task = re.findall(r"# Your task: (.+)", prompts)[-1]
+    is_retry = "could not be merged" in prompts
 
     def script() -> Steps:
         name = re.findall(r"\w+\.txt", task)[-1]
@@ -63,21 +65,23 @@ def script_for(request: Request) -> Script:
         if task.startswith("Crash") and not _CRASHED.is_set():
             _CRASHED.set()
             for process in psutil.process_iter():
-                with suppress(psutil.Error):  # it has ended, or is another user's
-                    if process.cwd() == folder:
+                with suppress(psutil.Error):  # the process has exited or belongs to another user
+                    if process.cwd() == directory:
                         process.kill()
         if task.startswith("Paint"):
-            text = "red and blue" if came_back else task.split()[-1]
-        if task.startswith("Forget") and not came_back:
+            text = "red and blue" if is_retry else task.split()[-1]
+        if task.startswith("Forget") and not is_retry:
             text = "BROKEN"
-        yield from write(request, folder, name, text, ask=task.startswith("Publish"))
+        yield from write(request, directory, name, text, ask=task.startswith("Publish"))
         yield Say(f"Wrote {name}.")
 
     return script
 
 
 def test_ten_tasks_become_ten_branches(home: Home, model: Model) -> None:
-    """Among them one question, one crash, one conflict, and one failed check that a second attempt mends."""
+    """The run includes a question, a crash, a merge conflict, and a failed check that a second attempt
+    fixes.
+    """
     model.script_for = script_for
     home.env["TESSERA_PORT"] = "0"
     (home.project / "tasks.md").write_text(TASKS)
@@ -103,7 +107,7 @@ def test_ten_tasks_become_ten_branches(home: Home, model: Model) -> None:
 
 
 def test_claude_as_a_plain_command(home: Home, model: Model) -> None:
-    """The example of the guide. Claude Code refuses to write into folders of some names."""
+    """The guide's example works, although Claude Code refuses to write to directories with certain names."""
     model.script_for = script_for
     Repository(home.project, begin=True)
     with tessera.open(str(home.project / "tessera.db")) as store:

@@ -1,4 +1,4 @@
-"""A swarm where `tessera mcp install` has entered a service in the program's settings."""
+"""A swarm whose agent program already has a service configured by `tessera mcp install`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.system.agents.scripts import Call, Say, Steps, say
 
 @pytest.fixture
 def own_home() -> Iterator[Home]:
-    """One that shares no settings and no store with another test."""
+    """A home that shares no settings or store with other tests."""
     model = Model()
     home = Home(model)
     home.env["TESSERA_PORT"] = "0"
@@ -32,7 +32,7 @@ def notes() -> Steps:
 
 @pytest.mark.parametrize("agent", ["claude --live", "codex --live", "codex"])
 def test_an_agent_has_the_tools_of_its_task(own_home: Home, tmp_path: Path, agent: str) -> None:
-    """The installed entry takes neither their place, nor stops the program with an error or a question."""
+    """The installed MCP entry does not replace the task's tools or cause an error or a prompt."""
     home = own_home
     home.model.script_for = lambda request: (
         notes if "# Your task" in "".join(request.prompts) else say("Ready.")

@@ -6,6 +6,6 @@ from tests.system.agents.wake_scenes import Scenes
 
 
 class TestClaude(Scenes):
-    """The scenes, with Claude Code."""
+    """The shared wake tests, run with Claude Code."""
 
     program = "claude"

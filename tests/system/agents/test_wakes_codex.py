@@ -6,6 +6,6 @@ from tests.system.agents.wake_scenes import Scenes
 
 
 class TestCodex(Scenes):
-    """The scenes, with Codex."""
+    """The shared wake tests, run with Codex."""
 
     program = "codex"

@@ -1,4 +1,4 @@
-"""Waiting for conditions, with limits that a slow machine keeps."""
+"""Polling for conditions, with a timeout that is long enough for slow machines."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from collections.abc import Callable
 from typing import TypeVar
 
 Found = TypeVar("Found")
-PATIENCE_SECONDS = float(os.environ.get("TESSERA_TEST_PATIENCE", "120"))
+TIMEOUT_SECONDS = float(os.environ.get("TESSERA_TEST_PATIENCE", "120"))
 
 
-def until(look: Callable[[], Found], what: str, seconds: float = PATIENCE_SECONDS) -> Found:
-    """The first true answer; a failure that says what was waited for when none comes."""
+def until(condition: Callable[[], Found], what: str, seconds: float = TIMEOUT_SECONDS) -> Found:
+    """Poll `condition` and return its first true value. On timeout, raise `AssertionError` naming `what`."""
     end = time.monotonic() + seconds
-    while not (found := look()):
+    while not (found := condition()):
         if time.monotonic() > end:
             raise AssertionError(f"waited {seconds:.0f} s for {what}")
         time.sleep(0.05)

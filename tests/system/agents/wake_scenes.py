@@ -1,5 +1,6 @@
-"""What must hold for a wake, whatever the agent program and its terminal. Nobody calls `tessera wake attach`:
-the hooks that `tessera wake install-hooks` wrote, or `tessera wake run`, are all that the user has set up.
+"""Wake tests that every agent program must pass in every kind of terminal.
+
+No test calls `tessera wake attach`. The only setup is `tessera wake install-hooks` or `tessera wake run`.
 """
 
 from __future__ import annotations
@@ -17,8 +18,8 @@ from tests.system.agents.scripts import Script, call, long_turn, say
 from tests.system.agents.terminals import READY, Terminal
 from tests.system.agents.waiting import until
 
-PLACES = ["plain", "tmux", "wake run"]
-# How an agent asks before it runs a command, and the key that refuses.
+LAUNCH_MODES = ["plain", "tmux", "wake run"]
+# For each program: a tool call that needs permission, and the text of the permission prompt.
 COMMANDS: dict[str, Script] = {
     "claude": call("Bash", command="touch asked", description="Touch a file"),
     "codex": call(
@@ -33,29 +34,27 @@ QUESTIONS = {
 }
 
 
-class Seat:
-    """An agent in a terminal, started again if a test has ended it, and the wake service that it shares a
-    user with.
-    """
+class TerminalAgent:
+    """An agent in a terminal, with a client for the wake service of the same home."""
 
-    def __init__(self, home: Home, model: Model, program: str, place: str) -> None:
-        self.home, self.model, self.program, self.place = home, model, program, place
-        self.terminal = Terminal(home, plain=place != "tmux")
+    def __init__(self, home: Home, model: Model, program: str, mode: str) -> None:
+        self.home, self.model, self.program, self.mode = home, model, program, mode
+        self.terminal = Terminal(home, plain=mode != "tmux")
         self.wakes: list[str] = []
         self.client = Client(home.path / "run" / "tessera-wake" / "wake.sock")
 
-    def sit(self) -> None:
-        """The agent stands at its prompt."""
+    def ensure_ready(self) -> None:
+        """Wait for the agent's prompt, starting the agent first if it is not running."""
         if self.terminal.started():
             self.terminal.until(READY[self.program])
-        elif self.place == "wake run":
+        elif self.mode == "wake run":
             harness = "other" if self.program == "opencode" else self.program
             self.terminal.start(self.program, "tessera", "wake", "run", "--harness", harness, "--")
         else:
             self.terminal.start(self.program)
 
     def wake(self, text: str) -> str:
-        """Send a wake once the agent can be reached; its id."""
+        """Send a wake once the agent is reachable, and return its id."""
 
         self.terminal.wait(self.endpoints, f"{self.program} to be known to the service")
         message_id = self.home.run("tessera", "wake", "send", "api", "-m", text).split()[0]
@@ -63,15 +62,15 @@ class Seat:
         return message_id
 
     def endpoints(self) -> list[dict[str, Any]]:
-        """What takes wakes for the repository now."""
+        """Return the repository's live wake endpoints."""
         return self.client.call("endpoints", live=True, repo="api")["endpoints"]
 
     def message(self, message_id: str) -> dict[str, Any]:
-        """What the service knows of the wake."""
+        """Return the service's record of a wake."""
         return self.client.call("message", message_id=message_id)["message"]
 
     def until_taken(self, message_id: str) -> None:
-        """Wait until the agent has given the wake to its model, and the service knows."""
+        """Wait until the model has seen the wake and the service has marked it as acknowledged."""
 
         def taken() -> bool:
             return (
@@ -84,114 +83,116 @@ class Seat:
             raise AssertionError(f"{error}\n{self.message(message_id)}") from None
 
     def until_waiting(self, message_id: str) -> None:
-        """Wait until the service has tried to deliver the wake: the agent has it in its queue, or
-        cannot take it.
+        """Wait until the service has tried to deliver the wake, so that it is queued in the agent or
+        deferred.
         """
 
         def tried() -> bool:
             message = self.message(message_id)
             return message["state"] != "pending" or bool(message["deferred_reason"])
 
-        self.terminal.wait(tried, "the service to look at the agent")
+        self.terminal.wait(tried, "a delivery attempt")
 
 
 class Scenes:
-    """The scenes of one agent program. They share the program, which each finds at its prompt."""
+    """Base class for one agent program's wake tests. They share the program, which is idle as each test
+    starts.
+    """
 
     program: ClassVar[str]
 
     @pytest.fixture(scope="class")
     @classmethod
     def served_home(cls, home: Home) -> Home:
-        """A home with a wake service, whose agents have our hooks."""
+        """A home with a running wake service and Tessera's hooks installed."""
         home.start("tessera", "wake", "serve")
         until((home.path / "run" / "tessera-wake" / "wake.sock").exists, "the service")
-        if cls.program != "opencode":  # it tells what it took by its server
+        if cls.program != "opencode":  # opencode reports deliveries through its own server
             home.run("tessera", "wake", "install-hooks", cls.program, "--yes")
         return home
 
-    @pytest.fixture(scope="class", params=PLACES)
+    @pytest.fixture(scope="class", params=LAUNCH_MODES)
     @classmethod
-    def shared_seat(cls, request: pytest.FixtureRequest, served_home: Home, shared_model: Model) -> Any:
-        seat = Seat(served_home, shared_model, cls.program, request.param)
-        yield seat
-        seat.terminal.close()
-        assert {wake: seat.model.times_seen(wake) for wake in seat.wakes} == dict.fromkeys(seat.wakes, 1)
+    def shared_agent(cls, request: pytest.FixtureRequest, served_home: Home, shared_model: Model) -> Any:
+        agent = TerminalAgent(served_home, shared_model, cls.program, request.param)
+        yield agent
+        agent.terminal.close()
+        assert {wake: agent.model.times_seen(wake) for wake in agent.wakes} == dict.fromkeys(agent.wakes, 1)
 
     @pytest.fixture
-    def seat(self, shared_seat: Seat, model: Model) -> Seat:
-        shared_seat.sit()
-        return shared_seat
+    def agent(self, shared_agent: TerminalAgent, model: Model) -> TerminalAgent:
+        shared_agent.ensure_ready()
+        return shared_agent
 
-    def test_untouched(self, seat: Seat) -> None:
-        """A session that nobody has touched takes a wake up, once, and the next one too."""
-        first = seat.wake("The first.")
-        seat.until_taken(first)
-        second = seat.wake("The second.")
-        seat.until_taken(second)
+    def test_untouched(self, agent: TerminalAgent) -> None:
+        """A session without any user input receives two consecutive wakes, once each."""
+        first = agent.wake("The first.")
+        agent.until_taken(first)
+        second = agent.wake("The second.")
+        agent.until_taken(second)
 
-    def test_draft(self, seat: Seat) -> None:
-        """What somebody has half written stays as it is: the wake arrives beside it."""
-        draft = f"A half-written line in {seat.place}"
-        seat.terminal.type(draft)
-        seat.terminal.until(draft)
-        wake = seat.wake("While somebody writes.")
-        seat.until_taken(wake)
-        assert draft in seat.terminal.screen()
-        seat.terminal.press("Enter")
-        seat.terminal.wait(lambda: seat.model.times_seen(draft), "the line to be sent")
-        assert any(said.strip() == draft for one in seat.model.turns for said in one.prompts)
+    def test_draft(self, agent: TerminalAgent) -> None:
+        """A wake leaves a half-typed line intact."""
+        draft = f"A half-written line in {agent.mode}"
+        agent.terminal.type(draft)
+        agent.terminal.until(draft)
+        wake = agent.wake("While somebody writes.")
+        agent.until_taken(wake)
+        assert draft in agent.terminal.screen()
+        agent.terminal.press("Enter")
+        agent.terminal.wait(lambda: agent.model.times_seen(draft), "the line to be sent")
+        assert any(prompt.strip() == draft for turn in agent.model.turns for prompt in turn.prompts)
 
-    def test_during_a_turn(self, seat: Seat) -> None:
-        """A wake that comes during a turn is taken up after it."""
+    def test_during_a_turn(self, agent: TerminalAgent) -> None:
+        """A wake that arrives during a turn is delivered after it."""
         end = threading.Event()
-        seat.model.script = long_turn(end)
-        prompt = f"Think for long in {seat.place}."
-        seat.terminal.enter(prompt)
-        seat.terminal.wait(lambda: seat.model.times_seen(prompt), "the turn to begin")
-        seat.model.script = say("Understood.")
-        wake = seat.wake("During a turn.")
-        seat.until_waiting(wake)
-        assert seat.model.times_seen(wake) == 0
+        agent.model.script = long_turn(end)
+        prompt = f"Think for long in {agent.mode}."
+        agent.terminal.enter(prompt)
+        agent.terminal.wait(lambda: agent.model.times_seen(prompt), "the turn to begin")
+        agent.model.script = say("Understood.")
+        wake = agent.wake("During a turn.")
+        agent.until_waiting(wake)
+        assert agent.model.times_seen(wake) == 0
         end.set()
-        seat.until_taken(wake)
+        agent.until_taken(wake)
 
-    def test_during_a_question(self, seat: Seat) -> None:
-        """A wake answers no question for the user: it is taken up once the user has answered."""
-        seat.model.script = COMMANDS[seat.program]
-        seat.terminal.enter(f"Run the command in {seat.place}.")
-        seat.terminal.until(QUESTIONS[seat.program])
-        seat.model.script = say("Understood.")
-        wake = seat.wake("During a question.")
-        seat.until_waiting(wake)
-        assert seat.model.times_seen(wake) == 0
-        assert re.search(QUESTIONS[seat.program], seat.terminal.screen())
-        seat.terminal.press("Escape")
-        seat.until_taken(wake)
-        assert not (seat.home.project / "asked").exists()
+    def test_during_a_question(self, agent: TerminalAgent) -> None:
+        """A wake does not answer a permission prompt. It is delivered after the user has responded."""
+        agent.model.script = COMMANDS[agent.program]
+        agent.terminal.enter(f"Run the command in {agent.mode}.")
+        agent.terminal.until(QUESTIONS[agent.program])
+        agent.model.script = say("Understood.")
+        wake = agent.wake("During a question.")
+        agent.until_waiting(wake)
+        assert agent.model.times_seen(wake) == 0
+        assert re.search(QUESTIONS[agent.program], agent.terminal.screen())
+        agent.terminal.press("Escape")
+        agent.until_taken(wake)
+        assert not (agent.home.project / "asked").exists()
 
-    def test_after_the_end(self, seat: Seat) -> None:
-        """Once the agent has ended, wakes are refused, and the shell behind it gets nothing."""
-        seat.terminal.leave()
-        seat.terminal.wait(lambda: not seat.endpoints(), "the service to know that the agent has ended")
-        seat.home.run("tessera", "wake", "send", "api", "-m", "touch typed", code=1)
-        seat.terminal.enter("echo $((40 + 2))")
-        assert "touch typed" not in seat.terminal.until("(?m)^42")
+    def test_after_exit(self, agent: TerminalAgent) -> None:
+        """After the agent exits, wakes are rejected and nothing is typed into the shell."""
+        agent.terminal.leave()
+        agent.terminal.wait(lambda: not agent.endpoints(), "the service to know that the agent has ended")
+        agent.home.run("tessera", "wake", "send", "api", "-m", "touch typed", code=1)
+        agent.terminal.enter("echo $((40 + 2))")
+        assert "touch typed" not in agent.terminal.until("(?m)^42")
 
-    def test_killed(self, seat: Seat) -> None:
-        """A wake that waits for the end of a turn does not reach the shell when the agent is killed."""
+    def test_killed(self, agent: TerminalAgent) -> None:
+        """A wake that is waiting for a turn to end does not reach the shell when the agent is killed."""
         end = threading.Event()
-        seat.model.script = long_turn(end)
-        prompt = f"Think until you are killed in {seat.place}."
-        seat.terminal.enter(prompt)
-        seat.terminal.wait(lambda: seat.model.times_seen(prompt), "the turn to begin")
-        wake = seat.wake("touch typed")
-        seat.until_waiting(wake)
-        seat.wakes.remove(wake)
-        seat.terminal.kill()
+        agent.model.script = long_turn(end)
+        prompt = f"Think until you are killed in {agent.mode}."
+        agent.terminal.enter(prompt)
+        agent.terminal.wait(lambda: agent.model.times_seen(prompt), "the turn to begin")
+        wake = agent.wake("touch typed")
+        agent.until_waiting(wake)
+        agent.wakes.remove(wake)
+        agent.terminal.kill()
         end.set()
-        seat.terminal.wait(lambda: not seat.endpoints(), "the service to know that the agent has ended")
-        seat.terminal.enter("echo $((40 + 2))")
-        assert "typed" not in seat.terminal.until("(?m)^42")
-        assert not (seat.home.project / "typed").exists()
-        assert seat.model.times_seen(wake) == 0
+        agent.terminal.wait(lambda: not agent.endpoints(), "the service to know that the agent has ended")
+        agent.terminal.enter("echo $((40 + 2))")
+        assert "typed" not in agent.terminal.until("(?m)^42")
+        assert not (agent.home.project / "typed").exists()
+        assert agent.model.times_seen(wake) == 0

@@ -1,5 +1,7 @@
-"""How agent programs ask a model, and how it answers: Claude Code over Anthropic's Messages, Codex over
-OpenAI's Responses, opencode over OpenAI's Chat Completions.
+"""The model APIs that agent programs call.
+
+Claude Code uses Anthropic's Messages, Codex uses OpenAI's Responses, and opencode uses OpenAI's Chat
+Completions.
 """
 
 from __future__ import annotations
@@ -16,36 +18,36 @@ Document = dict[str, Any]
 
 @dataclass(frozen=True)
 class Request:
-    """One request, the same for every program."""
+    """A model request in an API-independent form."""
 
     api: str
     tools: tuple[str, ...]
-    prompts: tuple[str, ...]  # what people, other sessions and the program itself have said to the model
-    call_id: str | None  # the call whose answer is new in this request
-    answer: str  # what that call answered
-    document: Document  # the request as it came
+    prompts: tuple[str, ...]  # messages to the model from users, other sessions and the program itself
+    call_id: str | None  # the tool call whose result is new in this request
+    answer: str  # the result of that call
+    document: Document  # the original request body
 
 
 class Api(Protocol):
-    """One way to ask a model."""
+    """A model provider's wire format."""
 
-    def request(self, asked: Document) -> Request:
-        """What is asked."""
+    def request(self, payload: Document) -> Request:
+        """Parse a request body."""
 
-    def whole(self, asked: Document, call_id: str, step: Step) -> Document:
-        """The answer as one document."""
+    def response(self, payload: Document, call_id: str, step: Step) -> Document:
+        """Build a non-streaming response."""
 
-    def events(self, asked: Document, call_id: str, step: Step) -> list[Document | str]:
-        """The answer as a stream."""
+    def events(self, payload: Document, call_id: str, step: Step) -> list[Document | str]:
+        """Build the events of a streaming response."""
 
 
 def new_id(prefix: str) -> str:
-    """An id that no other answer has."""
+    """Return a unique id with the given prefix."""
     return prefix + uuid.uuid4().hex[:20]
 
 
 def text_of(content: Any) -> str:
-    """The words in a message's content, whatever its parts are."""
+    """Return the text of a message's content, which may consist of nested parts."""
     if isinstance(content, str):
         return content
     if isinstance(content, list):
@@ -56,11 +58,11 @@ def text_of(content: Any) -> str:
 
 
 class Messages:
-    """Anthropic's Messages."""
+    """Anthropic's Messages API."""
 
-    def request(self, asked: Document) -> Request:
+    def request(self, payload: Document) -> Request:
         prompts, call_id, answer = [], None, ""
-        for message in asked["messages"]:
+        for message in payload["messages"]:
             if message["role"] == "assistant":
                 call_id, answer = None, ""
                 continue
@@ -70,8 +72,8 @@ class Messages:
                     call_id, answer = block["tool_use_id"], text_of(block.get("content", ""))
                 elif block["type"] == "text":
                     prompts.append(block["text"])
-        tools = tuple(tool["name"] for tool in asked.get("tools", []))
-        return Request("messages", tools, tuple(prompts), call_id, answer, asked)
+        tools = tuple(tool["name"] for tool in payload.get("tools", []))
+        return Request("messages", tools, tuple(prompts), call_id, answer, payload)
 
     def _block(self, call_id: str, step: Step) -> tuple[Document, str]:
         if isinstance(step, Say):
@@ -83,30 +85,30 @@ class Messages:
             "input": dict(step.arguments),
         }, "tool_use"
 
-    def whole(self, asked: Document, call_id: str, step: Step) -> Document:
+    def response(self, payload: Document, call_id: str, step: Step) -> Document:
         block, stop = self._block(call_id, step)
         return {
             "id": new_id("msg_"),
             "type": "message",
             "role": "assistant",
-            "model": asked.get("model"),
+            "model": payload.get("model"),
             "content": [block],
             "stop_reason": stop,
             "stop_sequence": None,
             "usage": {"input_tokens": 10, "output_tokens": 5},
         }
 
-    def events(self, asked: Document, call_id: str, step: Step) -> list[Document | str]:
-        whole = self.whole(asked, call_id, step)
-        (block,) = whole["content"]
+    def events(self, payload: Document, call_id: str, step: Step) -> list[Document | str]:
+        response = self.response(payload, call_id, step)
+        (block,) = response["content"]
         if isinstance(step, Say):
             empty, delta = {"type": "text", "text": ""}, {"type": "text_delta", "text": step.text}
         else:
             empty = {**block, "input": {}}
             delta = {"type": "input_json_delta", "partial_json": json.dumps(block["input"])}
-        stop = {"stop_reason": whole["stop_reason"], "stop_sequence": None}
+        stop = {"stop_reason": response["stop_reason"], "stop_sequence": None}
         return [
-            {"type": "message_start", "message": {**whole, "content": [], "stop_reason": None}},
+            {"type": "message_start", "message": {**response, "content": [], "stop_reason": None}},
             {"type": "content_block_start", "index": 0, "content_block": empty},
             {"type": "content_block_delta", "index": 0, "delta": delta},
             {"type": "content_block_stop", "index": 0},
@@ -116,24 +118,25 @@ class Messages:
 
 
 class Responses:
-    """OpenAI's Responses, with the tools of a server in a namespace, as Codex sends them."""
+    """OpenAI's Responses API. Codex puts the tools of each MCP server in a namespace."""
 
-    def _tools(self, asked: Document) -> dict[str, tuple[str | None, str]]:
-        """Each tool's namespace and name, by what a script may call it."""
+    def _tools(self, payload: Document) -> dict[str, tuple[str | None, str]]:
+        """Map each tool's qualified name to its namespace and short name."""
         found: dict[str, tuple[str | None, str]] = {}
-        for tool in asked.get("tools", []):
+        for tool in payload.get("tools", []):
             if tool["type"] == "namespace":
                 found |= {
-                    f"{tool['name']}__{one['name']}": (tool["name"], one["name"]) for one in tool["tools"]
+                    f"{tool['name']}__{member['name']}": (tool["name"], member["name"])
+                    for member in tool["tools"]
                 }
             else:
                 name = tool.get("name", tool["type"])
                 found[name] = None, name
         return found
 
-    def request(self, asked: Document) -> Request:
+    def request(self, payload: Document) -> Request:
         prompts, call_id, answer = [], None, ""
-        for item in asked["input"]:
+        for item in payload["input"]:
             kind = item.get("type", "message")
             if kind.endswith("call_output"):
                 call_id, answer = item["call_id"], text_of(item["output"])
@@ -143,15 +146,15 @@ class Responses:
                     call_id, answer = None, ""
             else:
                 call_id, answer = None, ""
-        return Request("responses", tuple(self._tools(asked)), tuple(prompts), call_id, answer, asked)
+        return Request("responses", tuple(self._tools(payload)), tuple(prompts), call_id, answer, payload)
 
-    def whole(self, asked: Document, call_id: str, step: Step) -> Document:
+    def response(self, payload: Document, call_id: str, step: Step) -> Document:
         item: Document
         if isinstance(step, Say):
             content = [{"type": "output_text", "text": step.text, "annotations": []}]
             item = {"type": "message", "role": "assistant", "id": new_id("m_"), "content": content}
         else:
-            namespace, name = self._tools(asked)[step.tool]
+            namespace, name = self._tools(payload)[step.tool]
             item = {
                 "type": "function_call",
                 "id": new_id("fc_"),
@@ -176,42 +179,42 @@ class Responses:
             "usage": usage,
         }
 
-    def events(self, asked: Document, call_id: str, step: Step) -> list[Document | str]:
-        whole = self.whole(asked, call_id, step)
-        (item,) = whole["output"]
+    def events(self, payload: Document, call_id: str, step: Step) -> list[Document | str]:
+        response = self.response(payload, call_id, step)
+        (item,) = response["output"]
         return [
-            {"type": "response.created", "response": {"id": whole["id"]}},
+            {"type": "response.created", "response": {"id": response["id"]}},
             {"type": "response.output_item.added", "output_index": 0, "item": item},
             {"type": "response.output_item.done", "output_index": 0, "item": item},
-            {"type": "response.completed", "response": whole},
+            {"type": "response.completed", "response": response},
         ]
 
 
 class ChatCompletions:
-    """OpenAI's Chat Completions."""
+    """OpenAI's Chat Completions API."""
 
-    def request(self, asked: Document) -> Request:
+    def request(self, payload: Document) -> Request:
         prompts, call_id, answer = [], None, ""
-        for message in asked["messages"]:
+        for message in payload["messages"]:
             if message["role"] == "tool":
                 call_id, answer = message["tool_call_id"], text_of(message["content"])
             else:
                 call_id, answer = None, ""
             if message["role"] == "user":
                 prompts.append(text_of(message["content"]))
-        tools = tuple(tool["function"]["name"] for tool in asked.get("tools", []))
-        return Request("chat", tools, tuple(prompts), call_id, answer, asked)
+        tools = tuple(tool["function"]["name"] for tool in payload.get("tools", []))
+        return Request("chat", tools, tuple(prompts), call_id, answer, payload)
 
-    def _said(self, call_id: str, step: Step) -> tuple[Document, str]:
+    def _reply(self, call_id: str, step: Step) -> tuple[Document, str]:
         if isinstance(step, Say):
             return {"role": "assistant", "content": step.text}, "stop"
         function = {"name": step.tool, "arguments": json.dumps(step.arguments)}
         calls = [{"index": 0, "id": call_id, "type": "function", "function": function}]
         return {"role": "assistant", "content": None, "tool_calls": calls}, "tool_calls"
 
-    def whole(self, asked: Document, call_id: str, step: Step) -> Document:
-        said, finish = self._said(call_id, step)
-        choices = [{"index": 0, "message": said, "finish_reason": finish}]
+    def response(self, payload: Document, call_id: str, step: Step) -> Document:
+        reply, finish = self._reply(call_id, step)
+        choices = [{"index": 0, "message": reply, "finish_reason": finish}]
         return {
             "id": "c1",
             "object": "chat.completion",
@@ -220,12 +223,12 @@ class ChatCompletions:
             "choices": choices,
         }
 
-    def events(self, asked: Document, call_id: str, step: Step) -> list[Document | str]:
-        said, finish = self._said(call_id, step)
+    def events(self, payload: Document, call_id: str, step: Step) -> list[Document | str]:
+        reply, finish = self._reply(call_id, step)
         base = {"id": "c1", "object": "chat.completion.chunk", "created": 0, "model": "scripted"}
         usage = {"prompt_tokens": 10, "completion_tokens": 5, "total_tokens": 15}
         return [
-            {**base, "choices": [{"index": 0, "delta": said, "finish_reason": None}]},
+            {**base, "choices": [{"index": 0, "delta": reply, "finish_reason": None}]},
             {**base, "choices": [{"index": 0, "delta": {}, "finish_reason": finish}], "usage": usage},
             "[DONE]",
         ]

@@ -1,1 +1,1 @@
-"""The Workers of `deploy/cloudflare`, and the program that runs them on this machine."""
+"""Tests of the Workers in `deploy/cloudflare`, and helpers that run them locally."""

@@ -1,4 +1,4 @@
-"""Stores on D1 for tests: databases under miniflare, behind the Worker of `deploy/cloudflare/database`."""
+"""D1 databases for tests, run by miniflare behind the Worker in `deploy/cloudflare/database`."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ SECRET = "a secret of the tests"
 
 
 class Databases(Workers):
-    """Empty databases, each at a store's URL in `urls`. The engine finds their secret in the environment."""
+    """Empty D1 databases, with their store URLs in `urls`. Sets `TESSERA_D1_SECRET` for the engine."""
 
     def __init__(self, number: int = 1) -> None:
-        folder = ROOT / "deploy" / "cloudflare" / "database"
+        directory = ROOT / "deploy" / "cloudflare" / "database"
         os.environ["TESSERA_D1_SECRET"] = SECRET
         super().__init__(
-            *(Worker(folder, {"TESSERA_D1_SECRET": SECRET}, f"database-{n}") for n in range(number))
+            *(Worker(directory, {"TESSERA_D1_SECRET": SECRET}, f"database-{n}") for n in range(number))
         )
         self.urls = [url.replace("http://", "d1://") + "/DB" for url in self.urls]

@@ -23,7 +23,7 @@ def d1_error(message: str) -> Response:
 
 
 def is_write(body: bytes) -> bool:
-    """Whether a request commits operations."""
+    """Return True if a request commits operations."""
     return b"lost mark" in body
 
 
@@ -46,8 +46,8 @@ def production(url: str) -> Iterator[Production]:
 
     def forward(body: bytes, authorization: str) -> Response:
         if len(body) > VALUE_BYTES_MAX:
-            values = [one for _, some in json.loads(body)["statements"] for one in some]
-            if any(isinstance(one, str) and len(one.encode()) > VALUE_BYTES_MAX for one in values):
+            values = [value for _, params in json.loads(body)["statements"] for value in params]
+            if any(isinstance(value, str) and len(value.encode()) > VALUE_BYTES_MAX for value in values):
                 state.violations.append("a value of more than 2 MB")
                 return d1_error("string or blob too big: SQLITE_TOOBIG")
         response = http.post(target, content=body, headers={"authorization": authorization})

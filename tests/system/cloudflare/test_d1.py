@@ -1,4 +1,4 @@
-"""Stores on D1, behind the Worker of `deploy/cloudflare/database`, under miniflare."""
+"""Stores on D1, run by miniflare behind the Worker in `deploy/cloudflare/database`."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ from tessera.storage.d1.statements import Asked, Part, prepared, spelled
 from tessera.storage.d1.worker import Answer
 from tessera.storage.hints import Read
 from tessera.storage.sqlite.migrate import migrations
-from tests.system.cloudflare.cutting import CuttingProxy
 from tests.system.cloudflare.databases import SECRET, Databases
+from tests.system.cloudflare.flaky_proxy import FlakyProxy
 
 TASKS, WORKERS = 400, 8
-TEXT_BYTES_MAX, PLACES_MAX = 100_000, 100  # of a statement, on D1
-STATEMENTS_AT_ONCE = 50
+TEXT_BYTES_MAX, PARAMETERS_MAX = 100_000, 100  # D1's limits for one statement
+STATEMENTS_PER_BATCH = 50
 COLUMNS = """select m.name, i.name as field, i.type, i."notnull" as needed, i.dflt_value, i.pk
 from sqlite_schema m join pragma_table_info(m.name) i
 where m.type = 'table' and m.name not like '%cf%' order by 1, 2"""
@@ -41,40 +41,38 @@ INDEXES = "select name, tbl_name from sqlite_schema where type = 'index' order b
 
 @pytest.fixture(scope="module")
 def databases() -> Iterator[Iterator[str]]:
-    """Empty databases, one after the other."""
-    with Databases(12) as made:
-        yield iter(made.urls)
+    """An iterator over the URLs of empty databases."""
+    with Databases(12) as started:
+        yield iter(started.urls)
 
 
 def test_every_statement_is_prepared(databases: Iterator[str]) -> None:
-    """D1 understands each statement of the catalogue, and what compares its answer; all are within its
-    limits.
-    """
+    """D1 accepts every catalogued statement and the guards for its result, and all are within D1's limits."""
     url = next(databases)
     tessera.open(url).close()
     database = Database(url, real_runtime())
-    asked = []
+    statements = []
     for name, statement in prepared().items():
         if name == "lost":  # its parameter is a condition
             continue
-        nothing = [None] * (1 if statement.as_rows else len(statement.params))
-        asked.append(spelled(f"explain {statement.text}", nothing))
+        nulls = [None] * (1 if statement.as_rows else len(statement.params))
+        statements.append(spelled(f"explain {statement.text}", nulls))
         if statement.telling:
-            read = Read(name, tuple(nothing))
-            checks = [*guards.unchanged({read: []}), *guards.small([spelled(statement.size(), nothing)] * 30)]
+            read = Read(name, tuple(nulls))
+            checks = [*guards.unchanged({read: []}), *guards.small([spelled(statement.size(), nulls)] * 30)]
             if guards.compares_many(statement):
                 checks.append(guards.require(Part(statement.each_is_now(), ["[]"]), name))
-            asked += [Asked(f"{one.text} limit 0", one.values) for one in checks]
-    assert max(len(one.text) for one in asked) < TEXT_BYTES_MAX
-    assert max(len(one.values) for one in asked) < PLACES_MAX
-    for first in range(0, len(asked), STATEMENTS_AT_ONCE):
-        database.run(asked[first : first + STATEMENTS_AT_ONCE])  # says what it does not understand
+            statements += [Asked(f"{bound.text} limit 0", bound.values) for bound in checks]
+    assert max(len(bound.text) for bound in statements) < TEXT_BYTES_MAX
+    assert max(len(bound.values) for bound in statements) < PARAMETERS_MAX
+    for first in range(0, len(statements), STATEMENTS_PER_BATCH):
+        database.run(statements[first : first + STATEMENTS_PER_BATCH])  # raises if D1 rejects a statement
     database.close()
 
 
-def test_workers_on_two_nodes_share_tasks_though_answers_are_lost(databases: Iterator[str]) -> None:
-    """No task is leased twice or lost, and what was stored twice is stored once."""
-    with CuttingProxy(next(databases), cut=0.1, late=0.05) as proxy:
+def test_two_nodes_share_tasks_despite_lost_responses(databases: Iterator[str]) -> None:
+    """No task is lost or leased twice, and a write that is sent twice is stored once."""
+    with FlakyProxy(next(databases), cut=0.1, late=0.05) as proxy:
         nodes = [tessera.open(proxy.url) for _ in range(2)]
         nodes[0].define_queue("race")
         spec = {"queue": "race", "kind": "work", "brief": {}}
@@ -98,31 +96,31 @@ def test_workers_on_two_nodes_share_tasks_though_answers_are_lost(databases: Ite
         assert nodes[0].verify().findings == []
         for node in nodes:
             node.close()
-    assert proxy.cut_off > 0
-    assert proxy.came_late > 0
+    assert proxy.dropped > 0
+    assert proxy.delayed > 0
 
 
-def test_what_verbs_cost_is_what_the_guide_says(databases: Iterator[str]) -> None:
-    """A claim, a heartbeat and a submit take two round trips; the guide has the figures of every verb."""
+def test_round_trips_match_the_guide(databases: Iterator[str]) -> None:
+    """Claim, heartbeat and submit take two round trips each, and the guide's figures are up to date."""
     found = costs.measured(next(databases))
-    assert {verb: found[verb][0] for verb in ("claim", "heartbeat", "submit")} == dict.fromkeys(
-        ("claim", "heartbeat", "submit"), 2
-    )
+    assert {
+        operation: found[operation][0] for operation in ("claim", "heartbeat", "submit")
+    } == dict.fromkeys(("claim", "heartbeat", "submit"), 2)
     guide = costs.GUIDE.read_text(encoding="utf-8")
-    for verb, (trips, *_) in found.items():
-        assert f"| {verb} | {trips} |" in guide, "run python -m benchmarks.d1 --write"
+    for operation, (trips, *_) in found.items():
+        assert f"| {operation} | {trips} |" in guide, "run python -m benchmarks.d1 --write"
 
 
-def test_a_store_goes_to_d1_and_comes_back(databases: Iterator[str], tmp_path: Path) -> None:
-    """A file is moved to D1, verified, diagnosed and backed up there; the backup becomes a store on D1 and a
-    file.
+def test_a_store_migrates_to_d1_and_back(databases: Iterator[str], tmp_path: Path) -> None:
+    """A SQLite store is migrated to D1, checked and backed up. The backup is restored on D1 and migrated
+    back.
     """
-    home, away, restored = str(tmp_path / "home.db"), next(databases), next(databases)
-    with tessera.open(home) as store:
+    local, remote, restored = str(tmp_path / "home.db"), next(databases), next(databases)
+    with tessera.open(local) as store:
         _fill(store)
         before = store.counts().queues
-    assert tessera.migrate_store(home, away).verified.ok
-    with tessera.open(away) as store:
+    assert tessera.migrate_store(local, remote).verified.ok
+    with tessera.open(remote) as store:
         assert store.counts(recount=True).queues == before
         assert store.get_blob(store.put_blob(bytes(range(256)) * 5_000)) == bytes(range(256)) * 5_000
         assert [noun.ref for noun in store.search_nouns("mortar")] == ["facts/wall"]
@@ -130,9 +128,9 @@ def test_a_store_goes_to_d1_and_comes_back(databases: Iterator[str], tmp_path: P
         store.backup(tmp_path / "backup.db")
         with pytest.raises(InvalidRequest, match="exists"):
             store.backup(tmp_path / "backup.db")
-    assert tessera.doctor(away).ok
+    assert tessera.doctor(remote).ok
     with pytest.raises(InvalidRequest, match="already contains a store"):
-        tessera.migrate_store(home, away)
+        tessera.migrate_store(local, remote)
     assert tessera.restore(tmp_path / "backup.db", restored).epoch.leases_ended == 1
     assert tessera.migrate_store(restored, tmp_path / "back.db").verified.ok
     with tessera.open(tmp_path / "back.db") as store:
@@ -140,7 +138,7 @@ def test_a_store_goes_to_d1_and_comes_back(databases: Iterator[str], tmp_path: P
 
 
 def _fill(store: Tessera) -> None:
-    """Some of everything that differs between the engines."""
+    """Store a sample of each kind of data that the engines represent differently."""
     store.define_queue("work")
     first = store.enqueue(queue="work", kind="k", brief={"text": 'é "\\ \U0001f600', "number": 2**53 - 1})
     store.enqueue(queue="work", kind="k", brief={}, depends_on=[first])
@@ -155,9 +153,7 @@ def _fill(store: Tessera) -> None:
 def test_a_store_is_copied_while_others_write(
     databases: Iterator[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A backup is of one instant, though tasks come, change and go between its steps, and though a process
-    died in the one before.
-    """
+    """A backup is a consistent snapshot, despite concurrent writes and the remains of a crashed backup."""
     monkeypatch.setattr(copying, "_FEW", 5)
     url, steps, done = next(databases), itertools.count(), list[str]()
     with tessera.open(url) as store, closing(Database(url, real_runtime())) as database:
@@ -185,10 +181,10 @@ def test_a_store_is_copied_while_others_write(
         assert database.run([Asked("select name from sqlite_schema where name like 'changes%'")]).rows == [[]]
 
 
-def test_a_file_is_read_once_though_others_write(
+def test_a_blob_is_read_once_despite_concurrent_writes(
     databases: Iterator[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its pieces are asked for one by one: all at once they are too much for a Worker."""
+    """A blob's chunks are requested one at a time, because together they are too large for a Worker."""
     url, runtime, data = next(databases), real_runtime(), bytes(range(256)) * 9_000
     engine = D1Engine(url, runtime)
     with Tessera(DirectDoor(engine, runtime)) as store, tessera.open(url) as other:
@@ -196,17 +192,19 @@ def test_a_file_is_read_once_though_others_write(
         blob = store.put_blob(data)
         ask, before = engine.database.ask, engine.database.spent.round_trips
 
-        def ask_late(batch: Sequence[Asked]) -> Answer:
+        def run_after_a_write(batch: Sequence[Asked]) -> Answer:
             other.enqueue(queue="work", kind="k", brief={})
             return ask(batch)
 
-        monkeypatch.setattr(engine.database, "ask", ask_late)
+        monkeypatch.setattr(engine.database, "ask", run_after_a_write)
         assert store.get_blob(blob) == data
-        assert engine.database.spent.round_trips - before == 1 + 3  # what is known of it, then its pieces
+        assert engine.database.spent.round_trips - before == 1 + 3  # the metadata, then three chunks
 
 
-def test_marks_of_ended_processes_are_added_up(databases: Iterator[str]) -> None:
-    """Each command writes under a name of its own; no verb has to read those of long ago."""
+def test_marks_of_old_processes_are_merged(databases: Iterator[str]) -> None:
+    """Each process writes its own row in `marks`. Old rows are merged, so operations need not read them
+    all.
+    """
     url = next(databases)
     tessera.open(url).close()
     with closing(Database(url, real_runtime())) as database:
@@ -219,7 +217,7 @@ def test_marks_of_ended_processes_are_added_up(databases: Iterator[str]) -> None
 
 
 def test_writes_wait_while_a_store_is_moved(databases: Iterator[str]) -> None:
-    """What is asked meanwhile is done afterwards."""
+    """A write that arrives while the store is locked runs after the lock is released."""
     url = next(databases)
     with tessera.open(url) as store, ThreadPoolExecutor(1) as pool:
         store.define_queue("work")
@@ -234,7 +232,7 @@ def test_writes_wait_while_a_store_is_moved(databases: Iterator[str]) -> None:
 
 
 def test_an_older_store_is_upgraded(databases: Iterator[str]) -> None:
-    """Migrations run on D1 one by one, and end in the schema that a new store has."""
+    """Migrations run on D1 one at a time and produce the same schema as a new store."""
     old, new = next(databases), next(databases)
     database = Database(old, real_runtime())
     version, name, text = migrations()[0]
@@ -254,21 +252,21 @@ def test_an_older_store_is_upgraded(databases: Iterator[str]) -> None:
 
 
 def test_only_the_secret_opens_a_database(databases: Iterator[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    """Neither the Worker nor the engine goes on without it, and what they say does not repeat it."""
+    """The Worker and the engine both require the secret, and error messages do not contain it."""
     url = next(databases)
     batch = url.replace("d1://", "http://") + "/batch"
-    asked = {"statements": [["select 1 as one", []]]}
-    right = {"authorization": f"Bearer {SECRET}"}
-    assert httpx.post(batch, json=asked, headers=right).json()["rows"] == [[[1]]]
-    assert httpx.post(batch, json=asked).status_code == httpx.codes.UNAUTHORIZED
+    request = {"statements": [["select 1 as one", []]]}
+    authorized = {"authorization": f"Bearer {SECRET}"}
+    assert httpx.post(batch, json=request, headers=authorized).json()["rows"] == [[[1]]]
+    assert httpx.post(batch, json=request).status_code == httpx.codes.UNAUTHORIZED
     assert (
-        httpx.post(batch, json=asked, headers=right | {"host": "example.com"}).status_code
+        httpx.post(batch, json=request, headers=authorized | {"host": "example.com"}).status_code
         == httpx.codes.FORBIDDEN
     )
     monkeypatch.setenv("TESSERA_D1_SECRET", "another one")
-    with pytest.raises(Unavailable, match="rejected the secret") as refusal:
+    with pytest.raises(Unavailable, match="rejected the secret") as error:
         tessera.open(url)
-    assert "another one" not in str(refusal.value)
+    assert "another one" not in str(error.value)
     monkeypatch.delenv("TESSERA_D1_SECRET")
     with pytest.raises(InvalidRequest, match="TESSERA_D1_SECRET"):
         tessera.open(url)

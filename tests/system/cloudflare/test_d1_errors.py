@@ -124,7 +124,7 @@ def test_an_outage_is_not_reported_as_contention(cloudflare, store, queue, fails
     [(d1_error(QUOTA_ERRORS[0]), QUOTA_ERRORS[0]), (d1_error(OVERLOADED), OVERLOADED), ((429, b""), "429")],
 )
 def test_a_failing_migration_gives_up(urls, runtime, world, response, reason) -> None:
-    """It backs off while reads succeed and writes fail, and then reports the reason."""
+    """A migration backs off while reads succeed and writes fail, and then reports the reason."""
     with production(urls[1]) as cloudflare:
 
         def fail_writes(body: bytes) -> Response | None:
@@ -176,7 +176,7 @@ def test_real_contention_is_reported(cloudflare, store, other, queue) -> None:
 
 
 def test_a_slow_operation_is_retried_after_a_conflict(cloudflare, store, other, queue, world) -> None:
-    """The time that its first attempt took does not use up its retries."""
+    """The time spent on the first attempt does not count against the retry budget."""
 
     def interfere(body: bytes) -> None:
         if is_write(body) and not world.elapsed_us:
@@ -219,7 +219,7 @@ def test_text_with_control_characters_compares_equal(store, queue) -> None:
 
 
 def test_a_service_on_d1_reaps_less_often_by_default() -> None:
-    """Each run costs requests and written rows, also when there is nothing to do."""
+    """Each reaper run costs requests and written rows, even when there is nothing to do."""
     on_d1 = {"TESSERA_STORE": "d1://example.com/DB"}
 
     assert from_environ(on_d1).reap_seconds == 30

@@ -76,13 +76,13 @@ def test_large_outputs(store: Tessera, cloudflare: Production, url: str, world: 
     parent = claim(store)
     children = store.split(parent.task_id, parent.fencing_token, [{"brief": {}}] * MANY_LARGE)
     submits = [
-        {"task_id": one.task_id, "fencing_token": 1, "output": LARGE, "idempotency_key": one.task_id}
-        for one in store.claim_batch("q", "w", MANY_LARGE)
+        {"task_id": item.task_id, "fencing_token": 1, "output": LARGE, "idempotency_key": item.task_id}
+        for item in store.claim_batch("q", "w", MANY_LARGE)
     ]
     with pytest.raises(InvalidRequest, match="too large for one D1 transaction"):
         store.submit_batch(submits)
     assert store.counts().queues["q"].leased == MANY_LARGE
-    store.submit_batch(one if n < 8 else one | {"output": n} for n, one in enumerate(submits))
+    store.submit_batch(item if n < 8 else item | {"output": n} for n, item in enumerate(submits))
 
     with tessera.open(url, runtime=world.runtime()) as other:
 
@@ -92,8 +92,8 @@ def test_large_outputs(store: Tessera, cloudflare: Production, url: str, world: 
         cloudflare.intercept = interfere
         outcomes = claim(store).children
         cloudflare.intercept = lambda _: None
-    assert [one.task_id for one in outcomes] == children
-    assert [one.output for one in (outcomes[0], outcomes[-1])] == [LARGE, MANY_LARGE - 1]
+    assert [item.task_id for item in outcomes] == children
+    assert [item.output for item in (outcomes[0], outcomes[-1])] == [LARGE, MANY_LARGE - 1]
     assert cloudflare.largest_response < RESULT_BYTES_MAX
 
 
@@ -104,7 +104,7 @@ def test_large_resume_inputs(store: Tessera) -> None:
         store.park(task_id, claim(store).fencing_token, "More?")
         store.resume(task_id, LARGE)
 
-    assert [one.input for one in claim(store).inputs] == [LARGE] * 3
+    assert [item.input for item in claim(store).inputs] == [LARGE] * 3
 
 
 def test_long_texts_are_moved_in_small_pages(cloudflare: Production, tmp_path: Path) -> None:

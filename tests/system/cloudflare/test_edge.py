@@ -22,15 +22,15 @@ from tests.service.test_streams import Follower, last_seq
 from tests.system.cloudflare.workers import ROOT, Worker, Workers
 
 SECRET = "the secret of the edge"
-OPEN = ["/v1/health", "/healthz"]  # to everybody, also without the secret
+OPEN = ["/v1/health", "/healthz"]  # reachable without the edge secret
 OTHERS = ["/board", "/work", "/admin", "/docs", "/openapi.json", "/metrics", "/guide", "/nowhere"]
 
 
 class Echo(BaseHTTPRequestHandler):
-    """An origin that answers with the headers it was sent, and the status in `x-respond-with`."""
+    """An origin that echoes the request headers, with the status given in `x-respond-with`."""
 
     def do_GET(self) -> None:
-        """Tell them as JSON, by their names in small letters."""
+        """Respond with the request headers as JSON, with lowercase names."""
         body = json.dumps({name.lower(): value for name, value in self.headers.items()}).encode()
         self.send_response(int(self.headers.get("x-respond-with", "200")))
         self.send_header("content-length", str(len(body)))
@@ -38,13 +38,13 @@ class Echo(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def log_message(self, format: str, *args: object) -> None:
-        """Say nothing."""
+        """Suppress request logging."""
 
 
 @pytest.fixture(scope="module")
 def services(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Running]]:
-    """One service as its edge sees it, the same through its edge, and the echo through an edge."""
-    folder = ROOT / "deploy" / "cloudflare" / "edge"
+    """The service accessed directly, the service through its edge, and the echo origin through an edge."""
+    directory = ROOT / "deploy" / "cloudflare" / "edge"
     with (
         serving(tmp_path_factory.mktemp("edge"), TESSERA_EDGE_SECRET=SECRET) as service,
         ThreadingHTTPServer(("127.0.0.1", 0), Echo) as echo,
@@ -53,7 +53,7 @@ def services(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Running]
         origins = {"service": service.port, "echo": echo.server_port}
         workers = [
             Worker(
-                folder,
+                directory,
                 {"ORIGIN": f"http://127.0.0.1:{port}", "EDGE_SECRET": SECRET},
                 name,
                 limits={"STRANGERS": 5},
@@ -68,31 +68,35 @@ def services(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Running]
 
 @pytest.fixture
 def edge(services: list[Running]) -> Running:
-    """The service through its edge."""
+    """The service, accessed through its edge."""
     return services[1]
 
 
-def test_the_service_answers_through_its_edge_alone(services: list[Running]) -> None:
-    """Without the edge every path but health is 403, whatever the key. Through it none is."""
+def test_the_service_is_reachable_only_through_its_edge(services: list[Running]) -> None:
+    """Direct requests get 403 on every path except health checks, even with a key. None does through the
+    edge.
+    """
     service, edge, _ = services
-    asked = [("POST", path) for path in [*WRITES, "/mcp"]] + [("GET", path) for path in [*LOOKS, *OTHERS]]
-    for method, path in asked:
-        answers = [one.call(method, path, {} if method == "POST" else None) for one in (service, edge)]
-        assert answers[0].code == "forbidden", path
-        assert answers[1].status != 403, path
-    assert [one.get(path, key=None).status for one in (service, edge) for path in OPEN] == [200] * 4
+    requests = [("POST", path) for path in [*WRITES, "/mcp"]] + [("GET", path) for path in [*LOOKS, *OTHERS]]
+    for method, path in requests:
+        responses = [
+            target.call(method, path, {} if method == "POST" else None) for target in (service, edge)
+        ]
+        assert responses[0].code == "forbidden", path
+        assert responses[1].status != 403, path
+    assert [target.get(path, key=None).status for target in (service, edge) for path in OPEN] == [200] * 4
 
 
-def test_clients_cannot_say_what_the_edge_says(services: list[Running]) -> None:
-    """The service is told the secret and the client's address by the edge, whatever a client claims."""
-    false = ["x-edge-auth", "x-forwarded-for", "x-forwarded-host", "x-real-ip", "forwarded"]
-    sent = {**dict.fromkeys(false, "false"), "cf-connecting-ip": "198.51.100.7", "traceparent": "kept"}
-    told = services[2].get("/", headers=sent).json
+def test_clients_cannot_spoof_edge_headers(services: list[Running]) -> None:
+    """The edge sets the secret and the client address, replacing any such headers from the client."""
+    spoofed = ["x-edge-auth", "x-forwarded-for", "x-forwarded-host", "x-real-ip", "forwarded"]
+    sent = {**dict.fromkeys(spoofed, "false"), "cf-connecting-ip": "198.51.100.7", "traceparent": "kept"}
+    received = services[2].get("/", headers=sent).json
 
-    assert (told["x-edge-auth"], told["x-forwarded-for"]) == (SECRET, "198.51.100.7")
-    assert told["traceparent"] == "kept"
-    assert told["authorization"] == f"Bearer {services[0].admin}"
-    assert "false" not in told.values()
+    assert (received["x-edge-auth"], received["x-forwarded-for"]) == (SECRET, "198.51.100.7")
+    assert received["traceparent"] == "kept"
+    assert received["authorization"] == f"Bearer {services[0].admin}"
+    assert "false" not in received.values()
 
 
 @pytest.mark.parametrize("status", [502, 504, 520, 522, 524, 530])
@@ -106,14 +110,14 @@ def test_cloudflare_s_own_errors_become_unavailable(services: list[Running], sta
 
 @pytest.mark.parametrize("status", [409, 500, 503])
 def test_the_service_s_errors_pass_unchanged(services: list[Running], status: int) -> None:
-    """Their problem documents say whether a request can be retried."""
+    """The service's problem documents tell clients whether a request can be retried."""
     reply = services[2].get("/", headers={"x-respond-with": str(status)})
 
     assert (reply.status, reply.json["x-respond-with"]) == (status, str(status))
 
 
-def test_strangers_are_limited_by_their_network(services: list[Running]) -> None:
-    """Who sends many requests without a key is refused for a while. Keys and other networks are not."""
+def test_anonymous_requests_are_rate_limited_by_network(services: list[Running]) -> None:
+    """Requests without a key are rate limited per network. Requests with a key are unaffected."""
     echo = services[2]
     for number in range(20):
         reply = echo.get("/", key=None, headers={"cf-connecting-ip": f"2001:db8::{number:x}"})
@@ -125,13 +129,15 @@ def test_strangers_are_limited_by_their_network(services: list[Running]) -> None
     assert echo.get("/", key=None, headers={"cf-connecting-ip": "2001:db8:0:1::1"}).status == 200
 
 
-def test_bytes_pass_both_ways(edge: Running) -> None:
-    """The largest object is stored from a body of unknown length, and read whole, in part and by its tag."""
+def test_large_objects_pass_through_the_edge(edge: Running) -> None:
+    """An object of maximum size is uploaded in chunks, then read in full, by range and conditionally by
+    ETag.
+    """
     data, path = os.urandom(BLOB_BYTES_MAX), "/v1/buckets/files/objects/data.png"
     assert edge.post("/v1/buckets/define", {"name": "files"}).status == 200
-    pieces = (data[start : start + 100_000] for start in range(0, len(data), 100_000))
+    chunks = (data[start : start + 100_000] for start in range(0, len(data), 100_000))
     key = {"authorization": f"Bearer {edge.admin}"}
-    stored = httpx.post(f"http://{HOST}:{edge.port}{path}", content=pieces, headers=key, timeout=60)
+    stored = httpx.post(f"http://{HOST}:{edge.port}{path}", content=chunks, headers=key, timeout=60)
     whole, part = edge.get(path), edge.get(path, headers={"range": "bytes=5-9"})
 
     assert (stored.status_code, whole.body == data) == (201, True)
@@ -140,10 +146,8 @@ def test_bytes_pass_both_ways(edge: Running) -> None:
     assert edge.get(path, headers={"if-none-match": whole.headers["etag"]}).status == 304
 
 
-def test_waits_and_streams_pass(edge: Running) -> None:
-    """A waiting claim gets a task as soon as there is one, and a follower is told. If the client of a waiting
-    claim disconnects, no task is leased to it.
-    """
+def test_long_polls_and_streams_pass_through_the_edge(edge: Running) -> None:
+    """Long polling and event streams work through the edge, and a disconnected claim gets no lease."""
     edge.queue("q")
     follower = Follower(edge, f"follow=true&after={last_seq(edge)}")
     claim = Aside(edge.claim, "q", wait_seconds=30)
@@ -152,15 +156,15 @@ def test_waits_and_streams_pass(edge: Running) -> None:
         f"POST /v1/tasks/claim HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {edge.admin}\r\n"
         f"content-type: application/json\r\ncontent-length: {len(body)}\r\n\r\n"
     )
-    gone = edge.raw(head.encode() + body)
+    abandoned = edge.raw(head.encode() + body)
     time.sleep(0.5)
     task_id = edge.enqueue("q")
     assert claim.result(10).json["task_id"] == task_id
     assert [follower.event()["type"] for _ in range(2)] == ["enqueued", "claimed"]
     follower.close()
     # Cloudflare notices every disconnection, miniflare only a connection that is reset.
-    gone.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-    gone.close()
+    abandoned.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    abandoned.close()
     time.sleep(0.5)
     edge.enqueue("q", kind="other")
     assert edge.claim("q", wait_seconds=30).json["worker"] == "w"

@@ -1,4 +1,4 @@
-"""The program that runs Workers on this machine gives them what their wrangler.jsonc binds, and keeps it."""
+"""The local Worker runner provides the bindings in wrangler.jsonc and persists their data."""
 
 from __future__ import annotations
 
@@ -30,13 +30,13 @@ COUNTER = """export default {
 };"""
 
 
-def test_workers_have_what_their_settings_bind(tmp_path: Path) -> None:
-    """Two Workers of one folder have a database and a bucket each, which a second start finds again."""
+def test_workers_get_their_configured_bindings(tmp_path: Path) -> None:
+    """Two Workers from one directory each get their own database and bucket, which survive a restart."""
     (tmp_path / "wrangler.jsonc").write_text(SETTINGS)
     (tmp_path / "counter.js").write_text(COUNTER)
     counters = [Worker(tmp_path, name=name) for name in ("a", "b")]
     with Workers(*counters, state=tmp_path / "state") as workers:
-        answers = [httpx.get(workers.urls[place]).json() for place in (0, 0, 1)]
-    assert answers == [{"n": 1}, {"n": 2, "before": "1"}, {"n": 1}]
+        responses = [httpx.get(workers.urls[index]).json() for index in (0, 0, 1)]
+    assert responses == [{"n": 1}, {"n": 2, "before": "1"}, {"n": 1}]
     with Workers(*counters, state=tmp_path / "state") as workers:
         assert httpx.get(workers.urls[0]).json() == {"n": 3, "before": "2"}

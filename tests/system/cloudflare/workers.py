@@ -1,6 +1,6 @@
-"""Runs Cloudflare Workers on this machine, offline, under miniflare, as their wrangler.jsonc binds them.
+"""Runs Cloudflare Workers locally and offline under miniflare, with the bindings in their wrangler.jsonc.
 
-A program uses `Workers`; at a shell, this prints the address of a Worker and runs it until Ctrl-D:
+From Python, use `Workers`. As a script, this module prints a Worker's URL and runs it until Ctrl-D:
 
     python tests/system/cloudflare/workers.py deploy/cloudflare/edge ORIGIN=http://127.0.0.1:8787 \\
         EDGE_SECRET=…
@@ -22,26 +22,24 @@ STOPPING_SECONDS = 30
 
 @dataclass(frozen=True)
 class Worker:
-    """One Worker to run: its folder with a wrangler.jsonc, and the values of its variables and secrets."""
+    """A Worker to run: the directory that contains its wrangler.jsonc, and its variables and secrets."""
 
-    folder: Path
+    directory: Path
     values: dict[str, str] = field(default_factory=dict)
-    name: str = "worker"  # tells Workers of one start apart; each has databases and buckets of its own
-    port: int = 0  # any free one
-    limits: dict[str, int] = field(
-        default_factory=dict
-    )  # of its rate limiters, where the settings have others
+    name: str = "worker"  # unique within one `Workers`; each name has its own databases and buckets
+    port: int = 0  # 0 picks a free port
+    limits: dict[str, int] = field(default_factory=dict)  # overrides for the configured rate limits
 
 
 class Workers:
-    """Some Workers in one process, each at an address of its own in `urls`.
+    """Workers running in one miniflare process, with their addresses in `urls`.
 
-    With `state`, databases and buckets are kept in that folder. Without it they end with the process.
+    Databases and buckets persist in the directory `state`. Without it they are discarded on exit.
     """
 
     def __init__(self, *workers: Worker, state: Path | None = None) -> None:
         assert (INSTALLED / "installed").exists(), "run `make cloudflare`"
-        pinned = INSTALLED / "node_modules" / ".bin" / "node"  # npm has builds for Linux alone
+        pinned = INSTALLED / "node_modules" / ".bin" / "node"  # npm has builds for Linux only
         node = str(pinned) if pinned.exists() else "node"
         command = [node, str(Path(__file__).with_name("run_workers.mjs"))]
         self._process = subprocess.Popen(
@@ -49,17 +47,17 @@ class Workers:
         )
         assert self._process.stdin is not None
         assert self._process.stdout is not None
-        wanted = [{**asdict(one), "folder": str(one.folder.resolve())} for one in workers]
-        self._process.stdin.write(json.dumps({"state": state and str(state), "workers": wanted}) + "\n")
+        configs = [{**asdict(worker), "directory": str(worker.directory.resolve())} for worker in workers]
+        self._process.stdin.write(json.dumps({"state": state and str(state), "workers": configs}) + "\n")
         self._process.stdin.flush()
-        answer = self._process.stdout.readline()
-        if not answer:
+        line = self._process.stdout.readline()
+        if not line:
             self.close()
-            raise RuntimeError("the Workers did not start; standard error says why")
-        self.urls: list[str] = json.loads(answer)
+            raise RuntimeError("the Workers did not start; see standard error for the cause")
+        self.urls: list[str] = json.loads(line)
 
     def close(self) -> None:
-        """End them, and wait until they have ended."""
+        """Stop the Workers and wait for the process to exit."""
         self._process.communicate(timeout=STOPPING_SECONDS)
 
     def __enter__(self) -> Workers:
@@ -71,9 +69,9 @@ class Workers:
         self.close()
 
 
-def main(folder: str, *values: str) -> None:
+def main(directory: str, *values: str) -> None:
     """Run one Worker until standard input ends."""
-    with Workers(Worker(Path(folder), dict(value.split("=", 1) for value in values))) as workers:
+    with Workers(Worker(Path(directory), dict(value.split("=", 1) for value in values))) as workers:
         sys.stdout.write(f"{workers.urls[0]}\n")
         sys.stdout.flush()
         sys.stdin.read()

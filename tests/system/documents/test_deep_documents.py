@@ -1,4 +1,4 @@
-"""Documents of many levels, for callers that are many calls deep themselves."""
+"""Deeply nested JSON documents, passed by callers whose own call stack is deep."""
 
 from __future__ import annotations
 
@@ -13,39 +13,39 @@ from tessera.core.canonical_json import LEVELS_MAX
 
 
 def nested(levels: int) -> Any:
-    """A document of so many levels."""
+    """Return a document nested `levels` deep."""
     document: Any = 1
     for _ in range(levels - 1):
         document = [document]
     return {"a": document}
 
 
-def deep(calls: int, act: Callable[[], Any]) -> Any:
-    """What an act gives when it is so many calls down."""
-    return act() if not calls else deep(calls - 1, act)
+def call_at_depth(calls: int, function: Callable[[], Any]) -> Any:
+    """Call `function` from `calls` stack frames deeper and return its result."""
+    return function() if not calls else call_at_depth(calls - 1, function)
 
 
 @pytest.mark.parametrize("calls", [0, sys.getrecursionlimit() - 300])
-def test_a_caller_may_be_as_deep_as_its_documents(store: tessera.Tessera, calls: int) -> None:
-    """A caller's own depth changes nothing: what it enqueues is taken, a lease comes whole, and so does what
-    it hands in.
-    """
+def test_nested_documents_round_trip_from_a_deep_stack(store: tessera.Tessera, calls: int) -> None:
+    """A maximally nested brief and output round-trip, however deep the caller's stack is."""
     store.define_queue("q")
     document = nested(LEVELS_MAX)
-    deep(calls, lambda: store.enqueue(queue="q", kind="k", brief=document))
-    lease = deep(calls, lambda: store.claim("q", "w"))
+    call_at_depth(calls, lambda: store.enqueue(queue="q", kind="k", brief=document))
+    lease = call_at_depth(calls, lambda: store.claim("q", "w"))
     assert str(lease.brief) == str(document)
-    deep(calls, lambda: store.submit(lease.task_id, lease.fencing_token, document, idempotency_key="once"))
-    (result,) = deep(calls, lambda: store.results(lease.task_id))
+    call_at_depth(
+        calls, lambda: store.submit(lease.task_id, lease.fencing_token, document, idempotency_key="once")
+    )
+    (result,) = call_at_depth(calls, lambda: store.results(lease.task_id))
     assert str(result.output) == str(document)
 
 
-def test_what_is_too_deep_is_refused_at_any_depth(store: tessera.Tessera) -> None:
-    """A document of more levels than there may be, or that holds itself, is refused as such."""
+def test_excessive_nesting_is_rejected_from_a_deep_stack(store: tessera.Tessera) -> None:
+    """A document that exceeds the nesting limit or contains itself is rejected as nested too deeply."""
     store.define_queue("q")
-    endless: list[Any] = []
-    endless.append(endless)
-    for document in (nested(LEVELS_MAX + 1), {"a": endless}):
-        with pytest.raises(tessera.TesseraError, match="nested too deeply") as refusal:
-            deep(600, lambda document=document: store.enqueue(queue="q", kind="k", brief=document))
-        assert refusal.value.code == "invalid_request"
+    circular: list[Any] = []
+    circular.append(circular)
+    for document in (nested(LEVELS_MAX + 1), {"a": circular}):
+        with pytest.raises(tessera.TesseraError, match="nested too deeply") as error:
+            call_at_depth(600, lambda document=document: store.enqueue(queue="q", kind="k", brief=document))
+        assert error.value.code == "invalid_request"

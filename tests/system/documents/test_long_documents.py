@@ -1,4 +1,4 @@
-"""Documents of megabytes that mean harm: whoever reads them holds up nobody else for long."""
+"""Malicious multi-megabyte documents must not block other requests for long."""
 
 from __future__ import annotations
 
@@ -22,11 +22,12 @@ from tessera.surface import SURFACE
         (b'{"a":""},', b"1", "more than 1048576 bytes of canonical JSON"),
     ],
 )
-def test_a_long_document_is_refused_no_slower_than_it_is_read(
+def test_a_large_document_is_rejected_faster_than_it_is_parsed(
     filling: bytes, last: bytes, reason: str
 ) -> None:
-    """What is wrong with a document of megabytes is told without its path, in less time than Python takes to
-    read it: nobody else is served meanwhile.
+    """A large invalid document is rejected faster than `json.loads` parses it.
+
+    The error omits the JSON path, because no other request is served during validation.
     """
     document = b'{"a": [%s%s]}' % (filling * ((2 << 20) // len(filling)), last)
     start = time.process_time()
@@ -39,9 +40,10 @@ def test_a_long_document_is_refused_no_slower_than_it_is_read(
 
 
 @pytest.mark.parametrize("filling", [b"{},", b"[],"])
-def test_looking_for_names_given_twice_takes_no_longer_than_reading(filling: bytes) -> None:
-    """A long body that may give a name twice is looked through in a fraction of the time in which Python
-    would make something of it: nobody else is served meanwhile.
+def test_the_duplicate_key_scan_is_faster_than_parsing(filling: bytes) -> None:
+    """Scanning a large body for duplicate keys takes a fraction of the time that `json.loads` needs.
+
+    No other request is served during the scan.
     """
     brief = b'{"kind": [%s{}]}' % (filling * ((1 << 20) // len(filling)))
     body = b'{"queue": "q", "kind": "k", "brief": %s}' % brief

@@ -1,4 +1,4 @@
-"""A swarm without processes: the demo's own plan, worker and reviewer on a scripted clock."""
+"""Fixtures that run the demo's plan, worker and reviewer in this process, on a simulated clock."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from examples.stdlib_swarm.worker import worker_at
 from tessera.library import Tessera
 from tessera.testing import World, temporary_store
 
-LAPSE_SECONDS = 3  # of the queue `study`
+LAPSE_SECONDS = 3  # lease timeout of the queue `study`
 
 
-class InProcess:
-    """One worker, called by hand."""
+class InProcessSwarm:
+    """The demo swarm with a single worker, advanced one step at a time."""
 
     def __init__(self, store: Tessera, world: World, packages: Sequence[str]) -> None:
         self.store = store
@@ -30,18 +30,18 @@ class InProcess:
         self.reviewer = Reviewer(store.as_key(self.keys.reviewer), thinking_seconds=0)
 
     def step(self) -> None:
-        """Carry one lease; when there is none, let a second pass and the reviewer look."""
+        """Process one task. If none is ready, let the reviewer poll and advance the clock by a second."""
         if self.worker.run_once() is None:
             self.reviewer.look()
             self.world.pass_seconds(1)
 
     def finish(self) -> None:
-        """Step until the report is in."""
+        """Run until the report is done."""
         while self.store.task(REPORT).state != "done":
             self.step()
 
     def strike(self) -> Strike:
-        """Take a file as a worker that is never heard of again."""
+        """Simulate a killed worker: claim a file task and let its lease expire."""
         while True:
             lease = self.store.as_key(self.keys.worker).claim("study", "worker-9", ["file"])
             if lease is None:
@@ -53,25 +53,25 @@ class InProcess:
                 self.world.pass_seconds(LAPSE_SECONDS)
                 return Strike("worker-9", lease.task_id, lease.fencing_token, lease.brief["file"])
 
-    def run(self, folder: Path) -> Run:
-        """The whole demo, its report written to the folder."""
+    def run(self, directory: Path) -> Run:
+        """Run the whole demo and write its report to `directory`."""
         strike = self.strike()
         self.finish()
         for name, file in self.store.results(REPORT)[-1].output["files"].items():
-            (folder / name).write_text(file["text"], encoding="utf-8")
+            (directory / name).write_text(file["text"], encoding="utf-8")
         return Run(self.plan.tasks, strike, self.keys.reviewer_id, seconds=1)
 
 
 @pytest.fixture
-def swarm_on(store: Tessera, world: World) -> Callable[..., InProcess]:
-    """Starts a swarm on the named packages."""
-    return lambda *packages: InProcess(store, world, packages)
+def swarm_on(store: Tessera, world: World) -> Callable[..., InProcessSwarm]:
+    """A factory for a swarm that studies the given packages."""
+    return lambda *packages: InProcessSwarm(store, world, packages)
 
 
 @pytest.fixture(scope="module")
-def honest(tmp_path_factory: pytest.TempPathFactory) -> tuple[Evidence, Run, Path]:
-    """What a run with a kill, a retry and an approval leaves behind, and the folder of its report."""
-    folder, world = tmp_path_factory.mktemp("demo"), World()
+def completed_run(tmp_path_factory: pytest.TempPathFactory) -> tuple[Evidence, Run, Path]:
+    """The evidence, run details and report directory of a run with a kill, a retry and an approval."""
+    directory, world = tmp_path_factory.mktemp("demo"), World()
     with temporary_store(world) as store:
-        run = InProcess(store, world, ["json", "tomllib"]).run(folder)
-        return evidence(store), run, folder
+        run = InProcessSwarm(store, world, ["json", "tomllib"]).run(directory)
+        return evidence(store), run, directory

@@ -1,4 +1,4 @@
-"""The demo's folder."""
+"""The demo's output directory."""
 
 from __future__ import annotations
 
@@ -9,46 +9,46 @@ import pytest
 from examples.stdlib_swarm.folder import NotOurs, demo_folder
 
 
-def test_a_new_folder(tmp_path: Path) -> None:
-    """A folder that is missing or empty is taken, with its parents."""
+def test_a_new_directory(tmp_path: Path) -> None:
+    """A missing directory is created with its parents, and an empty one is accepted."""
     (tmp_path / "empty").mkdir()
     for path in (tmp_path / "a" / "b", tmp_path / "empty"):
-        with demo_folder(path) as folder:
-            assert folder == path
+        with demo_folder(path) as directory:
+            assert directory == path
 
 
-def test_the_folder_of_an_earlier_run_is_emptied(tmp_path: Path) -> None:
-    """What an earlier run left is gone; a link is removed, not what it points at."""
+def test_the_directory_of_an_earlier_run_is_emptied(tmp_path: Path) -> None:
+    """Files from an earlier run are removed. A symlink is removed without touching its target."""
     precious = tmp_path / "precious"
     precious.mkdir()
     (precious / "file").touch()
-    with demo_folder(tmp_path / "demo") as folder:
-        (folder / "store.db").touch()
-        (folder / "deep" / "er").mkdir(parents=True)
-        (folder / "link").symlink_to(precious)
+    with demo_folder(tmp_path / "demo") as directory:
+        (directory / "store.db").touch()
+        (directory / "deep" / "er").mkdir(parents=True)
+        (directory / "link").symlink_to(precious)
 
-    with demo_folder(tmp_path / "demo") as folder:
-        assert sorted(entry.name for entry in folder.iterdir()) == [".gitignore", ".tessera-demo"]
+    with demo_folder(tmp_path / "demo") as directory:
+        assert sorted(entry.name for entry in directory.iterdir()) == [".gitignore", ".tessera-demo"]
     assert (precious / "file").exists()
 
 
 @pytest.mark.parametrize("kind", ["folder", "file"])
-def test_anything_else_is_refused(tmp_path: Path, kind: str) -> None:
-    """A folder with something in it that has no marker, or a file, is left as it is."""
+def test_anything_else_is_rejected(tmp_path: Path, kind: str) -> None:
+    """A file, or a non-empty directory without the demo's marker, is rejected and left unchanged."""
     path = tmp_path / "work"
-    held = path if kind == "file" else path / "thesis.txt"
-    held.parent.mkdir(exist_ok=True)
-    held.write_text("years")
+    existing = path if kind == "file" else path / "thesis.txt"
+    existing.parent.mkdir(exist_ok=True)
+    existing.write_text("years")
 
     with pytest.raises(NotOurs), demo_folder(path):
         pass
-    assert held.read_text() == "years"
+    assert existing.read_text() == "years"
 
 
-def test_two_at_once_are_refused(tmp_path: Path) -> None:
-    """While a run uses the folder, another keeps its hands off."""
-    with demo_folder(tmp_path) as folder:
-        (folder / "store.db").touch()
+def test_concurrent_runs_are_rejected(tmp_path: Path) -> None:
+    """A second run cannot use a directory that is in use."""
+    with demo_folder(tmp_path) as directory:
+        (directory / "store.db").touch()
         with pytest.raises(NotOurs), demo_folder(tmp_path):
             pass
-        assert (folder / "store.db").exists()
+        assert (directory / "store.db").exists()

@@ -1,4 +1,4 @@
-"""A package: its files, its graph, its facts together."""
+"""Package-level analysis: listing files, building the import graph and merging module facts."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def facts(module: str, source: str) -> Facts:
 
 
 def test_files_of_a_package() -> None:
-    """The files come in order, relative to the library, and without tests."""
+    """Files are sorted, relative to the standard library, and exclude tests."""
     files = files_of("json")
 
     assert "json/decoder.py" in files
@@ -24,13 +24,13 @@ def test_files_of_a_package() -> None:
 
 
 def test_files_of_a_single_module() -> None:
-    """A module that is one file is a package of one."""
+    """A single-file module is treated as a package with one file."""
     assert files_of("argparse") == ["argparse.py"]
 
 
 @pytest.mark.parametrize("name", ["", "..", "../json", "/etc", "numpy", "sys", "json/tool"])
 def test_nothing_outside_the_library(name: str) -> None:
-    """A name that the interpreter does not list, or that has no source, has no files."""
+    """A name that is not a standard library module with Python source has no files."""
     assert files_of(name) == []
 
 
@@ -43,12 +43,12 @@ def test_nothing_outside_the_library(name: str) -> None:
     ],
 )
 def test_module_of(file: str, module: tuple[str, bool]) -> None:
-    """A path gives a module's name, and says whether that is a package."""
+    """A path maps to its module name and whether that module is a package."""
     assert module_of(file) == module
 
 
 def test_graph() -> None:
-    """An imported name leads to the nearest module of the package; what lies outside is no edge."""
+    """An import resolves to the nearest module in the package. External imports add no edge."""
     modules = [
         facts("json", "from .decoder import JSONDecoder\nfrom . import encoder, nothing\nimport re"),
         facts("json.tool", "import json.decoder"),
@@ -62,7 +62,7 @@ def test_graph() -> None:
 
 
 def test_merge() -> None:
-    """Numbers add up, the longest is the longest of all, outside imports count once per module."""
+    """Merging sums the counts, keeps the longest function, and counts external imports once per module."""
     modules = [
         facts("json", '"""Doc."""\nimport os, os.path\n\ndef f():\n    return 1\n'),
         facts(
@@ -79,8 +79,8 @@ def test_merge() -> None:
     assert (package["edges"], package["circle"], package["missing"]) == (1, [], 1)
 
 
-def test_circle() -> None:
-    """Modules that import each other are named in the order in which each imports the next."""
+def test_import_cycle() -> None:
+    """An import cycle is reported in import order."""
     edges = [["a", "b"], ["b", "c"], ["c", "a"], ["a", "d"]]
     circle = merge("json", [], [{"edges": edges}])["circle"]
 

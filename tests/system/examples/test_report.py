@@ -24,7 +24,7 @@ PACKAGES = [package("small", 10, documented=True), package("large", 40, document
 
 
 class Page(HTMLParser):
-    """What is in a page: its tags, its text, where it points."""
+    """A parsed HTML page: its tags, text and links."""
 
     def __init__(self, text: str) -> None:
         super().__init__()
@@ -53,7 +53,7 @@ def rows(title: str) -> list[str]:
 
 
 def test_lists_are_ranked() -> None:
-    """The biggest comes first where size counts, the least documented where documentation does."""
+    """Size rankings start with the largest, and the documentation ranking with the least documented."""
     assert rows("Packages by size") == ["large", "small"]
     assert rows("Packages by documentation") == ["large", "small"]
     assert rows("Most imported") == ["os"]
@@ -61,18 +61,18 @@ def test_lists_are_ranked() -> None:
 
 
 def test_order_of_arrival_does_not_matter() -> None:
-    """The same facts give the same bytes, in whatever order the packages came in."""
+    """The report is byte-identical regardless of the order of the packages."""
     assert report(PACKAGES) == report(PACKAGES[::-1])
 
 
-def test_hashes_are_those_of_the_texts() -> None:
-    """Each page comes with the hash of its bytes."""
+def test_hashes_match_the_texts() -> None:
+    """Each report file carries the SHA-256 of its text."""
     for file in report(PACKAGES)["files"].values():
         assert file["sha256"] == hashlib.sha256(file["text"].encode()).hexdigest()
 
 
-def test_html_stands_alone() -> None:
-    """The page is well-formed, loads nothing, runs nothing, and draws its bars as inline SVG."""
+def test_html_is_self_contained() -> None:
+    """The page is well-formed, has no external resources or scripts, and draws its bars as inline SVG."""
     text = report(PACKAGES)["files"]["report.html"]["text"]
     page = Page(text)
 
@@ -83,8 +83,8 @@ def test_html_stands_alone() -> None:
     assert "prefers-color-scheme: dark" in text
 
 
-def test_foreign_words_are_escaped() -> None:
-    """A reviewer's note reaches the page as text, in HTML and in Markdown."""
+def test_untrusted_text_is_escaped() -> None:
+    """A reviewer's note is escaped in both HTML and Markdown."""
     refused: Package = {**package("odd", 1, documented=True), "refused": HOSTILE}
     files = report([refused])["files"]
     page = Page(files["report.html"]["text"])
@@ -94,13 +94,13 @@ def test_foreign_words_are_escaped() -> None:
     assert "<script>" not in files["report.md"]["text"].replace("\\<", "")
 
 
-def test_report_on_nothing() -> None:
-    """A report without packages is still a report."""
+def test_empty_report() -> None:
+    """A report can be generated without any packages."""
     assert report([])["summary"]["packages"] == "0"
 
 
 def test_remarks() -> None:
-    """What could not be studied is said."""
+    """The remarks list the files that could not be analyzed."""
     odd = merge("odd", [study(b"def f(:\n", "odd")], [], missing=2)
 
     assert findings([odd]).remarks == ["odd: 2 files could not be studied", "odd is no Python: SyntaxError"]

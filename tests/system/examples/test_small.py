@@ -28,8 +28,8 @@ EXAMPLES = Path(__file__).parents[3] / "examples"
     ],
 )
 def test_small_examples_run(name: str, lines: list[str], tmp_path: Path) -> None:
-    """Each runs from anywhere, says what it shows, and leaves nothing behind."""
-    ran = subprocess.run(
+    """Each example runs from any directory, prints the expected output and leaves no files behind."""
+    process = subprocess.run(
         [sys.executable, "-W", "error", EXAMPLES / name],
         cwd=tmp_path,
         capture_output=True,
@@ -37,10 +37,10 @@ def test_small_examples_run(name: str, lines: list[str], tmp_path: Path) -> None
         check=False,
     )
 
-    # An attempt fails on purpose.
-    said = [line for line in ran.stderr.splitlines() if not line.startswith("failed: ")]
-    assert (ran.returncode, said) == (0, [])
-    assert all(line in ran.stdout for line in lines)
+    # Some examples fail an attempt on purpose.
+    errors = [line for line in process.stderr.splitlines() if not line.startswith("failed: ")]
+    assert (process.returncode, errors) == (0, [])
+    assert all(line in process.stdout for line in lines)
     assert list(tmp_path.iterdir()) == []
 
 
@@ -50,8 +50,8 @@ def test_hello_is_short() -> None:
 
 
 def test_coding_swarm(tmp_path: Path) -> None:
-    """Three chores end as three commits, each asked for and answered; what a key does not hold is refused."""
-    ran = subprocess.run(
+    """Three chores produce three approved commits, and operations outside a key's grant are rejected."""
+    process = subprocess.run(
         [sys.executable, "-W", "error", "-m", "examples.coding_swarm"],
         cwd=EXAMPLES.parent,
         env={**os.environ, "TMPDIR": str(tmp_path)},
@@ -60,16 +60,16 @@ def test_coding_swarm(tmp_path: Path) -> None:
         check=False,
     )
 
-    assert (ran.returncode, ran.stderr) == (0, "")
-    assert "A scout that wants to write: the API key lacks" in ran.stdout
-    assert ran.stdout.count("The merger may not say so itself (scope_denied); the maintainer does.") == 3
-    assert ran.stdout.count("\nChore: ") == 3
+    assert (process.returncode, process.stderr) == (0, "")
+    assert "A scout that wants to write: the API key lacks" in process.stdout
+    assert process.stdout.count("The merger may not say so itself (scope_denied); the maintainer does.") == 3
+    assert process.stdout.count("\nChore: ") == 3
     assert list(tmp_path.iterdir()) == []
 
 
 @pytest.fixture
-def shell_work(tmp_path: Path) -> Iterator[Callable[..., subprocess.CompletedProcess[str]]]:
-    """Runs the shell worker on a queue of a service; the store's owner is its attribute."""
+def run_shell_worker(tmp_path: Path) -> Iterator[Callable[..., subprocess.CompletedProcess[str]]]:
+    """A function that runs the shell worker against a service. Its `owner` attribute is the store."""
     path = tmp_path / "store.db"
     with tessera.open(str(path)) as owner, serving(path) as service:
         owner.define_queue("q", heartbeat_seconds=1, miss_limit=2, max_attempts=1)
@@ -90,40 +90,40 @@ def shell_work(tmp_path: Path) -> Iterator[Callable[..., subprocess.CompletedPro
         assert list((tmp_path / "tmp").iterdir()) == []
 
 
-def test_shell_worker(shell_work: Any) -> None:
-    """With curl and jq alone a task is claimed, kept alive past its lease and handed in."""
+def test_shell_worker(run_shell_worker: Any) -> None:
+    """Using only curl and jq, the worker claims a task, extends its lease and submits the result."""
     brief = {"words": ["a", "b"], "task_id": "not mine", "fencing_token": 9}
-    task_id = shell_work.owner.enqueue(queue="q", kind="k", brief=brief)
+    task_id = run_shell_worker.owner.enqueue(queue="q", kind="k", brief=brief)
 
-    ran = shell_work("sh", "-c", "sleep 2.5; jq -c '{count: (.words | length)}'")
+    process = run_shell_worker("sh", "-c", "sleep 2.5; jq -c '{count: (.words | length)}'")
 
-    [result] = shell_work.owner.results(task_id)
-    assert (ran.returncode, ran.stdout, ran.stderr) == (0, f"{task_id}: done\n", "")
+    [result] = run_shell_worker.owner.results(task_id)
+    assert (process.returncode, process.stdout, process.stderr) == (0, f"{task_id}: done\n", "")
     assert (result.output, result.idempotency_key) == ({"count": 2}, f"{task_id}:1")
 
 
 @pytest.mark.parametrize("command", ["echo it rained >&2; exit 1", "echo it rained >&2; echo no JSON"])
-def test_shell_worker_that_fails(shell_work: Any, command: str) -> None:
-    """A command that fails, or writes no JSON, fails the task with what it said."""
-    task_id = shell_work.owner.enqueue(queue="q", kind="k", brief={})
+def test_shell_worker_that_fails(run_shell_worker: Any, command: str) -> None:
+    """A command that fails or prints invalid JSON fails the task, with its stderr as the error."""
+    task_id = run_shell_worker.owner.enqueue(queue="q", kind="k", brief={})
 
-    ran = shell_work("sh", "-c", command)
+    process = run_shell_worker("sh", "-c", command)
 
-    assert (ran.returncode, ran.stdout) == (0, f"{task_id}: dead\n")
-    assert shell_work.owner.task(task_id).last_error.startswith("it rained\n")
+    assert (process.returncode, process.stdout) == (0, f"{task_id}: dead\n")
+    assert run_shell_worker.owner.task(task_id).last_error.startswith("it rained\n")
 
 
 @pytest.mark.parametrize(
-    ("arguments", "key", "said"),
+    ("arguments", "key", "expected"),
     [
         ([], "k", "usage: TESSERA_KEY=... sh shell_worker.sh URL QUEUE COMMAND..."),
         (["http://127.0.0.1:1", "q"], "k", "usage: "),
         (["http://127.0.0.1:1", "q", "cat"], "", "TESSERA_KEY: holds no key: tessera keys issue"),
     ],
 )
-def test_shell_worker_says_how_it_is_used(arguments: list[str], key: str, said: str) -> None:
-    """Without its arguments or a key it names what is missing, and asks nobody."""
-    ran = subprocess.run(
+def test_shell_worker_prints_usage(arguments: list[str], key: str, expected: str) -> None:
+    """Without its arguments or a key, the worker reports what is missing and makes no request."""
+    process = subprocess.run(
         ["sh", str(EXAMPLES / "shell_worker.sh"), *arguments],
         env={**os.environ, "TESSERA_KEY": key},
         capture_output=True,
@@ -131,5 +131,5 @@ def test_shell_worker_says_how_it_is_used(arguments: list[str], key: str, said: 
         check=False,
     )
 
-    assert ran.returncode != 0
-    assert said in ran.stderr
+    assert process.returncode != 0
+    assert expected in process.stderr

@@ -1,4 +1,4 @@
-"""One source file's facts."""
+"""Analysis of a single source file."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class _Hidden:
 
 
 def test_facts_of_a_module() -> None:
-    """Lines, functions and classes are counted; public names with a docstring are told from those without."""
+    """Lines, functions, classes, public names and documented public names are counted."""
     facts = study(SOURCE, "library")
 
     assert facts["lines"] == 27
@@ -56,7 +56,7 @@ def test_facts_of_a_module() -> None:
 
 
 def test_empty_module() -> None:
-    """A file without a line is a module without a docstring."""
+    """An empty file counts as an undocumented module."""
     facts = study(b"", "empty")
 
     assert (facts["lines"], facts["public"], facts["documented"]) == (0, 1, 0)
@@ -68,20 +68,20 @@ def test_empty_module() -> None:
     ("source", "problem"),
     [(b"print 'old'\n", "SyntaxError"), (b"\xff\n", "SyntaxError"), (b"def f(:\n", "SyntaxError")],
 )
-def test_what_is_no_python_is_a_fact(source: bytes, problem: str) -> None:
-    """A file that cannot be parsed is reported, with its lines, and fails nothing."""
+def test_a_syntax_error_is_reported(source: bytes, problem: str) -> None:
+    """A file that cannot be parsed is reported with its line count, without raising."""
     facts = study(source, "odd")
 
     assert (facts["problem"], facts["lines"], facts["public"]) == (problem, 1, 0)
 
 
 def test_source_in_another_encoding() -> None:
-    """A coding line is honoured, since files are read as bytes."""
+    """An encoding declaration is honoured, because files are read as bytes."""
     assert study("# coding: latin-1\nä = 'ö'\n".encode("latin-1"), "old")["problem"] is None
 
 
 @pytest.mark.parametrize(
-    ("body", "ways"),
+    ("body", "expected"),
     [
         ("return x", 1),
         ("if x: pass", 2),
@@ -96,9 +96,9 @@ def test_source_in_another_encoding() -> None:
         ("with x: pass", 1),
     ],
 )
-def test_complexity(body: str, ways: int) -> None:
-    """One way through, and one more for each branch."""
-    assert complexity(ast.parse("def f():\n" + textwrap.indent(body, "    ")).body[0]) == ways
+def test_complexity(body: str, expected: int) -> None:
+    """Cyclomatic complexity is one plus the number of branches."""
+    assert complexity(ast.parse("def f():\n" + textwrap.indent(body, "    ")).body[0]) == expected
 
 
 @pytest.mark.parametrize(
@@ -118,12 +118,12 @@ def test_complexity(body: str, ways: int) -> None:
     ],
 )
 def test_imports(source: str, module: str, is_package: bool, names: list[str]) -> None:
-    """Relative imports become absolute; inside the own package the imported name is kept too."""
+    """Relative imports become absolute. Imports within the package also keep the imported name."""
     assert imports(ast.parse(source), module, is_package) == names
 
 
 def test_a_real_module() -> None:
-    """The standard library's own `json.decoder` reads as it should."""
+    """The standard library's `json.decoder` is analyzed correctly."""
     import json.decoder
 
     facts = study(Path(json.decoder.__file__).read_bytes(), "json.decoder")

@@ -1,4 +1,4 @@
-"""The summary: it holds after an honest run, and each lie is noticed by the check that is there for it."""
+"""The demo's summary checks pass after a normal run, and each detects the corruption it is meant for."""
 
 from __future__ import annotations
 
@@ -13,88 +13,111 @@ from msgspec.structs import replace as changed
 
 from examples.stdlib_swarm.summary import Evidence, Run, checks, figures
 
-Honest = tuple[Evidence, Run, Path]
+CompletedRun = tuple[Evidence, Run, Path]
 
 
-def wrong(seen: Evidence, run: Run, folder: Path) -> list[str]:
-    return [check.claim for check in checks(seen, run, folder) if not check.holds]
+def failed_checks(evidence: Evidence, run: Run, directory: Path) -> list[str]:
+    return [check.claim for check in checks(evidence, run, directory) if not check.holds]
 
 
-def test_honest_run(honest: Honest) -> None:
-    """All checks hold, and the figures add up."""
-    seen, run, _ = honest
+def test_a_normal_run_passes(completed_run: CompletedRun) -> None:
+    """All checks pass and the figures are correct."""
+    evidence, run, _ = completed_run
 
-    assert wrong(*honest) == []
-    assert figures(seen, run)["tasks"] == f"{run.expected} done"
-    assert "1 failed" in figures(seen, run)["attempts"]
-    assert "1 lapsed" in figures(seen, run)["attempts"]
-
-
-def without(seen: Evidence, *types: str) -> Evidence:
-    return replace(seen, events=[event for event in seen.events if event.type not in types])
+    assert failed_checks(*completed_run) == []
+    assert figures(evidence, run)["tasks"] == f"{run.expected} done"
+    assert "1 failed" in figures(evidence, run)["attempts"]
+    assert "1 lapsed" in figures(evidence, run)["attempts"]
 
 
-def result_changed(seen: Evidence, **values: Any) -> Evidence:
-    return replace(seen, results=[changed(seen.results[0], **values), *seen.results[1:]])
+def without(evidence: Evidence, *types: str) -> Evidence:
+    return replace(evidence, events=[event for event in evidence.events if event.type not in types])
 
 
-def token_given_twice(seen: Evidence) -> Evidence:
-    claim = next(event for event in seen.events if event.type == "claimed")
-    return replace(seen, events=[*seen.events, claim])
+def result_changed(evidence: Evidence, **values: Any) -> Evidence:
+    return replace(evidence, results=[changed(evidence.results[0], **values), *evidence.results[1:]])
 
 
-def resumed_by_parker(seen: Evidence) -> Evidence:
-    parker = next(event.key_id for event in seen.events if event.type == "parked")
-    events = [changed(event, key_id=parker) if event.type == "resumed" else event for event in seen.events]
-    return replace(seen, events=events)
+def token_issued_twice(evidence: Evidence) -> Evidence:
+    claim = next(event for event in evidence.events if event.type == "claimed")
+    return replace(evidence, events=[*evidence.events, claim])
 
 
-LIES: dict[str, tuple[Callable[[Evidence], Evidence], str]] = {
-    "a task is missing": (lambda seen: replace(seen, tasks=seen.tasks[1:]), "tasks are done"),
+def resumed_by_parker(evidence: Evidence) -> Evidence:
+    parker = next(event.key_id for event in evidence.events if event.type == "parked")
+    events = [
+        changed(event, key_id=parker) if event.type == "resumed" else event for event in evidence.events
+    ]
+    return replace(evidence, events=events)
+
+
+CORRUPTIONS: dict[str, tuple[Callable[[Evidence], Evidence], str]] = {
+    "a task is missing": (lambda evidence: replace(evidence, tasks=evidence.tasks[1:]), "tasks are done"),
     "a task is dead": (
-        lambda seen: replace(seen, tasks=[changed(seen.tasks[0], state="dead"), *seen.tasks[1:]]),
+        lambda evidence: replace(
+            evidence, tasks=[changed(evidence.tasks[0], state="dead"), *evidence.tasks[1:]]
+        ),
         "tasks are done",
     ),
-    "counts are off": (lambda seen: replace(seen, counts=changed(seen.counts, agree=False)), "recount"),
-    "an output was changed": (lambda seen: result_changed(seen, output={"lines": 0}), "receipts verify"),
-    "an error was added": (lambda seen: result_changed(seen, error="oh"), "receipts verify"),
-    "a result is missing": (lambda seen: replace(seen, results=seen.results[1:]), "receipts verify"),
-    "a token was given twice": (token_given_twice, "one winner each"),
-    "a lease vanished": (lambda seen: without(seen, "split"), "have an end in the log"),
+    "counts are off": (
+        lambda evidence: replace(evidence, counts=changed(evidence.counts, agree=False)),
+        "recount",
+    ),
+    "an output was changed": (
+        lambda evidence: result_changed(evidence, output={"lines": 0}),
+        "receipts verify",
+    ),
+    "an error was added": (lambda evidence: result_changed(evidence, error="oh"), "receipts verify"),
+    "a result is missing": (
+        lambda evidence: replace(evidence, results=evidence.results[1:]),
+        "receipts verify",
+    ),
+    "a token was issued twice": (token_issued_twice, "one winner each"),
+    "a lease vanished": (lambda evidence: without(evidence, "split"), "have an end in the log"),
     "a success counts twice": (
-        lambda seen: replace(seen, results=[*seen.results, next(one for one in seen.results if one.ok)]),
+        lambda evidence: replace(
+            evidence, results=[*evidence.results, next(result for result in evidence.results if result.ok)]
+        ),
         "exactly one success",
     ),
-    "the killed worker's lease never lapsed": (lambda seen: without(seen, "lease_lapsed"), "was killed"),
+    "the killed worker's lease never lapsed": (
+        lambda evidence: without(evidence, "lease_lapsed"),
+        "was killed",
+    ),
     "nothing failed": (
-        lambda seen: replace(seen, results=[one for one in seen.results if one.ok]),
+        lambda evidence: replace(evidence, results=[result for result in evidence.results if result.ok]),
         "with a failed attempt",
     ),
-    "nobody asked": (lambda seen: without(seen, "parked", "resumed"), "parked by one key"),
-    "the asker answered": (resumed_by_parker, "parked by one key"),
+    "no approval was requested": (
+        lambda evidence: without(evidence, "parked", "resumed"),
+        "parked by one key",
+    ),
+    "a worker approved its own request": (resumed_by_parker, "parked by one key"),
 }
 
 
-@pytest.mark.parametrize("name", LIES)
-def test_lies_are_noticed(name: str, honest: Honest) -> None:
-    """Evidence that was tampered with fails the check that is about it."""
-    seen, run, folder = honest
-    lie, claim = LIES[name]
+@pytest.mark.parametrize("name", CORRUPTIONS)
+def test_corruption_is_detected(name: str, completed_run: CompletedRun) -> None:
+    """Tampered evidence fails the corresponding check."""
+    evidence, run, directory = completed_run
+    corrupt, claim = CORRUPTIONS[name]
 
-    assert any(claim in one for one in wrong(lie(seen), run, folder))
+    assert any(claim in failed for failed in failed_checks(corrupt(evidence), run, directory))
 
 
-def test_report_on_disk_was_changed(honest: Honest, tmp_path: Path) -> None:
-    """A file that is not what its receipt vouches for fails the check."""
-    seen, run, folder = honest
-    shutil.copytree(folder, tmp_path, dirs_exist_ok=True)
+def test_report_on_disk_was_changed(completed_run: CompletedRun, tmp_path: Path) -> None:
+    """A report file that does not match the hash in its receipt fails the check."""
+    evidence, run, directory = completed_run
+    shutil.copytree(directory, tmp_path, dirs_exist_ok=True)
     (tmp_path / "report.md").write_text("All is well.")
 
-    assert wrong(seen, run, tmp_path) == ["1 report files have the hashes in their receipt"]
+    assert failed_checks(evidence, run, tmp_path) == ["1 report files have the hashes in their receipt"]
 
 
-def test_nobody_was_killed(honest: Honest) -> None:
-    """A run in which no worker could be caught in the middle of a lease shows less than promised."""
-    seen, run, folder = honest
+def test_no_worker_was_killed(completed_run: CompletedRun) -> None:
+    """A run in which no worker was killed during a lease fails that check."""
+    evidence, run, directory = completed_run
 
-    assert wrong(seen, replace(run, strike=None), folder) == ["a worker was killed in the middle of a lease"]
+    assert failed_checks(evidence, replace(run, strike=None), directory) == [
+        "a worker was killed in the middle of a lease"
+    ]

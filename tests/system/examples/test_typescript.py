@@ -1,4 +1,4 @@
-"""The client in TypeScript: its types come from the description, and it works for a real service."""
+"""The TypeScript client: types generated from the OpenAPI document, and a worker run against a service."""
 
 from __future__ import annotations
 
@@ -16,54 +16,56 @@ from tests.service.running import HOST, Running, serving
 ROOT = Path(__file__).parents[3]
 SOURCE = ROOT / "examples" / "typescript"
 MODULES = ROOT / ".venv" / "typescript" / "node_modules"
-# Each of these is an error: the compiler refuses the file if one of them is not.
-WRONG = """
+# Every marked line must be a type error. Otherwise the compiler rejects the file.
+TYPE_ERRORS = """
 import { connect } from "./client.js";
 const client = connect("http://127.0.0.1", "key");
 // @ts-expect-error no such path
 await client.POST("/v1/tasks/clame", { body: { worker: "w" } });
 // @ts-expect-error no such field
 await client.POST("/v1/tasks/claim", { body: { worker: "w", colour: "red" } });
-// @ts-expect-error a field that must be there
+// @ts-expect-error missing required field
 await client.POST("/v1/tasks/claim", { body: { queue: "q" } });
-// @ts-expect-error another type
+// @ts-expect-error wrong type
 await client.POST("/v1/tasks/heartbeat", { body: { task_id: "t", fencing_token: "1" } });
-// @ts-expect-error a header that must be there
+// @ts-expect-error missing required header
 await client.POST("/v1/tasks/submit", { body: { task_id: "t", fencing_token: 1 } });
-// @ts-expect-error not one of the words
+// @ts-expect-error invalid enum value
 await client.POST("/v1/tasks", { body: { queue: "q", kind: "k", brief: {}, effect_class: "write" } });
 const { data } = await client.GET("/v1/tasks/{task_id}", { params: { path: { task_id: "t" } } });
-// @ts-expect-error an answer has no such field
+// @ts-expect-error no such field in the response
 data?.colour;
 export const brief: { [name: string]: unknown } | undefined = data?.brief;
 export const state: string | undefined = data?.state;
 """
 
 
-def ran(*command: str, cwd: Path, **env: str) -> subprocess.CompletedProcess[str]:
-    """A program of node's, to its end."""
-    words = ["node", *command]
+def run_node(*command: str, cwd: Path, **env: str) -> subprocess.CompletedProcess[str]:
+    """Run a Node.js program to completion."""
+    argv = ["node", *command]
     path = {"PATH": str(Path(shutil.which("node") or "node").parent)}
     return subprocess.run(
-        words, cwd=cwd, env={**path, **env}, capture_output=True, text=True, timeout=120, check=False
+        argv, cwd=cwd, env={**path, **env}, capture_output=True, text=True, timeout=120, check=False
     )
 
 
 @pytest.fixture(scope="module")
 def built(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The example, with types made from the description, compiled beside everything that must not compile."""
+    """The directory of the compiled example, with its generated types and the expected type errors."""
     assert MODULES.is_dir(), "run `make typescript`"
-    folder = tmp_path_factory.mktemp("typescript")
+    directory = tmp_path_factory.mktemp("typescript")
     for name in ("client.ts", "worker.ts", "tsconfig.json", "package.json"):
-        shutil.copy(SOURCE / name, folder)
-    (folder / "node_modules").symlink_to(MODULES)
-    (folder / "openapi.json").write_text(text())
-    (folder / "wrong.ts").write_text(WRONG)
-    made = ran("node_modules/openapi-typescript/bin/cli.js", "openapi.json", "-o", "tessera.d.ts", cwd=folder)
-    assert made.returncode == 0, made.stderr
-    compiled = ran("node_modules/typescript/bin/tsc", cwd=folder)
+        shutil.copy(SOURCE / name, directory)
+    (directory / "node_modules").symlink_to(MODULES)
+    (directory / "openapi.json").write_text(text())
+    (directory / "wrong.ts").write_text(TYPE_ERRORS)
+    generated = run_node(
+        "node_modules/openapi-typescript/bin/cli.js", "openapi.json", "-o", "tessera.d.ts", cwd=directory
+    )
+    assert generated.returncode == 0, generated.stderr
+    compiled = run_node("node_modules/typescript/bin/tsc", cwd=directory)
     assert compiled.returncode == 0, compiled.stdout
-    return folder
+    return directory
 
 
 @pytest.fixture(scope="module")
@@ -74,21 +76,17 @@ def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
 
 
 def test_every_operation_has_its_types(built: Path) -> None:
-    """The generated types have each operation of the description, and the compiler holds the example to
-    them: what is wrong in a request, or expected wrongly of an answer, does not compile.
-    """
+    """The generated types cover every operation, and invalid requests or response fields do not compile."""
     types = (built / "tessera.d.ts").read_text()
     operations: list[dict[str, Any]] = [
         operation for methods in document()["paths"].values() for operation in methods.values()
     ]
-    assert [one["operationId"] for one in operations if f"    {one['operationId']}: {{" not in types] == []
+    assert [item["operationId"] for item in operations if f"    {item['operationId']}: {{" not in types] == []
     assert (built / "build" / "wrong.js").is_file()
 
 
 def test_a_worker_claims_and_submits(service: Running, built: Path) -> None:
-    """The worker does what is on the queue, a failure too, prints its receipts, and ends when there is no
-    more; of kinds that it was not told to do it takes none.
-    """
+    """The worker processes its kinds of task, including a failing one, prints the receipts and exits."""
     queue = service.queue("words", max_attempts=1)
     good = service.enqueue(queue, brief={"text": "one two  three"})
     bad = service.enqueue(queue, brief={"text": 4})
@@ -97,24 +95,24 @@ def test_a_worker_claims_and_submits(service: Running, built: Path) -> None:
 
     other = service.enqueue(queue, kind="other", priority=9)
 
-    done = ran("build/worker.js", queue, "ts", "k", cwd=built, **store)
+    done = run_node("build/worker.js", queue, "ts", "k", cwd=built, **store)
 
     assert done.returncode == 0, done.stderr
     receipts = [line.split() for line in done.stdout.splitlines()]
-    assert [words[:2] for words in receipts] == [[good, "done"], [bad, "dead"]]
+    assert [fields[:2] for fields in receipts] == [[good, "done"], [bad, "dead"]]
     (result,) = service.get(f"/v1/tasks/{good}/results").json["results"]
     assert (result["output"], result["worker"], result["sha256"]) == ({"words": 3}, "ts", receipts[0][2])
     assert service.get(f"/v1/tasks/{other}").json["state"] == "ready"
     assert "no text" in service.get(f"/v1/tasks/{bad}").json["last_error"]
 
 
-def test_a_refusal_is_thrown(service: Running, built: Path) -> None:
-    """What the service refuses ends the worker with the code and the detail, and never shows the key."""
+def test_an_api_error_is_thrown(service: Running, built: Path) -> None:
+    """An API error stops the worker with its code and detail, and the output never contains the key."""
     key = service.key(queues=["elsewhere"])
     service.queue("mine")
     store = {"TESSERA_STORE": f"http://{HOST}:{service.port}", "TESSERA_KEY": key}
 
-    refused = ran("build/worker.js", "mine", cwd=built, **store)
+    refused = run_node("build/worker.js", "mine", cwd=built, **store)
 
     assert refused.returncode == 1
     assert "Refused: forbidden: " in refused.stderr

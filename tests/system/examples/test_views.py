@@ -1,4 +1,4 @@
-"""What the terminal shows."""
+"""The demo's terminal output."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ def look(seconds: float, done: int, news: list[str] | None = None) -> Look:
     return Look(seconds, expected=10, queues=queues, doing={"worker-1": "json/[x].py"}, news=news or [])
 
 
-def test_lines_at_most_one_a_second() -> None:
-    """News of looks in between wait for the next line; a line that would say the same again is left out."""
+def test_at_most_one_line_per_second() -> None:
+    """Messages between two lines are added to the next line, and unchanged lines are not repeated."""
     console = Console(file=StringIO(), width=40)
     with view_on(console) as view:
         for seconds, done, news in [
@@ -39,12 +39,12 @@ def test_lines_at_most_one_a_second() -> None:
 
 
 def test_live_view_on_a_terminal() -> None:
-    """A terminal gets six counts per queue, progress, who does what, and the news, as they are written."""
+    """A terminal shows six counts per queue, progress, each worker's task and messages, ignoring markup."""
     console = Console(file=StringIO(), width=100, height=40, force_terminal=True, color_system=None)
     with view_on(console) as view:
         view.show(look(3, 4, ["worker-1 failed at [bold]x"]))
 
     assert isinstance(console.file, StringIO)
     shown = console.file.getvalue()
-    for words in ("dead", "cancelled", "4 of 10 tasks", "json/[x].py", "worker-1 failed at [bold]x"):
-        assert words in shown
+    for expected in ("dead", "cancelled", "4 of 10 tasks", "json/[x].py", "worker-1 failed at [bold]x"):
+        assert expected in shown

@@ -1,4 +1,4 @@
-"""The worker and what it does for each kind of task, on a real store with a scripted clock."""
+"""The demo's worker and its handler for each kind of task, on a real store with a simulated clock."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from tessera.worker import Split
 SwarmOn = Callable[..., Any]
 
 
-def lease_on(kind: str, brief: dict[str, object], **more: object) -> Lease:
-    """A lease as a worker gets it."""
+def lease_on(kind: str, brief: dict[str, object], **overrides: object) -> Lease:
+    """Build a lease with the given kind and brief."""
     fields = dict(
         task_id="t_1",
         queue="study",
@@ -39,7 +39,7 @@ def lease_on(kind: str, brief: dict[str, object], **more: object) -> Lease:
         parent_id=None,
         depth=0,
     )
-    return Lease(**{**fields, **more})
+    return Lease(**{**fields, **overrides})
 
 
 def events(swarm: Any, kind: str) -> list[str]:
@@ -47,7 +47,7 @@ def events(swarm: Any, kind: str) -> list[str]:
 
 
 def test_whole_run(swarm_on: SwarmOn) -> None:
-    """Every task that the plan foresees is done, and no other; the report rests on every package."""
+    """Exactly the planned tasks are done, and the report covers every package."""
     swarm = swarm_on("json", "tomllib")
     swarm.finish()
     tasks = swarm.store.tasks(limit=1000).tasks
@@ -60,7 +60,7 @@ def test_whole_run(swarm_on: SwarmOn) -> None:
 
 
 def test_staged_failure_is_retried(swarm_on: SwarmOn) -> None:
-    """The chosen file's first attempt fails with its error kept; the second succeeds."""
+    """The chosen file's first attempt fails and its error is kept. The second attempt succeeds."""
     swarm = swarm_on("json", "tomllib")
     swarm.finish()
     [task_id] = events(swarm, "retry_scheduled")
@@ -72,8 +72,8 @@ def test_staged_failure_is_retried(swarm_on: SwarmOn) -> None:
     assert (failed.error or "").startswith("OSError: ")
 
 
-def test_refused_package(swarm_on: SwarmOn) -> None:
-    """A reviewer may say no: the package is handed in without its files, and the report says why."""
+def test_rejected_package(swarm_on: SwarmOn) -> None:
+    """If the reviewer rejects a package, its files are skipped and the report gives the reason."""
     swarm = swarm_on("json", "tomllib")
     parked = f"study-{swarm.plan.asks_first}"
     while swarm.store.task(parked).wait_reason != "input":
@@ -88,8 +88,8 @@ def test_refused_package(swarm_on: SwarmOn) -> None:
     assert "was not studied, as the reviewer wished: another day" in page
 
 
-def test_told_to_stop(swarm_on: SwarmOn) -> None:
-    """A worker that is told to stop in the middle of a file gives it back, and no failure is counted."""
+def test_a_stopped_worker_releases_its_task(swarm_on: SwarmOn) -> None:
+    """A worker that is stopped during a task releases it without counting a failure."""
     swarm = swarm_on("json")
     while not [
         task for task in swarm.store.tasks("study", "ready", "file").tasks if not task.brief["stumble"]
@@ -111,8 +111,9 @@ def test_told_to_stop(swarm_on: SwarmOn) -> None:
 
 
 def test_large_packages_come_in_waves(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A package with more files than a split may have children is split again and again, each wave closed by
-    a child that waits for all of it.
+    """A package with more files than one split allows is split in several waves.
+
+    The last child of each wave depends on all the others.
     """
     files = [f"json/m{number}.py" for number in range(2 * WAVE + 1)]
     monkeypatch.setattr("examples.stdlib_swarm.work.files_of", lambda package: files)
@@ -121,15 +122,15 @@ def test_large_packages_come_in_waves(monkeypatch: pytest.MonkeyPatch) -> None:
     children: list[object] = []
     while isinstance(outcome := act(lease_on("package", brief, children=children)), Split):
         waves.append(outcome.children)
-        children += [Child(one["kind"]) for one in outcome.children]
+        children += [Child(child["kind"]) for child in outcome.children]
 
     assert [len(wave) for wave in waves] == [WAVE + 1, WAVE + 1, 2]
-    assert [one["brief"]["file"] for wave in waves for one in wave[:-1]] == files
+    assert [child["brief"]["file"] for wave in waves for child in wave[:-1]] == files
     assert all(wave[-1]["after"] == list(range(len(wave) - 1)) for wave in waves)
 
 
 class Child:
-    """A child that came to nothing."""
+    """A stub of a finished child task without output."""
 
     output = None
 
@@ -138,7 +139,7 @@ class Child:
 
 
 def test_plan_counts_waves(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The plan knows beforehand how many tasks there will be."""
+    """The plan predicts the total number of tasks, including those of each wave."""
     files = [f"json/m{number}.py" for number in range(2 * WAVE + 1)]
     monkeypatch.setattr("examples.stdlib_swarm.plan.files_of", lambda package: files)
 
@@ -146,7 +147,7 @@ def test_plan_counts_waves(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_unknown_packages() -> None:
-    """What this machine has no source of is refused by name, and so is nothing at all."""
+    """An unknown package is rejected by name, and so is an empty list."""
     with pytest.raises(LookupError, match="no_such_package"):
         plan_for(["json", "no_such_package"])
     with pytest.raises(LookupError, match="standard library"):

@@ -22,7 +22,8 @@ from tests.system.model.spec.schedules import schedule_view
 from tests.system.model.spec.views import task_view
 
 PAGE = 1_000
-PRIVATE = "private"  # occurs in every brief, input, output, error and reason, and must not reach the log
+# occurs in every brief, input, output, error and reason, and must not reach the event log
+PRIVATE = "private"
 
 
 def plain(value: Any) -> Any:

@@ -1,4 +1,4 @@
-"""What the histories must reach, and which operations the model leaves out."""
+"""The situations that the histories must reach, and the operations that the model leaves out."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ EXEMPT = {
 # The runner imports through `import_lines`, which calls this operation.
 MODELLED = {*OPERATIONS, "import_entries"}
 
-# Situations in which features meet. Each name is counted by a `model.reach` call.
+# Situations in which features interact. Each name is counted by a `model.reach` call.
 WORKFLOW = (
     "a requeued task receives dependency outputs",
     "a requeued parent receives its children",

@@ -1,4 +1,4 @@
-"""The state transition that each task event stands for (conformance/spec.md §8)."""
+"""The state transition that each task event represents, as defined in conformance/spec.md."""
 
 # event -> (the task's possible states before it, its possible states after it)
 TRANSITIONS = {

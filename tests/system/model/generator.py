@@ -17,7 +17,7 @@ from tests.system.model.spec.entities import EFFECT_CLASSES, KINDS, SECOND, Task
 
 Call = tuple[str, dict[str, Any]]
 
-# There are few names, so that operations meet, and short durations, so that timers matter.
+# Few names make operations collide, and short durations make timers matter.
 QUEUES = ("alpha", "beta")
 TASK_IDS = tuple("abcdefgh")
 UNIQUE_KEYS = ("k1", "k2")

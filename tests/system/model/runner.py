@@ -204,7 +204,7 @@ class Runner:
             self.handles.append(tessera.open(url, runtime=self.runtime))
 
     def _continue_with(self, url: str) -> None:
-        """Switch to a store that has another log."""
+        """Switch to a store with a different event log."""
         self.close()
         self._open(url)
         self.model.observed = Observed()

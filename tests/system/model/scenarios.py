@@ -1,7 +1,7 @@
 """Compose a history: random calls, interleaved with scenarios that steer towards deep situations.
 
-A scenario is only a source of steps; the model checks them like any others. Random calls may disturb a
-scenario, which then continues with calls that are refused or have no effect.
+A scenario is only a source of steps, which the model checks like any others. Random calls may disturb a
+scenario, which then continues with calls that are rejected or have no effect.
 """
 
 from __future__ import annotations
@@ -93,7 +93,7 @@ class History(Generator):
         return name
 
     def lease(self, name: str) -> Calls:
-        """Try to get a task leased, and return whether it is."""
+        """Try to lease a task, and return True on success."""
         for _ in range(3):
             task = self.find(name)
             if task is None or task.state != "ready":
@@ -287,7 +287,7 @@ class History(Generator):
     # Transfers and the end of a run
 
     def export_and_import(self) -> Calls:
-        """Add what imports have failed on, then continue in a store that imports this one."""
+        """Add data that has broken imports before, then continue in a store that imports this one."""
         queue = self.pick(QUEUES)
         if not self.runner.calls["import_entries"]:
             yield call("set_instructions", queue=queue, text=self.text())

@@ -26,7 +26,7 @@ SHRINK_SECONDS = float(os.environ.get("TESSERA_MODEL_SHRINK_SECONDS", 60))
 
 @dataclass
 class Run:
-    """The steps that ran, and how they ended."""
+    """The steps of a run and its outcome."""
 
     steps: list[Step] = field(default_factory=list)
     outcomes: list[str] = field(default_factory=list)
@@ -36,7 +36,7 @@ class Run:
 
     @property
     def failure(self) -> object:
-        """What stays the same while a failing history shrinks."""
+        """The identity of the failure, which must stay the same while the history shrinks."""
         rule = self.error.rule if isinstance(self.error, Mismatch) else repr(self.error)[:40]
         return self.error and (self.steps[-1].name, rule)
 

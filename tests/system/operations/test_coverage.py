@@ -1,4 +1,4 @@
-"""What the tests of verbs cover: every verb, and every code it can be refused with."""
+"""Checks that the tests cover every operation and every error code that it can return."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from tests.support.refusals import ELSEWHERE, EVERY_VERB, REFUSALS
 VERBS = ()
 TESTS = Path(__file__).parents[2]
 HELPERS = {"refused", "refused_after_lapse"}
-# Methods of the library that are another name of a verb.
-SAME = {"claim_or_wait": "claim", "claim_batch_or_wait": "claim_batch"}
+# Library methods that are aliases of an operation.
+ALIASES = {"claim_or_wait": "claim", "claim_batch_or_wait": "claim_batch"}
 
 
 @cache
@@ -29,21 +29,23 @@ def trees() -> dict[str, ast.Module]:
 
 
 @cache
-def refusals() -> set[tuple[str, str]]:
-    """Every (verb, code) that some test provokes by `refused(harness, "code", store.verb, …)`."""
+def tested_errors() -> set[tuple[str, str]]:
+    """Return each (operation, code) pair that a test triggers with `refused(harness, "code",
+    store.method)`.
+    """
     found = set()
     for tree in trees().values():
         for node in ast.walk(tree):
             if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id in HELPERS:
-                code, verb = node.args[1:3]
-                name = verb.attr if isinstance(verb, ast.Attribute) else "any"
-                assert isinstance(code, ast.Constant), "a code is written out where it is expected"
-                found.add((SAME.get(name, name.removesuffix("_page")), code.value))
+                code, operation = node.args[1:3]
+                name = operation.attr if isinstance(operation, ast.Attribute) else "any"
+                assert isinstance(code, ast.Constant), "the expected code must be a literal"
+                found.add((ALIASES.get(name, name.removesuffix("_page")), code.value))
     return found
 
 
-def test_every_verb_has_its_file() -> None:
-    """Each verb of the surface is claimed by exactly one test file, whose `VERBS` says so."""
+def test_every_operation_has_one_test_file() -> None:
+    """Each operation is listed in the `VERBS` of exactly one test file."""
     claimed: list[str] = []
     for tree in trees().values():
         for node in tree.body:
@@ -52,14 +54,14 @@ def test_every_verb_has_its_file() -> None:
     assert sorted(claimed) == sorted(SURFACE)
 
 
-def test_every_refusal_of_a_verb_is_provoked() -> None:
-    """Every code in the table of refusals is provoked on its verb by a test, and no other code is."""
-    for verb in SURFACE:
-        provoked = {code for name, code in refusals() if name == verb}
-        assert provoked - EVERY_VERB == REFUSALS[verb], verb
+def test_every_error_of_every_operation_is_triggered() -> None:
+    """The tests trigger exactly the codes that `REFUSALS` lists for each operation."""
+    for operation in SURFACE:
+        triggered = {code for name, code in tested_errors() if name == operation}
+        assert triggered - EVERY_VERB == REFUSALS[operation], operation
 
 
 def test_every_code_is_reached_or_belongs_elsewhere() -> None:
-    """The codes of the product are those that the queue gives and those of its other parts, without a gap."""
-    assert {code for _, code in refusals()} == EVERY_VERB | set().union(*REFUSALS.values())
-    assert REGISTRY.keys() - ELSEWHERE == {code for _, code in refusals()}
+    """Every registered error code is either triggered by these tests or listed in `ELSEWHERE`."""
+    assert {code for _, code in tested_errors()} == EVERY_VERB | set().union(*REFUSALS.values())
+    assert REGISTRY.keys() - ELSEWHERE == {code for _, code in tested_errors()}

@@ -1,4 +1,4 @@
-"""What every verb of the surface does with a bad key, a bad body and a closed store."""
+"""How every operation handles an invalid key, an invalid body and a closed store."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.harness import StoreHarness
 from tests.support.refusals import EVERY_VERB, REFUSALS, refusals_store_nothing, refused
 
 LEASE = {"task_id": "t", "fencing_token": 1}
-ASKS: dict[str, dict[str, Any]] = {
+REQUESTS: dict[str, dict[str, Any]] = {
     "define_queue": {"name": "other"},
     "pause_queue": {"name": "q"},
     "resume_queue": {"name": "q"},
@@ -132,59 +132,59 @@ ASKS: dict[str, dict[str, Any]] = {
     "workspace_secret": {"workspace_id": "ws_a"},
 }
 VERBS = sorted(SURFACE)
-NO_REQUESTS = [
+MALFORMED_BODIES = [
     b"", b" ", b"null", b"[]", b"1", b'"x"', b"{", b"{}{}", b"{} x", b"\xef\xbb\xbf{}", b"{'a':1}",
     b'{"\xff":1}', "{}".encode("utf-16"), b"[" * 100_000, b'{"unknown":' + b"[" * 100_000,
     b'{"a":"\\ud800"}', b"{}\x00",
 ]  # fmt: skip
-OF_ANY_TYPE: list[Any] = [
+JSON_VALUES: list[Any] = [
     None, True, False, 0, 1, -1, 1.5, 2**53, "", "x", "x\n", "*", [], [None], [""], {}, {"a": 1},
 ]  # fmt: skip
 
 
 @pytest.fixture
-def stocked(harness: StoreHarness) -> StoreHarness:
-    """A harness with a task `t` that is leased under its first token, and its model job `j`."""
+def populated(harness: StoreHarness) -> StoreHarness:
+    """A harness with a task `t`, leased with fencing token 1, and its model job `j`."""
     harness.leased(task_id="t")
     harness.store.register_job("t", 1, "j", "m")
     return harness
 
 
-def body(verb: str, **changes: Any) -> bytes:
-    """A verb's request as JSON, with some fields changed."""
-    return json.dumps({**ASKS[verb], **changes}).encode()
+def body(operation: str, **changes: Any) -> bytes:
+    """Return an operation's sample request as JSON, with `changes` applied."""
+    return json.dumps({**REQUESTS[operation], **changes}).encode()
 
 
-@pytest.mark.parametrize("verb", VERBS)
-def test_the_sample_requests_are_well_formed(stocked: StoreHarness, verb: str) -> None:
-    """Each sample is accepted as a request, so that what the tests below change is all that is wrong."""
+@pytest.mark.parametrize("operation", VERBS)
+def test_the_sample_requests_are_well_formed(populated: StoreHarness, operation: str) -> None:
+    """Each sample request is valid, so the tests below fail only because of what they change."""
     try:
-        stocked.raw(verb, body(verb))
-    except TesseraError as refusal:
-        assert refusal.code in {"not_found", "invalid_state"}  # noqa: PT017 - most are not refused
+        populated.raw(operation, body(operation))
+    except TesseraError as error:
+        assert error.code in {"not_found", "invalid_state"}  # noqa: PT017 - most samples succeed
 
 
-@pytest.mark.parametrize("verb", VERBS)
-def test_a_key_that_does_not_count(stocked: StoreHarness, verb: str) -> None:
-    """An unknown, a revoked and an expired key are refused, whatever they ask."""
+@pytest.mark.parametrize("operation", VERBS)
+def test_invalid_keys_are_rejected(populated: StoreHarness, operation: str) -> None:
+    """Unknown, revoked and expired keys are rejected, whatever the request contains."""
     everything = {"scopes": ["admin"], "effect_classes": ["read", "write-repo"]}
-    revoked, expired = stocked.key(**everything), stocked.key(**everything, days=1)
-    stocked.store.revoke_key(stocked.store.keys()[0].key_id)
-    stocked.world.pass_seconds(DAY_SECONDS)
-    for key in (stocked.store.as_key("nobody's"), revoked, expired):
-        for ask in (body(verb), b"no request at all"):
-            refused(stocked, "unauthorized", key._door.call, verb, ask)
+    revoked, expired = populated.key(**everything), populated.key(**everything, days=1)
+    populated.store.revoke_key(populated.store.keys()[0].key_id)
+    populated.world.pass_seconds(DAY_SECONDS)
+    for key in (populated.store.as_key("nobody's"), revoked, expired):
+        for request in (body(operation), b"no request at all"):
+            refused(populated, "unauthorized", key._door.call, operation, request)
 
 
-def test_a_secret_may_be_anything(harness: StoreHarness) -> None:
-    """No text makes the look-up of a key fail: it is nobody's."""
+def test_arbitrary_strings_are_unauthorized(harness: StoreHarness) -> None:
+    """Any string that is not a key gives `unauthorized`, rather than an error in the key lookup."""
     for secret in ("", "tessera_", "é", "\ud800", "x" * 100_000):
         refused(harness, "unauthorized", harness.store.as_key(secret).queues)
 
 
 @pytest.mark.parametrize("grant", [{}, {"days": 1}])
-def test_a_key_counts_to_its_last_microsecond(harness: StoreHarness, grant: dict[str, int]) -> None:
-    """A key expires when its days are over, fourteen unless said, and not before."""
+def test_a_key_is_valid_until_its_last_microsecond(harness: StoreHarness, grant: dict[str, int]) -> None:
+    """A key expires exactly at the end of its lifetime, which is 14 days by default."""
     key = harness.key(**grant)
     harness.world.pass_seconds(grant.get("days", 14) * DAY_SECONDS - 0.000001)
     assert [queue.name for queue in key.queues()] == ["q"]
@@ -192,58 +192,64 @@ def test_a_key_counts_to_its_last_microsecond(harness: StoreHarness, grant: dict
     refused(harness, "unauthorized", key.queues)
 
 
-@pytest.mark.parametrize("verb", VERBS)
-def test_a_body_that_is_no_request(stocked: StoreHarness, verb: str) -> None:
-    """What is no JSON object in UTF-8 is refused by every verb, however long or deep it is."""
-    for raw in NO_REQUESTS:
-        refused(stocked, "invalid_request", stocked.raw, verb, raw)
+@pytest.mark.parametrize("operation", VERBS)
+def test_malformed_bodies_are_rejected(populated: StoreHarness, operation: str) -> None:
+    """Every operation rejects a body that is not a UTF-8 JSON object, however long or nested it is."""
+    for raw in MALFORMED_BODIES:
+        refused(populated, "invalid_request", populated.raw, operation, raw)
 
 
-@pytest.mark.parametrize("verb", VERBS)
-def test_a_field_too_many_or_too_few(stocked: StoreHarness, verb: str) -> None:
-    """A field that the verb does not know is refused, and so is the lack of one that has no default."""
-    refusal = refused(stocked, "invalid_request", stocked.raw, verb, body(verb, spare=None))
-    assert "'spare'" in refusal.detail
-    for field in msgspec.structs.fields(SURFACE[verb].ask):
+@pytest.mark.parametrize("operation", VERBS)
+def test_unknown_and_missing_fields_are_rejected(populated: StoreHarness, operation: str) -> None:
+    """An unknown field is rejected, and so is a missing required field."""
+    error = refused(populated, "invalid_request", populated.raw, operation, body(operation, spare=None))
+    assert "'spare'" in error.detail
+    for field in msgspec.structs.fields(SURFACE[operation].ask):
         if field.required:
-            ask = {name: value for name, value in ASKS[verb].items() if name != field.name}
-            refusal = refused(stocked, "invalid_request", stocked.raw, verb, json.dumps(ask).encode())
-            assert f"'{field.name}'" in refusal.detail
+            request = {name: value for name, value in REQUESTS[operation].items() if name != field.name}
+            error = refused(
+                populated, "invalid_request", populated.raw, operation, json.dumps(request).encode()
+            )
+            assert f"'{field.name}'" in error.detail
 
 
-@pytest.mark.parametrize("verb", VERBS)
-def test_fields_of_any_type(stocked: StoreHarness, verb: str) -> None:
-    """Whatever JSON a field holds, the verb answers or refuses with a code of its own, and breaks nowhere."""
-    for field in SURFACE[verb].ask.__struct_fields__:
-        for value in OF_ANY_TYPE:
+@pytest.mark.parametrize("operation", VERBS)
+def test_fields_of_any_type(populated: StoreHarness, operation: str) -> None:
+    """Any JSON value in any field gives a result or one of the operation's listed error codes."""
+    for field in SURFACE[operation].ask.__struct_fields__:
+        for value in JSON_VALUES:
             try:
-                with refusals_store_nothing(stocked.path):
-                    answer = stocked.raw(verb, body(verb, **{field: value}))
-            except TesseraError as refusal:
-                assert refusal.code in REFUSALS[verb]  # noqa: PT017 - some values are accepted
+                with refusals_store_nothing(populated.path):
+                    result = populated.raw(operation, body(operation, **{field: value}))
+            except TesseraError as error:
+                assert error.code in REFUSALS[operation]  # noqa: PT017 - some values are accepted
             else:
-                assert isinstance(answer, msgspec.Struct)
+                assert isinstance(result, msgspec.Struct)
 
 
-def test_a_closed_store(harness: StoreHarness) -> None:
-    """A store that was closed says that it cannot answer, whatever it is asked."""
+def test_a_closed_store_is_unavailable(harness: StoreHarness) -> None:
+    """Every operation on a closed store fails with `unavailable`."""
     harness.store.close()
-    for verb in VERBS:
-        refused(harness, "unavailable", harness.raw, verb, body(verb))
+    for operation in VERBS:
+        refused(harness, "unavailable", harness.raw, operation, body(operation))
     harness.reopened()
 
 
-@pytest.mark.parametrize("verb", ["enqueue", "heartbeat", "submit", "cancel", "issue_key"])
-def test_what_nobody_foresaw(stocked: StoreHarness, caplog: pytest.LogCaptureFixture, verb: str) -> None:
-    """A store whose file lost a table answers `internal` without a word of why, and keeps nothing."""
-    with caplog.at_level(logging.CRITICAL, "tessera"), closing(apsw.Connection(str(stocked.path))) as file:
+@pytest.mark.parametrize("operation", ["enqueue", "heartbeat", "submit", "cancel", "issue_key"])
+def test_an_unexpected_error_is_internal(
+    populated: StoreHarness, caplog: pytest.LogCaptureFixture, operation: str
+) -> None:
+    """An operation on a store with a missing table fails with `internal`, reveals no cause and stores
+    nothing.
+    """
+    with caplog.at_level(logging.CRITICAL, "tessera"), closing(apsw.Connection(str(populated.path))) as file:
         file.execute("alter table events rename to lost")
-        refusal = refused(stocked, "internal", stocked.raw, verb, body(verb))
+        error = refused(populated, "internal", populated.raw, operation, body(operation))
         file.execute("alter table lost rename to events")
-    assert refusal.detail == "An unexpected error occurred."
+    assert error.detail == "An unexpected error occurred."
 
 
-def test_every_code_of_every_verb_is_listed() -> None:
-    """The samples and the table of refusals name exactly the verbs of the surface."""
-    assert ASKS.keys() == REFUSALS.keys() == SURFACE.keys()
+def test_every_operation_has_a_sample_and_error_codes() -> None:
+    """The sample requests and `REFUSALS` cover exactly the operations in `SURFACE`."""
+    assert REQUESTS.keys() == REFUSALS.keys() == SURFACE.keys()
     assert not EVERY_VERB & set().union(*REFUSALS.values())

@@ -1,4 +1,4 @@
-"""Lists of names: all of them come in pages, by one rule."""
+"""All operations that list names share one pagination scheme."""
 
 from __future__ import annotations
 
@@ -53,32 +53,32 @@ IDS = {
 }
 
 
-def _names(verb: str, answer: Any) -> list[str]:
-    return [getattr(one, IDS[verb]) if verb in IDS else one for one in answer]
+def _names(operation: str, items: Any) -> list[str]:
+    return [getattr(item, IDS[operation]) if operation in IDS else item for item in items]
 
 
-def test_every_list_of_names_is_here() -> None:
-    """Each verb that lists names has its maker in these tests, and its page in the library."""
+def test_every_list_operation_is_covered() -> None:
+    """`MAKERS` has a factory for every operation that lists names."""
     assert {row.name for row in SURFACE.values() if row.ask is ListNames} == MAKERS.keys()
 
 
-def test_pages_have_their_bounds(harness: StoreHarness) -> None:
-    """A page of nothing, or of more than a page may have, is refused."""
+def test_page_limits_out_of_range_are_rejected(harness: StoreHarness) -> None:
+    """A page limit of 0 or above the maximum is rejected."""
     refused(harness, "invalid_request", harness.store.queues_page, limit=0)
     refused(harness, "invalid_request", harness.store.keys_page, limit=PAGE_MAX + 1)
     refused(harness, "invalid_request", harness.store.workspaces_page, limit=0)
 
 
-@pytest.mark.parametrize("verb", MAKERS)
-def test_pages_hold_everything_once(harness: StoreHarness, verb: str) -> None:
-    """Pages of two follow each other by `next` to an end that says so, and hold what the whole list holds."""
-    made = {MAKERS[verb](harness, n) for n in range(5)}
-    page_of = getattr(harness.store, f"{verb}_page")
+@pytest.mark.parametrize("operation", MAKERS)
+def test_pages_contain_every_item_once(harness: StoreHarness, operation: str) -> None:
+    """Following `next` through pages of two yields the whole list, and `next` is None on the last page."""
+    created = {MAKERS[operation](harness, n) for n in range(5)}
+    page_of = getattr(harness.store, f"{operation}_page")
 
     found, after = [], None
     while True:
         page = page_of(limit=2, after=after)
-        names = _names(verb, getattr(page, verb))
+        names = _names(operation, getattr(page, operation))
         assert 0 < len(names) <= 2
         found += names
         if page.next is None:
@@ -87,33 +87,33 @@ def test_pages_hold_everything_once(harness: StoreHarness, verb: str) -> None:
         after = page.next
 
     assert found == sorted(set(found))
-    assert made <= set(found)
-    assert found == _names(verb, getattr(harness.store, verb)())
+    assert created <= set(found)
+    assert found == _names(operation, getattr(harness.store, operation)())
     assert page_of(limit=len(found)).next is None
-    assert getattr(page_of(after=found[-1]), verb) == []
+    assert getattr(page_of(after=found[-1]), operation) == []
 
 
-@pytest.mark.parametrize("verb", MAKERS)
-def test_limits_of_a_page(harness: StoreHarness, verb: str) -> None:
-    """A page has 1 to 1,000 names, and 100 of them if nobody says how many."""
+@pytest.mark.parametrize("operation", MAKERS)
+def test_limits_of_a_page(harness: StoreHarness, operation: str) -> None:
+    """The page limit must be between 1 and 1,000, and defaults to 100."""
     for limit in (0, PAGE_MAX + 1):
         with pytest.raises(InvalidRequest, match="limit"):
-            getattr(harness.store, f"{verb}_page")(limit=limit)
+            getattr(harness.store, f"{operation}_page")(limit=limit)
     for n in range(101):
-        MAKERS[verb](harness, n)
-    assert len(getattr(getattr(harness.store, f"{verb}_page")(), verb)) == 100
+        MAKERS[operation](harness, n)
+    assert len(getattr(getattr(harness.store, f"{operation}_page")(), operation)) == 100
 
 
-@pytest.mark.parametrize("verb", ["queues", "keys"])
-def test_a_whole_list_is_longer_than_a_page(harness: StoreHarness, verb: str) -> None:
-    """The library's lists go on after the largest page, and keys come in the order they were made."""
-    made = [MAKERS[verb](harness, n) for n in range(PAGE_MAX + 1)]
+@pytest.mark.parametrize("operation", ["queues", "keys"])
+def test_list_methods_fetch_every_page(harness: StoreHarness, operation: str) -> None:
+    """The library's list methods continue past the largest page, and list keys in creation order."""
+    created = [MAKERS[operation](harness, n) for n in range(PAGE_MAX + 1)]
 
-    assert [name for name in _names(verb, getattr(harness.store, verb)()) if name != "q"] == made
+    assert [name for name in _names(operation, getattr(harness.store, operation)()) if name != "q"] == created
 
 
-def test_a_page_of_what_is_in_sight(harness: StoreHarness) -> None:
-    """A page is filled with what exists for its reader, however much else lies between."""
+def test_pages_skip_hidden_items(harness: StoreHarness) -> None:
+    """A page is filled with items that the caller can see, however many hidden items lie between them."""
     for n in range(6):
         queue = _queue(harness, n)
         workspace = harness.store.define_workspace(f"ws_{n}", "W").workspace_id
@@ -131,5 +131,5 @@ def test_a_page_of_what_is_in_sight(harness: StoreHarness) -> None:
         "list-0003",
         None,
     ]
-    assert [one.workspace_id for one in inside.workspaces_page(limit=1).workspaces] == ["ws_3"]
+    assert [item.workspace_id for item in inside.workspaces_page(limit=1).workspaces] == ["ws_3"]
     assert plain.workspaces_page().workspaces == []

@@ -1,4 +1,4 @@
-"""What is found, grouped, requeued, cancelled and listed on SQLite is so on PostgreSQL: the same tests."""
+"""Runs the SQLite tests for finding, grouping, requeueing, cancelling and listing tasks on PostgreSQL."""
 
 from __future__ import annotations
 

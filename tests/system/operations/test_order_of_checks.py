@@ -1,4 +1,4 @@
-"""The order in which a verb refuses, when several things are wrong at once. (Contract §2.)"""
+"""Which error an operation returns when a request has several problems."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused, refused_after_lapse
 
 VERBS = ()
-# For each verb of a lease: its arguments after the task and the token, and the same with a bad body.
-LEASE_VERBS: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {
+# For each lease operation: valid and invalid arguments, apart from the task id and the fencing token.
+LEASE_OPERATIONS: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {
     "heartbeat": ({}, {"spare": 1}),
     "submit": ({"output": 1, "idempotency_key": "i"}, {"output": 1, "idempotency_key": ""}),
     "split": ({"children": [{"brief": {}}]}, {"children": [{"brief": []}]}),
@@ -23,8 +23,8 @@ LEASE_VERBS: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {
 
 
 @pytest.fixture
-def stocked(harness: StoreHarness) -> StoreHarness:
-    """A task `t` of one kind, held under a key that covers it."""
+def populated(harness: StoreHarness) -> StoreHarness:
+    """A harness with a task `t` of kind `k`, leased with an API key."""
     harness.queue("other")
     key = harness.key()
     harness.enqueue(task_id="t", effect_class="read")
@@ -32,81 +32,83 @@ def stocked(harness: StoreHarness) -> StoreHarness:
     return harness
 
 
-def call(store: Any, verb: str, task_id: str, token: object, *, bad: bool = False) -> Any:
-    """A verb of a lease, by its JSON: well formed, or with a bad body."""
-    fields = LEASE_VERBS[verb][bad]
-    ask = {"task_id": task_id, "fencing_token": token, **fields}
-    return store._door.call(verb, json.dumps(ask).encode())
+def call(store: Any, operation: str, task_id: str, token: object, *, bad: bool = False) -> Any:
+    """Call a lease operation with a raw JSON body, which is invalid if `bad` is set."""
+    fields = LEASE_OPERATIONS[operation][bad]
+    request = {"task_id": task_id, "fencing_token": token, **fields}
+    return store._door.call(operation, json.dumps(request).encode())
 
 
-@pytest.mark.parametrize("verb", LEASE_VERBS)
-def test_the_key_then_the_body_then_the_task(stocked: StoreHarness, verb: str) -> None:
-    """A key that does not count comes before a bad body, that before an unknown task, then the grant."""
-    nobody, stranger = stocked.store.as_key("nobody's"), stocked.key(queues=["other"])
-    refused(stocked, "unauthorized", call, nobody, verb, "none", 9, bad=True)
-    refused(stocked, "invalid_request", call, stranger, verb, "none", 9, bad=True)
-    refused(stocked, "invalid_request", call, stranger, verb, "t", 1, bad=True)
-    refused(stocked, "not_found", call, stranger, verb, "none", 9)
+@pytest.mark.parametrize("operation", LEASE_OPERATIONS)
+def test_the_key_then_the_body_then_the_task(populated: StoreHarness, operation: str) -> None:
+    """The key is checked first, then the body, then that the task exists, then the key's grant."""
+    unknown_key, wrong_queue = populated.store.as_key("nobody's"), populated.key(queues=["other"])
+    refused(populated, "unauthorized", call, unknown_key, operation, "none", 9, bad=True)
+    refused(populated, "invalid_request", call, wrong_queue, operation, "none", 9, bad=True)
+    refused(populated, "invalid_request", call, wrong_queue, operation, "t", 1, bad=True)
+    refused(populated, "not_found", call, wrong_queue, operation, "none", 9)
 
 
-@pytest.mark.parametrize("verb", LEASE_VERBS)
-def test_the_grant_then_the_lease(stocked: StoreHarness, verb: str) -> None:
-    """The queue and the kind come before the token, a wrong token before the lease's owner."""
-    elsewhere, kinds = stocked.key(queues=["other"]), stocked.key(kinds=["x"])
-    for key in (elsewhere, kinds):
-        refused(stocked, "forbidden", call, key, verb, "t", 1)
-        refused(stocked, "forbidden", call, key, verb, "t", 9)
-    other = stocked.key()
-    refused(stocked, "stale_lease", call, other, verb, "t", 9)
-    refused(stocked, "scope_denied", call, other, verb, "t", 1)
+@pytest.mark.parametrize("operation", LEASE_OPERATIONS)
+def test_the_grant_then_the_lease(populated: StoreHarness, operation: str) -> None:
+    """Queue and kind access is checked before the fencing token, and the token before the lease holder."""
+    wrong_queue, wrong_kind = populated.key(queues=["other"]), populated.key(kinds=["x"])
+    for key in (wrong_queue, wrong_kind):
+        refused(populated, "forbidden", call, key, operation, "t", 1)
+        refused(populated, "forbidden", call, key, operation, "t", 9)
+    other = populated.key()
+    refused(populated, "stale_lease", call, other, operation, "t", 9)
+    refused(populated, "scope_denied", call, other, operation, "t", 1)
 
 
-@pytest.mark.parametrize("verb", LEASE_VERBS)
-def test_the_owner_then_the_lapse(stocked: StoreHarness, verb: str) -> None:
-    """Whose lease it is comes before whether it is live: a stranger's call does not even settle a lapse."""
-    stocked.world.pass_seconds(LAPSE)
-    refused(stocked, "scope_denied", call, stocked.key(), verb, "t", 1)
-    refused_after_lapse(stocked, "stale_lease", call, stocked.store, verb, "t", 1)
+@pytest.mark.parametrize("operation", LEASE_OPERATIONS)
+def test_the_lease_holder_then_expiry(populated: StoreHarness, operation: str) -> None:
+    """The lease holder is checked before expiry, so a call with another key does not expire the lease."""
+    populated.world.pass_seconds(LAPSE)
+    refused(populated, "scope_denied", call, populated.key(), operation, "t", 1)
+    refused_after_lapse(populated, "stale_lease", call, populated.store, operation, "t", 1)
 
 
-def test_a_resume(stocked: StoreHarness) -> None:
-    """Body, task, queue and kind, effect class, state, whose park, which park, and then the schema."""
-    stocked.store.park("t", 1, "r", input_schema={"type": "string"})
-    reader = stocked.key(effect_classes=["write-internal"])
-    stranger, plain = stocked.key(queues=["other"]), stocked.key()
-    refused(stocked, "invalid_request", stranger.resume, "none", float("nan"))
-    refused(stocked, "not_found", stranger.resume, "none", 1)
-    refused(stocked, "forbidden", stranger.resume, "t", 1)
-    refused(stocked, "scope_denied", reader.resume, "t", 1)
-    ready = stocked.enqueue()
-    refused(stocked, "scope_denied", reader.resume, ready, 1)
-    refused(stocked, "invalid_state", plain.resume, ready, 1)
-    refused(stocked, "invalid_state", plain.resume, "t", 1, 2)
-    refused(stocked, "invalid_request", plain.resume, "t", 1, 1)
+def test_order_of_resume_checks(populated: StoreHarness) -> None:
+    """The order is: body, task, queue and kind, effect class, state, who parked, park number, input
+    schema.
+    """
+    populated.store.park("t", 1, "r", input_schema={"type": "string"})
+    reader = populated.key(effect_classes=["write-internal"])
+    wrong_queue, plain = populated.key(queues=["other"]), populated.key()
+    refused(populated, "invalid_request", wrong_queue.resume, "none", float("nan"))
+    refused(populated, "not_found", wrong_queue.resume, "none", 1)
+    refused(populated, "forbidden", wrong_queue.resume, "t", 1)
+    refused(populated, "scope_denied", reader.resume, "t", 1)
+    ready = populated.enqueue()
+    refused(populated, "scope_denied", reader.resume, ready, 1)
+    refused(populated, "invalid_state", plain.resume, ready, 1)
+    refused(populated, "invalid_state", plain.resume, "t", 1, 2)
+    refused(populated, "invalid_request", plain.resume, "t", 1, 1)
 
 
-def test_an_enqueue(stocked: StoreHarness) -> None:
-    """Body, queue, queue and kind, effect class, then the task's id, then what it depends on."""
-    stranger, plain = stocked.key(queues=["other"]), stocked.key(queues=["q"], kinds=["k"])
-    stocked.enqueue("other", task_id="far")
+def test_order_of_enqueue_checks(populated: StoreHarness) -> None:
+    """The order is: body, queue exists, queue and kind access, effect class, task id, dependencies."""
+    wrong_queue, plain = populated.key(queues=["other"]), populated.key(queues=["q"], kinds=["k"])
+    populated.enqueue("other", task_id="far")
     task = {"queue": "q", "kind": "k", "brief": {}}
-    refused(stocked, "invalid_request", stranger.enqueue, **{**task, "queue": "none", "brief": []})
-    refused(stocked, "not_found", stranger.enqueue, **{**task, "queue": "none"})
-    refused(stocked, "forbidden", stranger.enqueue, **task, effect_class="public", task_id="far")
+    refused(populated, "invalid_request", wrong_queue.enqueue, **{**task, "queue": "none", "brief": []})
+    refused(populated, "not_found", wrong_queue.enqueue, **{**task, "queue": "none"})
+    refused(populated, "forbidden", wrong_queue.enqueue, **task, effect_class="public", task_id="far")
     broad = {**task, "effect_class": "public", "task_id": "far", "depends_on": ["far", "none"]}
-    refused(stocked, "scope_denied", plain.enqueue, **broad)
-    refused(stocked, "idempotency_conflict", plain.enqueue, **{**broad, "effect_class": "read"})
-    refused(stocked, "forbidden", plain.enqueue, **task, depends_on=["none", "far"])
-    refused(stocked, "not_found", plain.enqueue, **task, depends_on=["none"])
+    refused(populated, "scope_denied", plain.enqueue, **broad)
+    refused(populated, "idempotency_conflict", plain.enqueue, **{**broad, "effect_class": "read"})
+    refused(populated, "forbidden", plain.enqueue, **task, depends_on=["none", "far"])
+    refused(populated, "not_found", plain.enqueue, **task, depends_on=["none"])
 
 
-def test_a_cancel_and_a_claim(stocked: StoreHarness) -> None:
-    """Body, existence, queue and kind, effect class, and last the state."""
-    stranger = stocked.key(queues=["other"])
-    refused(stocked, "invalid_request", stranger.cancel, "none", "é" * 5_000)
-    refused(stocked, "not_found", stranger.cancel, "none", "r")
-    refused(stocked, "forbidden", stranger.cancel, "t", "r")
-    refused(stocked, "scope_denied", stocked.key(effect_classes=["write-repo"]).cancel, "t", "r")
-    refused(stocked, "invalid_request", stranger.claim, "none", "")
-    refused(stocked, "not_found", stranger.claim, "none", "w")
-    refused(stocked, "forbidden", stranger.claim, "q", "w", ["k"], ["public"])
+def test_order_of_cancel_and_claim_checks(populated: StoreHarness) -> None:
+    """The order is: body, existence, queue and kind access, effect class, state."""
+    wrong_queue = populated.key(queues=["other"])
+    refused(populated, "invalid_request", wrong_queue.cancel, "none", "é" * 5_000)
+    refused(populated, "not_found", wrong_queue.cancel, "none", "r")
+    refused(populated, "forbidden", wrong_queue.cancel, "t", "r")
+    refused(populated, "scope_denied", populated.key(effect_classes=["write-repo"]).cancel, "t", "r")
+    refused(populated, "invalid_request", wrong_queue.claim, "none", "")
+    refused(populated, "not_found", wrong_queue.claim, "none", "w")
+    refused(populated, "forbidden", wrong_queue.claim, "q", "w", ["k"], ["public"])

@@ -1,6 +1,6 @@
-"""What a released version has stored opens whole with this one, and this one goes on with it.
+"""Data stored by a released version opens completely in this version and remains usable.
 
-`make.sh` has made the data by that version's commands, with questions and what it answered to them.
+`make.sh` created the data with that version's commands, and recorded some queries with their output.
 """
 
 from __future__ import annotations
@@ -33,55 +33,56 @@ VERSIONS = sorted(path.name.removesuffix(".tar.xz") for path in HERE.glob("*.tar
 
 @pytest.fixture(params=VERSIONS)
 def released(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
-    """A copy of what one version has stored."""
+    """A directory with a copy of the data that one released version stored."""
     with tarfile.open(HERE / f"{request.param}.tar.xz") as archive:
         archive.extractall(tmp_path, filter="data")
     return tmp_path
 
 
-def questions(released: Path, *groups: str) -> Iterator[tuple[str, list[str], Any]]:
-    """The questions that begin with one of these words and their answers."""
+def recorded_commands(released: Path, *groups: str) -> Iterator[tuple[str, list[str], Any]]:
+    """Yield the name, arguments and output of each recorded command in one of the command `groups`."""
     for path in sorted((released / "answers").iterdir()):
-        noted = json.loads(path.read_text())
-        if noted["command"][0] in groups:
-            yield path.stem, noted["command"], noted["answer"]
+        recorded = json.loads(path.read_text())
+        if recorded["command"][0] in groups:
+            yield path.stem, recorded["command"], recorded["answer"]
 
 
-def has(now: Any, then: Any) -> bool:
-    """Whether an answer says what an older one said; objects may have gained fields."""
+def matches(now: Any, then: Any) -> bool:
+    """Return True if the current output matches the recorded output. Objects may have gained fields."""
     if isinstance(then, dict):
-        return isinstance(now, dict) and all(name in now and has(now[name], then[name]) for name in then)
+        return isinstance(now, dict) and all(name in now and matches(now[name], then[name]) for name in then)
     if isinstance(then, list):
-        return isinstance(now, list) and len(now) == len(then) and all(map(has, now, then))
+        return isinstance(now, list) and len(now) == len(then) and all(map(matches, now, then))
     return bool(now == then)
 
 
-def run(*words: str, env: dict[str, str]) -> Any:
-    """The answer of a command of this version."""
-    result = CliRunner().invoke(main, [*words, "--json"], env=env, catch_exceptions=False)
+def run(*args: str, env: dict[str, str]) -> Any:
+    """Run a command of this version and return its JSON output."""
+    result = CliRunner().invoke(main, [*args, "--json"], env=env, catch_exceptions=False)
     assert result.exit_code == 0, result.output
     return json.loads(result.stdout)
 
 
-STORE = ("tasks", "queues", "records", "feeds", "objects", "reflex", "nouns", "keys", "jobs", "events",
-         "counts")  # fmt: skip
+STORE_GROUPS = ("tasks", "queues", "records", "feeds", "objects", "reflex", "nouns", "keys", "jobs", "events",
+                "counts")  # fmt: skip
 
 
 @pytest.mark.parametrize("kind", ["store", "backup"])
-def test_a_store(released: Path, kind: str) -> None:
-    """A store, and a backup that is restored, answer every question as before, are whole, and go on: what
-    was parked can be resumed, what was submitted is replayed, what waits is claimed.
+def test_a_store_opens_and_remains_usable(released: Path, kind: str) -> None:
+    """A store and a restored backup return the recorded output, pass verification and remain usable.
+
+    A parked task can be resumed and claimed, and a repeated submit is replayed.
     """
     path = released / "tessera.db"
     if kind == "backup":
         path = released / "restored.db"
         run("restore", str(released / "backup.db"), env={"TESSERA_STORE": str(path)})
     env = {"TESSERA_STORE": str(path)}
-    asked = list(questions(released, *STORE))
-    assert len(asked) == 20
-    for name, command, then in asked:
+    commands = list(recorded_commands(released, *STORE_GROUPS))
+    assert len(commands) == 20
+    for name, command, then in commands:
         if kind == "backup" and name in ("counts", "task-leased"):
-            continue  # a restore ends the leases, and moves the tokens past any handed out since
+            continue  # a restore ends all leases and advances the fencing tokens
         now = run(*command, env=env)
         if kind == "backup" and command[0] == "tasks":
             then.pop("fencing_token", None)
@@ -90,7 +91,7 @@ def test_a_store(released: Path, kind: str) -> None:
         if name == "events":
             now = {"events": now["events"][: len(then["events"])]}
             then = {"events": then["events"]}
-        assert has(now, then), name
+        assert matches(now, then), name
 
     with tessera.open(str(path)) as store:
         assert store.verify().ok
@@ -105,13 +106,13 @@ def test_a_store(released: Path, kind: str) -> None:
         assert store.verify().ok
 
 
-@pytest.mark.parametrize("released", [one for one in VERSIONS if one != FIRST], indirect=True)
+@pytest.mark.parametrize("released", [version for version in VERSIONS if version != FIRST], indirect=True)
 def test_a_store_with_rules(released: Path) -> None:
-    """Its schedule, limit and unique keys hold, and a removed task is still proved and replayed."""
+    """The schedule, limit and unique keys still apply, and a removed task can be verified and replayed."""
     path = str(released / "rules.db")
     env = {"TESSERA_STORE": path}
     assert run("verify", "--root", str(released / "root.txt"), env=env)["ok"]
-    assert has(run("notes", "list", "--task", "first", env=env)["notes"], [{"text": "naïve 🙂"}])
+    assert matches(run("notes", "list", "--task", "first", env=env)["notes"], [{"text": "naïve 🙂"}])
     assert run("enqueue", "builds", "compile", "{}", "--unique-key", "first", env=env)["task_id"] == "first"
     (schedule,) = run("schedules", "list", env=env)["schedules"]
     world = World(now_us=int(datetime.fromisoformat(schedule["next_at"]).timestamp()) * 1_000_000)
@@ -123,13 +124,14 @@ def test_a_store_with_rules(released: Path) -> None:
 
 
 def test_a_catalog_of_messages(released: Path) -> None:
-    """Boxes and ledgers say what they said, the message that was cut off is finished by the next send, and
-    a keyed retry finds the first one.
+    """Mailboxes and ledgers are unchanged, and sending continues to work.
+
+    The next send completes the interrupted message, and a retry with an idempotency key finds the original.
     """
     env = {"TESSERA_CATALOG": str(released / "catalog")}
-    asked = list(questions(released, "message"))
-    assert len(asked) == 5
-    for name, command, then in asked:
+    commands = list(recorded_commands(released, "message"))
+    assert len(commands) == 5
+    for name, command, then in commands:
         now = run(*command, env=env)
         if name == "sent-maker":
             since = then.pop("coverage")["since"]
@@ -137,14 +139,14 @@ def test_a_catalog_of_messages(released: Path) -> None:
         if name == "inbox-reviewer":
             *now, cut_off = now
             assert cut_off["body"] == "cut off\n"
-        assert has(now, then), name
+        assert matches(now, then), name
 
     with messages.open(released / "catalog") as mail:
         (first,) = mail.ls("dev4.reviewer", archive=True)
         assert isinstance(mail.sent("dev3.maker").coverage, Partial)
         assert mail.send("dev3.maker", "dev4.reviewer", "cut off") == cut_off["filename"]
-        about: Any = {"subject": "pull 7", "tags": ["a", "b"], "idempotency_key": "pull-7"}
-        again = mail.send("dev3.maker", "dev4.reviewer", "naïve 🙂", **about)
+        options: Any = {"subject": "pull 7", "tags": ["a", "b"], "idempotency_key": "pull-7"}
+        again = mail.send("dev3.maker", "dev4.reviewer", "naïve 🙂", **options)
         assert again == first.filename
         mail.reply("dev4.reviewer", first.filename, "one more")
         assert isinstance(mail.sent("dev3.maker").coverage, Since)
@@ -156,8 +158,8 @@ def test_a_catalog_of_messages(released: Path) -> None:
         assert all(report.ok for report in mail.verify())
 
 
-class Here:
-    """A client of the service in this process."""
+class InProcessClient:
+    """An in-process client of the wake service."""
 
     def __init__(self, room: Room) -> None:
         self.call = room.call
@@ -165,28 +167,30 @@ class Here:
 
 @pytest.fixture
 def room(released: Path) -> Iterator[Room]:
-    """Today's wake service on the older store, at the time when that was made."""
+    """The current wake service on the released store, with its clock a minute after the last update."""
     (released / "wake").rename(released / "state")
     wakes = json.loads((released / "answers" / "wakes.json").read_text())["answer"]["messages"]
-    room = Room(released, World(now_us=max(one["updated_at"] for one in wakes) * 1_000 + MINUTE_US))
+    room = Room(released, World(now_us=max(message["updated_at"] for message in wakes) * 1_000 + MINUTE_US))
     yield room
     room.close()
 
 
 def test_a_wake_store(released: Path, room: Room) -> None:
-    """Every wake is there as it was. One whose endpoint has ended is delivered to a new one, one that
-    failed too after a retry. The capture, which has replays in it, is replayed once.
+    """Every wake is preserved and can still be delivered.
+
+    A wake whose endpoint was detached goes to a new endpoint, as does a failed wake after a retry. The
+    capture file, which itself contains replays, is replayed only once.
     """
-    ((_, _, then),) = (one for one in questions(released, "wake") if one[1][1] == "history")
+    ((_, _, then),) = (entry for entry in recorded_commands(released, "wake") if entry[1][1] == "history")
     now = room.call("history", order="asc")
-    left = [one for one in now["messages"] if one["deferred_reason"] == "endpoint_detached"]
-    assert [one["idempotency_key"] for one in left] == ["pending"]
-    (noted,) = (one for one in then["messages"] if one["idempotency_key"] == "pending")
-    noted["deferred_reason"] = "endpoint_detached"  # the first version did not say why it waits
-    assert has(now["messages"], then["messages"])
+    left = [message for message in now["messages"] if message["deferred_reason"] == "endpoint_detached"]
+    assert [message["idempotency_key"] for message in left] == ["pending"]
+    (recorded,) = (message for message in then["messages"] if message["idempotency_key"] == "pending")
+    recorded["deferred_reason"] = "endpoint_detached"  # the first release did not record this reason
+    assert matches(now["messages"], then["messages"])
 
     room.file_endpoint("new", repos=["web"])
-    by_key = {one["idempotency_key"]: one["message_id"] for one in then["messages"]}
+    by_key = {message["idempotency_key"]: message["message_id"] for message in then["messages"]}
     cli = {"client_id": "cli", "sender_repo": "cli", "provenance": "cli"}
     assert room.send("pending", "pending", target_repo="web", **cli)["rebound"]
     room.call("retry", message_id=by_key["failed"])
@@ -198,24 +202,22 @@ def test_a_wake_store(released: Path, room: Room) -> None:
 
     lines = (released / "state" / "capture.jsonl").read_bytes().splitlines()
     assert len(lines) == len(then["messages"])
-    # The wakes for web had no endpoint when the older version replayed them.
-    outcomes = [Counter(one.outcome for one in replay(Here(room), lines)) for _ in range(2)]
+    # The wakes for `web` had no endpoint when the released version replayed them.
+    outcomes = [Counter(result.outcome for result in replay(InProcessClient(room), lines)) for _ in range(2)]
     assert outcomes == [{"sent": 3, "deduplicated": len(lines) - 3}, {"deduplicated": len(lines)}]
 
 
-def test_a_bridge_finds_its_place(released: Path, room: Room) -> None:
-    """The bridge goes on where the older one was: what happened meanwhile wakes once, what was before does
-    not.
-    """
+def test_a_bridge_resumes_from_its_cursor(released: Path, room: Room) -> None:
+    """The bridge resumes from the released version's cursor, so only newer events cause a wake."""
     with tessera.open(str(released / "tessera.db")) as store:
         store.enqueue(queue="builds", kind="compile", brief={}, task_id="meanwhile")
         room.file_endpoint("new")
         before = room.call("history")["high_water"]
         bridge = Bridge(
-            Here(room), load_rules(released / "rules.toml"), store.events, str, released / "state"
+            InProcessClient(room), load_rules(released / "rules.toml"), store.events, str, released / "state"
         )
         bridge.begin(at_start=False)
         while bridge.step():
             pass
     later = room.call("history", after=before, include_body=True)["messages"]
-    assert [one["body"] for one in later] == ["Task meanwhile on queue builds: enqueued."]
+    assert [message["body"] for message in later] == ["Task meanwhile on queue builds: enqueued."]

@@ -24,19 +24,19 @@ from tests.swarm.project import AGENT, IDENTITY
 
 ARCHIVES = sorted(
     path for path in Path(__file__).parent.glob("*.tar.xz") if path.name[:7] not in ("eda9bea", "b0bfd7b")
-)  # those two have none of this
+)  # these two releases predate workflows, exports and swarms
 
 
 @pytest.fixture(params=ARCHIVES, ids=lambda path: path.name[:7])
 def released(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
-    """A copy of what one version has stored."""
+    """A directory with a copy of the data that one released version stored."""
     with tarfile.open(request.param) as archive:
         archive.extractall(tmp_path, filter="data")
     return tmp_path
 
 
-def command(*words: str | Path) -> None:
-    result = CliRunner().invoke(main, [str(word) for word in words], catch_exceptions=False)
+def command(*args: str | Path) -> None:
+    result = CliRunner().invoke(main, [str(word) for word in args], catch_exceptions=False)
     assert result.exit_code == 0, result.output
 
 
@@ -46,14 +46,14 @@ def released_lines(released: Path) -> list[dict[str, Any]]:
 
 @pytest.fixture(params=["store", "backup", "new export", "export", "export to postgres"])
 def workflows(request: pytest.FixtureRequest, released: Path) -> Iterator[tuple[str, Tessera]]:
-    """The store with workflows, reached in each way that brings it to this version."""
-    way, url = request.param, str(released / "copy.db")
-    if way == "store":
+    """The store with workflows: opened directly, restored from a backup, or imported from an export."""
+    source, url = request.param, str(released / "copy.db")
+    if source == "store":
         url = str(released / "workflows.db")
-    elif way == "backup":
+    elif source == "backup":
         command("restore", released / "workflows-backup.db", "--store", url)
     else:
-        if way == "new export":
+        if source == "new export":
             command(
                 "export",
                 "--blobs",
@@ -62,12 +62,12 @@ def workflows(request: pytest.FixtureRequest, released: Path) -> Iterator[tuple[
                 "--store",
                 released / "workflows.db",
             )
-        elif way == "export to postgres":
+        elif source == "export to postgres":
             url = request.getfixturevalue("dsn")
         command("import", released / "export.jsonl", "--store", url)
     with tessera.open(url) as store:
         assert store.verify().findings == []
-        yield way, store
+        yield source, store
         assert store.verify().findings == []
 
 
@@ -78,37 +78,37 @@ def claimed(store: Tessera, kind: str) -> Lease:
 
 
 def test_workflows_continue(workflows: tuple[str, Tessera]) -> None:
-    way, store = workflows
-    assert [(one.kind, one.text) for one in store.instructions("flow")] == [
+    source, store = workflows
+    assert [(item.kind, item.text) for item in store.instructions("flow")] == [
         (None, "Be brief."),
         ("sum", "Add them up."),
     ]
-    assert [(one.version, one.value) for one in store.record_history("facts", "fact-1").versions] == [
+    assert [(item.version, item.value) for item in store.record_history("facts", "fact-1").versions] == [
         (3, "version 3")
     ]
     assert store.put_record("facts", "fact-1", 4, 3).version == 4
     assert len(store.list_records("facts").records) == 9
     assert store.costs("flow", "2000-01-01T00:00:00Z").total_usd == 9 * 0.25
     assert store.get_blob(store.task("picture").brief["blob"]) == b"A picture."
-    assert [one.task_id for one in store.claim_batch("flow", "now", 3, ["wide", "narrow", "shared"])] == [
+    assert [item.task_id for item in store.claim_batch("flow", "now", 3, ["wide", "narrow", "shared"])] == [
         "wide",
         "shared",
     ]
     assert store.submit("left", 1, None, "left-key").replayed
-    if not way.startswith("export"):  # format 1 has nothing that retention removed
-        assert all(store.submit(one, 1, None, f"{one}-key").replayed for one in ("removed", "emptied"))
+    if not source.startswith("export"):  # export format 1 omits what retention removed
+        assert all(store.submit(item, 1, None, f"{item}-key").replayed for item in ("removed", "emptied"))
 
     retried = claimed(store, "retried")
     assert store.enqueue(queue="flow", kind="k", brief={}, unique_key="retried") == retried.task_id
     assert (retried.handover.checkpoint, retried.handover.notes[0].text) == ({"page": 3}, "Mind the gap.")
     assert retried.handover.questions[0].answer == 7
 
-    # The release stored no dependencies for successors. The one of `total` is ready, that of `sum` is dead.
+    # The release stored no dependencies for successors. `total` has a ready successor, and `sum` a dead one.
     store.requeue("sum")
     for task_id in ("total", "sum"):
         lease = claimed(store, task_id)
         assert lease.task_id == store.task(task_id, follow=True).task_id
-        assert [one.output for one in lease.dependencies] == [1, 2]
+        assert [item.output for item in lease.dependencies] == [1, 2]
 
     # The release gave the parent's successor no children, so its own successor splits again.
     assert store.requeue("parent") == (parent := claimed(store, "parent")).task_id
@@ -119,26 +119,32 @@ def test_an_export_imports_completely(released: Path, store: Tessera) -> None:
     lines = released_lines(released)
     assert store.import_lines(lines).passed_over == {}
     exported = list(store.export(blobs=True))
-    before, after = (sorted(some[1:-1], key=lambda one: one["type"] == "blob") for some in (lines, exported))
+    before, after = (
+        sorted(export[1:-1], key=lambda entry: entry["type"] == "blob") for export in (lines, exported)
+    )
     for then, now in zip(before, after, strict=True):
         if then["type"] == "queue":
-            now["instructions"] = [{"kind": one["kind"], "text": one["text"]} for one in now["instructions"]]
+            now["instructions"] = [
+                {"kind": entry["kind"], "text": entry["text"]} for entry in now["instructions"]
+            ]
         assert {name: now[name] for name in then} == then
 
 
 def test_a_released_client_gets_the_entries_that_it_got_before(released: Path) -> None:
-    """It does not ask for a format, and its import rejects any field or entry type that it does not know."""
+    """A released client does not request a format, and its import rejects unknown fields and entry types."""
     with tessera.open(str(released / "workflows.db")) as store:
         entries = [
-            one for what in ("tasks", "notes", "records") for one in store.export_entries(what).entries
+            entry for what in ("tasks", "notes", "records") for entry in store.export_entries(what).entries
         ]
         first = store.export_entries(limit=1)
-    assert entries == [one for one in released_lines(released)[1:-1] if one["type"] not in ("queue", "blob")]
+    assert entries == [
+        entry for entry in released_lines(released)[1:-1] if entry["type"] not in ("queue", "blob")
+    ]
     assert first.next == first.entries[0]["task_id"]
 
 
 def relocate(released: Path) -> None:
-    """Replace the directory in which the data was created, which worktrees and checkpoints name."""
+    """Update the absolute paths in worktrees and checkpoints to the directory that now holds the data."""
     old, project = (released / "folder.txt").read_text(), released / "project"
     for path in (*project.glob(".git/worktrees/*/gitdir"), *project.glob(".tessera/**/.git")):
         path.write_text(path.read_text().replace(old, str(released)))
@@ -160,12 +166,12 @@ def test_a_stopped_swarm_continues(released: Path) -> None:
         "TESSERA_PORT": "0",
     }
 
-    def run(*words: str) -> str:
-        ran = subprocess.run(
-            words, cwd=project, env=env, capture_output=True, text=True, timeout=180, check=False
+    def run(*args: str) -> str:
+        process = subprocess.run(
+            args, cwd=project, env=env, capture_output=True, text=True, timeout=180, check=False
         )
-        assert ran.returncode == 0, ran.stderr
-        return ran.stdout
+        assert process.returncode == 0, process.stderr
+        return process.stdout
 
     with tessera.open(str(project / "tessera.db")) as store:
         store.resume("asking", "allow")

@@ -1,4 +1,4 @@
-"""One store per engine, shared by the tests of a module. Each test uses names of its own."""
+"""One store per engine, shared by the tests of a module. Each test uses its own names."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import tessera
 from tessera.testing import World
 from tessera.testing_postgres import database
 from tests.system.cloudflare.databases import Databases
-from tests.system.sizes.scene import Scene
+from tests.system.sizes.queue_fixture import QueueFixture
 from tests.system.sizes.table import ENGINES, LONG
 
 _numbers = count(1)
@@ -31,11 +31,11 @@ def url(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 
 
 @pytest.fixture(scope="module")
-def shared_scene(url: str) -> Iterator[Scene]:
-    """A store on a scripted clock. Its counts must match a recount after the last test."""
+def shared_fixture(url: str) -> Iterator[QueueFixture]:
+    """A store on a simulated clock. Its counts must match a recount after the last test."""
     world = World()
     with tessera.open(url, runtime=world.runtime()) as store:
-        yield Scene(store, world)
+        yield QueueFixture(store, world)
         assert store.counts(recount=True).agree
         if LONG:
             verified = store.verify()
@@ -43,6 +43,6 @@ def shared_scene(url: str) -> Iterator[Scene]:
 
 
 @pytest.fixture
-def scene(shared_scene: Scene) -> Scene:
+def fixture(shared_fixture: QueueFixture) -> QueueFixture:
     """The shared store with a new, empty queue."""
-    return shared_scene.with_queue(f"q{next(_numbers)}")
+    return shared_fixture.with_queue(f"q{next(_numbers)}")

@@ -7,23 +7,25 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from math import inf
 
-from tests.system.sizes.scene import Scene
+from tests.system.sizes.queue_fixture import QueueFixture
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
 SIZES = (0, 1, 9, 300)
 ENGINES = ("sqlite", "postgres", "d1")
-Check = Callable[[Scene, int], None]
+Check = Callable[[QueueFixture, int], None]
 
 
 @dataclass(frozen=True)
 class Case:
-    """A check that takes a size. Outside `minimum` and `maximum` it must be refused with `refusal`."""
+    """A check that takes a size. Outside `minimum` and `maximum` it must fail with an error matching
+    `error`.
+    """
 
     check: Check
     operations: tuple[str, ...]
     minimum: int
     maximum: int | None
-    refusal: str | None
+    error: str | None
     slow_from: Mapping[str, int]
 
     @property
@@ -31,18 +33,19 @@ class Case:
         """The standard sizes, the maximum and, if the maximum is enforced, the first size above it."""
         if self.maximum is None:
             return list(SIZES)
-        return sorted({*SIZES, self.maximum, self.maximum + (self.refusal is not None)})
+        return sorted({*SIZES, self.maximum, self.maximum + (self.error is not None)})
 
     def accepts(self, size: int) -> bool:
-        """Whether the operation must succeed at this size."""
-        too_large = self.refusal is not None and self.maximum is not None and size > self.maximum
+        """Return True if the operation must succeed at this size."""
+        too_large = self.error is not None and self.maximum is not None and size > self.maximum
         return size >= self.minimum and not too_large
 
     def sizes_on(self, engine: str) -> list[int]:
-        """The sizes to run: all of them on SQLite or with TESSERA_LONG=1.
+        """Return the sizes to run, which are all of them on SQLite or with TESSERA_LONG=1.
 
-        Otherwise the other engines omit the refusals, which do not depend on the engine, and the sizes from
-        `slow_from`. D1, where every round trip is costly, runs only the largest size that is left.
+        Otherwise, the other engines skip invalid sizes, because validation does not depend on the engine, and
+        sizes from `slow_from` upwards. D1, where every round trip is costly, runs only the largest remaining
+        size.
         """
         if LONG or engine == "sqlite":
             return self.sizes
@@ -57,13 +60,13 @@ def case(
     *operations: str,
     minimum: int = 0,
     maximum: int | None = None,
-    refusal: str | None = None,
+    error: str | None = None,
     slow_from: Mapping[str, int] | None = None,
 ) -> Callable[[Check], Check]:
-    """Add a check to the table. `refusal` is a pattern for the error, usually the name of the field."""
+    """Add a check to the table. `error` is a pattern for the error message, usually the name of the field."""
 
     def add(check: Check) -> Check:
-        CASES.append(Case(check, operations, minimum, maximum, refusal, slow_from or {}))
+        CASES.append(Case(check, operations, minimum, maximum, error, slow_from or {}))
         return check
 
     return add

@@ -1,4 +1,6 @@
-"""A reap costs work in proportion to what is due. Work is counted by the database, not timed."""
+"""The cost of a reap is proportional to the overdue work. The database counts the cost, so nothing is
+timed.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +12,7 @@ import pytest
 import tessera
 from benchmarks.schedules import define_copies
 from tessera.testing import World
-from tests.system.sizes.scene import Scene
+from tests.system.sizes.queue_fixture import QueueFixture
 
 OTHER_SESSIONS = """select from pg_stat_activity
   where datname = current_database() and backend_type = 'client backend' and pid <> pg_backend_pid()"""
@@ -24,7 +26,7 @@ def world() -> World:
 
 
 def rows_read_on_postgres(dsn: str) -> int:
-    """The database's total. A session reports its share before it ends."""
+    """Return the total number of rows read, after all other sessions have ended and reported theirs."""
     with psycopg.connect(dsn, autocommit=True) as connection:
         while connection.execute(OTHER_SESSIONS).fetchone() is not None:
             pass
@@ -46,34 +48,34 @@ def cost_of_reap(url: str, world: World, expected: int) -> int:
     return engine._database.spent.rows_read if on_d1 else len(steps)
 
 
-def schedules_in_one_queue(scene: Scene, count: int) -> None:
+def schedules_in_one_queue(fixture: QueueFixture, count: int) -> None:
     """Schedules that are due together, behind as many paused ones."""
-    task = {"queue": scene.queue, "kind": "k", "brief": {}}
-    define_copies(scene.store, scene.names(count, "paused"), task=task, every_seconds=60, paused=True)
-    define_copies(scene.store, scene.names(count), task=task, every_seconds=60)
+    task = {"queue": fixture.queue, "kind": "k", "brief": {}}
+    define_copies(fixture.store, fixture.names(count, "paused"), task=task, every_seconds=60, paused=True)
+    define_copies(fixture.store, fixture.names(count), task=task, every_seconds=60)
 
 
-def one_expiring_task_per_queue(scene: Scene, count: int) -> None:
+def one_expiring_task_per_queue(fixture: QueueFixture, count: int) -> None:
     """Queues that are due together."""
-    queues = scene.each(scene.with_queue, scene.names(count))
-    scene.enqueue(one.spec(one.queue, cancel_after_seconds=60) for one in queues)
+    queues = fixture.each(fixture.with_queue, fixture.names(count))
+    fixture.enqueue(queue.spec(queue.queue, cancel_after_seconds=60) for queue in queues)
 
 
 @pytest.mark.parametrize(
     ("prepare", "small"), [(schedules_in_one_queue, 200), (one_expiring_task_per_queue, 5)]
 )
 def test_ten_times_as_much_costs_ten_times_as_much(
-    url: str, world: World, prepare: Callable[[Scene, int], None], small: int
+    url: str, world: World, prepare: Callable[[QueueFixture, int], None], small: int
 ) -> None:
     """The cost per item does not grow with the number of items."""
     per_item = []
     for count in (small, 10 * small):
         with tessera.open(url, runtime=world.runtime()) as store:
-            scene = Scene(store, world).with_queue(f"{prepare.__name__}-{count}")
-            prepare(scene, count)
+            fixture = QueueFixture(store, world).with_queue(f"{prepare.__name__}-{count}")
+            prepare(fixture, count)
         world.pass_seconds(60)
         per_item.append(cost_of_reap(url, world, count) / count)
         if prepare is schedules_in_one_queue:
             with tessera.open(url, runtime=world.runtime()) as store:
-                define_copies(store, scene.names(count), paused=True)
+                define_copies(store, fixture.names(count), paused=True)
     assert 0 < per_item[1] < 1.3 * per_item[0]

@@ -10,8 +10,8 @@ import pytest
 
 from tessera.errors import InvalidRequest
 from tessera.surface import SURFACE
-from tests.system.sizes import bulk_cases, data_cases, task_cases  # noqa: F401 - they fill the table
-from tests.system.sizes.scene import Scene
+from tests.system.sizes import bulk_cases, data_cases, task_cases  # noqa: F401 - importing them registers their cases
+from tests.system.sizes.queue_fixture import QueueFixture
 from tests.system.sizes.table import CASES, ENGINES, Case
 
 # These leave hundreds of queues behind, which every later reap has to visit.
@@ -25,13 +25,13 @@ RUNS = [
 
 
 @pytest.mark.parametrize(("url", "case", "size"), RUNS, indirect=["url"], scope="module")
-def test_size(scene: Scene, case: Case, size: int) -> None:
+def test_size(fixture: QueueFixture, case: Case, size: int) -> None:
     """An operation works at every size within its limits, and names the problem outside them."""
     if case.accepts(size):
-        case.check(scene, size)
+        case.check(fixture, size)
     else:
-        with pytest.raises(InvalidRequest, match=case.refusal):
-            case.check(scene, size)
+        with pytest.raises(InvalidRequest, match=case.error):
+            case.check(fixture, size)
 
 
 def test_every_operation_that_takes_a_list_has_a_case() -> None:

@@ -91,7 +91,7 @@ def edit_tasks(
 
 
 def _edit(model: Model, task: Task, values: dict[str, Any]) -> bool:
-    """Apply an edit and return True, unless the task must be passed over."""
+    """Apply an edit and return True, or return False if the task must be skipped."""
     new = vars(task) | values
     if task.state not in ("ready", "waiting"):
         return False

@@ -128,7 +128,7 @@ def _must_start(model: Model, tasks: list[Task]) -> list[Task]:
 
 
 def _goes_before(first: Task, second: Task) -> bool:
-    """Return whether the order is specified. At equal priority, groups of resources take turns."""
+    """Return True if `first` must be claimed first. At equal priority, resource groups take turns."""
     if first.queue != second.queue:
         return False
     if first.priority != second.priority:
@@ -147,7 +147,7 @@ def _start(model: Model, task: Task, request: Request) -> None:
     task.state = "leased"
     task.attempts += 1
     task.token += 1
-    for edit in task.edits:  # an earlier delay is over, so an undo has none to give back
+    for edit in task.edits:  # an earlier delay is over, so an undo has none to restore
         edit.previous.pop("not_before", None)
     task.lease = new_lease(model, task, request.worker, request.idempotency_key)
     model.starts.append((model.now, limits.scopes(task)))

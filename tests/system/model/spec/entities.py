@@ -118,7 +118,7 @@ class Edit:
 
 @dataclass
 class Change:
-    """What one bulk operation did."""
+    """The effects of one bulk operation."""
 
     at: int
     requeued: dict[str, str] = field(default_factory=dict)
@@ -190,7 +190,7 @@ class Task:
 
     @property
     def rank(self) -> tuple[int, int, str]:
-        """Its place in the order of claims."""
+        """The task's sort key in claim order."""
         return -self.priority, self.created_at, self.task_id
 
     @property
@@ -216,7 +216,7 @@ class Task:
 
     @property
     def timer(self) -> int | None:
-        """When its lease, delay or park ends."""
+        """The time at which the task's lease, delay or park ends."""
         if self.lease:
             return self.lease.expires_at
         return self.not_before if self.state == "ready" else self.resume_at

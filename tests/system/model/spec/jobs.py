@@ -6,13 +6,13 @@ from tests.system.model.expect import Fields
 from tests.system.model.spec.entities import SECOND, Job, Refused
 from tests.system.model.spec.state import Model, operation
 
-SILENCE = 3_600 * SECOND  # after which a job that was asked to stop ends as incomplete
+SILENCE = 3_600 * SECOND  # a job that was asked to stop ends as incomplete after this long without a report
 FINAL = ("completed", "failed", "cancelled", "incomplete")
 
 
 @operation
 def register_job(state: Model, /, task_id: str, fencing_token: int, job_id: str, model: str) -> Fields:
-    """Here `model` is the library's argument, the name of a language model."""
+    """Register a job. Here `model` is the library's argument, the name of a language model."""
     if known := state.jobs.get(job_id):
         if (known.task.task_id, known.token, known.model) != (task_id, fencing_token, model):
             raise Refused("idempotency_conflict")

@@ -1,4 +1,4 @@
-"""What the holder of a lease can do: heartbeat, submit, split, park and release."""
+"""Operations of a lease holder: heartbeat, submit, split, park and release."""
 
 from __future__ import annotations
 

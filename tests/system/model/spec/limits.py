@@ -75,7 +75,7 @@ def blocker(model: Model, task: Task, *, possible: bool) -> str | None:
 
 
 def _reserves(model: Model, waiting: Task, task: Task, possible: bool) -> bool:
-    """Return whether a ready task keeps a later one out of the resources that it waits for."""
+    """Return True if a ready task keeps a later one out of the resources that it waits for."""
     if waiting.state != "ready" or waiting.not_before or waiting.rank >= task.rank or _paused(model, waiting):
         return False
     if possible:
@@ -101,7 +101,7 @@ def _limit(model: Model, scope: Scope) -> Limit | None:
 
 
 def _excludes(task: Task, other: Task) -> bool:
-    """Return whether one of the task's locks conflicts with a resource of the other."""
+    """Return True if one of the task's locks conflicts with a resource of the other."""
     return any(
         any(_within(name, lock) for name in (*other.uses, *other.alone))
         or any(_within(lock, name) for name in other.alone)

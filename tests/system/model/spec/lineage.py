@@ -51,7 +51,7 @@ def requeue_many(
 
 
 def is_superseded(model: Model, task: Task) -> bool:
-    """Return whether a later task of the lineage, other than a cancelled one, took over the work."""
+    """Return True if a later task of the lineage, other than a cancelled one, took over the work."""
     return any(one.serial > task.serial and one.state != "cancelled" for one in model.lineage(task))
 
 

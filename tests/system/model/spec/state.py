@@ -35,7 +35,7 @@ def operation(function: Callable[..., Any]) -> Callable[..., Any]:
 
 @dataclass
 class Observed:
-    """What the store did in the current step."""
+    """The store's observed behaviour in the current step."""
 
     result: Any = None
     error: str | None = None  # the error code
@@ -123,7 +123,7 @@ class Model:
         return next((one for one in reversed(self.lineage(task)) if one.state != "cancelled"), None)
 
     def key_holder(self, queue: str, key: str) -> Task | None:
-        """Return the task that stands for a unique key."""
+        """Return the task that holds a unique key."""
         for task in self.tasks_in(queue):
             if task.unique and task.unique.key == key and self.holds_key(task):
                 return task
@@ -139,7 +139,7 @@ class Model:
         )
 
     def live_lease(self, task_id: str, token: int) -> tuple[Task, Lease]:
-        """Return the lease that a token holds. An expired lease is processed, then refused."""
+        """Return the lease that a token holds. An overdue lease is expired, and the call is then rejected."""
         if task_id in self.removed:
             raise Refused("stale_lease")
         task = self.task(task_id)
@@ -215,7 +215,7 @@ class Model:
         self.make_ready(task, after(self.now, backoff * (0.5 + self.jitter / 2)))
 
     def cancel(self, task: Task, reason: str | None = None) -> list[Task]:
-        """Cancel a task with its unfinished descendants. Without `reason`, the store words it."""
+        """Cancel a task and its unfinished descendants. Without `reason`, the store generates one."""
         cancelled = [task, *task.unfinished_descendants()]
         for one in cancelled:
             self.log("cancelled", one)

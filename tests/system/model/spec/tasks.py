@@ -50,7 +50,7 @@ def enqueue_batch(model: Model, tasks: list[dict[str, Any]]) -> list[str]:
     for spec in tasks:
         if "task_id" in spec and briefs.setdefault(spec["task_id"], spec["brief"]) != spec["brief"]:
             raise Refused("invalid_request")
-    if model.observed.error:  # all or none: the refusal must leave the model unchanged
+    if model.observed.error:  # all or nothing: an error must leave the model unchanged
         model = deepcopy(model, {id(model.observed): model.observed})
     ids = model.observed.result or [f"new-{index}" for index in range(len(tasks))]
     aliases: dict[str | None, str] = {}  # a given id -> the task that stands for it
@@ -98,7 +98,7 @@ def add_task(model: Model, spec: dict[str, Any], generated_id: str) -> Task:
 
 
 def _dependency(model: Model, named: Task) -> Task:
-    """Return the task that a name in `depends_on` stands for."""
+    """Return the task that an id in `depends_on` resolves to."""
     newest = model.newest_not_cancelled(named)
     return newest if named.failed and newest and newest.serial > named.serial else named
 

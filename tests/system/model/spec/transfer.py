@@ -1,4 +1,4 @@
-"""What a store contains after an import or a restore."""
+"""The expected contents of a store after an import or a restore."""
 
 from __future__ import annotations
 

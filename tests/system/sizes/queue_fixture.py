@@ -24,15 +24,15 @@ def chunks(items: Sequence[Any], size: int) -> Iterator[Sequence[Any]]:
 
 
 @dataclass(frozen=True)
-class Scene:
+class QueueFixture:
     """A store, its clock and the name of the test's queue."""
 
     store: Tessera
     world: World
     queue: str = ""
 
-    def with_queue(self, name: str) -> Scene:
-        """Define another queue and return a scene for it."""
+    def with_queue(self, name: str) -> QueueFixture:
+        """Define another queue and return a fixture for it."""
         self.store.define_queue(name, **QUEUE_SETTINGS)
         return replace(self, queue=name)
 
