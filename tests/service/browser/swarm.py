@@ -13,7 +13,7 @@ WORK = ("build", "review", "summaries", "tests", "triage")
 QUEUES = [f"{area}-{work}" for area in AREAS for work in WORK]
 TASKS = 5_000
 TITLES = (
-    "Summarise the thread about invoice {}", "Review pull request {}", "Mend the flaky test {}",
+    "Summarise the thread about invoice {}", "Review pull request {}", "Fix the flaky test {}",
     "Translate the notes of release {}", "Check invoice {} against the ledger", "Find duplicates in batch {}",
 )  # fmt: skip
 ERRORS = {
