@@ -113,7 +113,7 @@ class Noted:
 
 
 @dataclass
-class Folder:
+class Directory:
     """Its names now, its names on the disk, and the changes of names between the two, in order."""
 
     now: dict[str, int] = field(default_factory=dict)
@@ -143,7 +143,7 @@ class Disk:
 
     def __init__(self, root: Path) -> None:
         self.root = root
-        self.directories: dict[str, Folder] = defaultdict(Folder)
+        self.directories: dict[str, Directory] = defaultdict(Directory)
         self.written: dict[int, bytes] = {}
         self.synced: dict[int, bytes] = {}
         for path in sorted(root.rglob("*")):
@@ -176,7 +176,7 @@ class Disk:
         elif act in ("link", "rename"):
             self._link(directory, name, more[0], moved=act == "rename")
 
-    def _link(self, directory: Folder, name: str, target: str, *, moved: bool) -> None:
+    def _link(self, directory: Directory, name: str, target: str, *, moved: bool) -> None:
         folder, new = os.path.split(target)
         file = directory.now[name]
         other = self.directories[folder]

@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable
 from pathlib import Path
-from types import TracebackType
 from typing import Final
 
 from tessera.core.clock_and_chance import Runtime
@@ -37,15 +36,13 @@ class Catalog:
     def __enter__(self) -> Catalog:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def close(self) -> None:
         """Close the catalog directory."""
         if self._root is not None:
-            self._root.__exit__(None, None, None)
+            self._root.__exit__()
             self._root = None
 
     @property

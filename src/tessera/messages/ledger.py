@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 from dataclasses import dataclass
-from types import TracebackType
 from typing import Final
 
 from tessera.messages import ledger_documents, naming
@@ -59,9 +58,7 @@ class Ledger:
     def __enter__(self) -> Ledger:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self._stack.close()
 
     def make(self) -> None:
@@ -184,6 +181,14 @@ def _stem(name: str, label: str) -> str:
     if not name.endswith(SUFFIX):
         raise LedgerDamaged(f"unexpected {label} entry {name!r}")
     return name.removesuffix(SUFFIX)
+
+
+def require_newest(record: Record, newest: Record | None) -> None:
+    """Raise `LedgerDamaged` unless a committed pending record without a pointer is the newest row."""
+    if newest is None or newest.filename != record.filename:
+        raise LedgerDamaged(f"committed pending intent is missing its active marker: {record.filename}")
+    if newest != record:
+        raise LedgerDamaged(f"committed pending intent differs from head tip: {record.filename}")
 
 
 def as_active(record: Record) -> Active:

@@ -5,7 +5,6 @@ owner.
 from __future__ import annotations
 
 from contextlib import ExitStack
-from types import TracebackType
 
 from tessera.core.errors import NotFound
 from tessera.messages import message_text, naming
@@ -48,9 +47,7 @@ class Boxes:
     def __enter__(self) -> Boxes:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self._stack.close()
 
     def has(self, filename: str) -> bool:

@@ -25,6 +25,7 @@ from tessera.messages.ledger import (
     as_receipt,
     next_node,
     receipt_name,
+    require_newest,
 )
 from tessera.messages.ledger_documents import Index, Record
 
@@ -129,10 +130,7 @@ def _is_cleanup(ledger: Ledger, intent: Intent, chain: Chain) -> bool:
     record = intent.record
     if record is None or intent.active is not None or ledger.row(record.filename) is None:
         return False
-    if chain.newest is None or chain.newest.filename != record.filename:
-        raise LedgerDamaged(f"committed pending intent is missing its active marker: {record.filename}")
-    if chain.newest != record:
-        raise LedgerDamaged(f"committed pending intent differs from head tip: {record.filename}")
+    require_newest(record, chain.newest)
     return True
 
 

@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager
 from tessera.core.clock_and_chance import Runtime
 from tessera.messages import ledger_documents, publish
 from tessera.messages.errors import LedgerDamaged
-from tessera.messages.ledger import COMMITS, INDEX, KEYS, MESSAGES, PENDING, Intent, Ledger
+from tessera.messages.ledger import COMMITS, INDEX, KEYS, MESSAGES, PENDING, Intent, Ledger, require_newest
 from tessera.messages.ledger_documents import Index, Record
 from tessera.messages.mailboxes import Boxes
 from tessera.messages.publish import Publication
@@ -65,10 +65,7 @@ def _committed(ledger: Ledger, index: Index, intent: Intent) -> Record | None:
         raise LedgerDamaged(f"active sent intent {active.filename} has no recoverable pending record")
     if active is not None or record is None or ledger.row(record.filename) is None:
         return None
-    if newest is None or newest.filename != record.filename:
-        raise LedgerDamaged(f"committed pending intent is missing its active marker: {record.filename}")
-    if newest != record:
-        raise LedgerDamaged(f"committed pending intent differs from head tip: {record.filename}")
+    require_newest(record, newest)
     return newest
 
 

@@ -91,18 +91,8 @@ def newest_known(tx: Transaction, message_ids: Iterable[str]) -> int:
 
 def missing(tx: Transaction, after: int) -> list[MessageRow]:
     """Return a page of the wakes with a sequence number greater than `after`."""
-    return tx.all(
-        "history_up",
-        after=after,
-        before=2**62,
-        limit=PAGE,
-        target_repo=None,
-        endpoint_id=None,
-        client_id=None,
-        correlation_id=None,
-        updated_after=None,
-        states=None,
-    )
+    filters = ("target_repo", "endpoint_id", "client_id", "correlation_id", "updated_after", "states")
+    return tx.all("history_up", after=after, before=2**62, limit=PAGE, **dict.fromkeys(filters))
 
 
 def _line(row: MessageRow) -> dict[str, Any]:

@@ -205,14 +205,9 @@ def acknowledge(tx: Transaction, request: Ack) -> dict[str, Any]:
 def _acknowledge(
     tx: Transaction, row: MessageRow, source: str, by: str | None, note: str | None
 ) -> dict[str, Any]:
+    response: dict[str, Any] = {"message_id": row.message_id, "state": states.ACKNOWLEDGED}
     if row.state == states.ACKNOWLEDGED:
-        return {
-            "message_id": row.message_id,
-            "state": row.state,
-            "already": True,
-            "late": False,
-            "was": row.state,
-        }
+        return response | {"already": True, "late": False, "was": row.state}
     tx.runtime.reach("wake.ack.read")
     if row.lease_id is not None:
         _end(tx, row, "acknowledged", None)
@@ -220,13 +215,7 @@ def _acknowledge(
     late = bool(after.ack_late)
     change(tx, row, after, "acknowledged", source=source, late=late, was=row.state)
     tx.runtime.reach("wake.ack.written")
-    return {
-        "message_id": row.message_id,
-        "state": after.state,
-        "already": False,
-        "late": late,
-        "was": row.state,
-    }
+    return response | {"already": False, "late": late, "was": row.state}
 
 
 _ACTIVITY_AFTER = {"prompt": "busy", "stop": "idle", "permission": "blocked", "tool": "busy",

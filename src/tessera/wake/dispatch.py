@@ -113,7 +113,7 @@ class Dispatcher:
     async def soon(self) -> float:
         """Return the seconds until `step` may have work, capped at the sweep interval."""
         now = self._runtime.elapsed_us()
-        next_at = min((at for at in self._not_before.values()), default=now + SWEEP_US)
+        next_at = min(self._not_before.values(), default=now + SWEEP_US)
         next_due = await self._run(_next_due)
         if next_due is not None:
             ahead = next_due * 1_000 - self._runtime.now_us()

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
-from tessera.core.clock_and_chance import Runtime, real_runtime
+from tessera.core.clock_and_chance import Runtime
 from tessera.wake import delay_reasons, gita_registry, states
 from tessera.wake.client import Client
 from tessera.wake.errors import UnknownOp, WakeError
@@ -123,7 +123,7 @@ def _codex() -> Iterator[Finding]:
 
 
 def _registry() -> Iterator[Finding]:
-    registry = gita_registry.Registry(gita_registry.registry_path(), real_runtime())
+    registry = gita_registry.user_registry()
     count = registry.count()
     detail = (
         f"{count} repositories in {registry.path}" if count else f"{registry.path} is empty: gita add PATH"

@@ -17,7 +17,7 @@ import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
-from tessera.core.clock_and_chance import Runtime
+from tessera.core.clock_and_chance import Runtime, real_runtime
 from tessera.core.text_decoding import NotText, decoded
 from tessera.wake.errors import AmbiguousRepo, InvalidRequest, UnknownRepo
 from tessera.wake.limits import (
@@ -135,6 +135,11 @@ class Registry:
         age = self._runtime.now_us() / 1e6 - status.st_mtime
         self._paths = parse(content, young=abs(age) < REGISTRY_YOUNG_SECONDS)
         self._seen = seen
+
+
+def user_registry() -> Registry:
+    """Return the registry that the current environment selects."""
+    return Registry(registry_path(), real_runtime())
 
 
 def parse(content: bytes, *, young: bool = False) -> dict[str, list[str]]:

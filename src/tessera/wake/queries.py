@@ -15,6 +15,7 @@ from tessera.wake.store import Transaction
 
 HOUR_MS = 3_600_000
 ROOM_BYTES = LINE_BYTES_MAX - 1_024  # Space for a page's messages, excluding the envelope.
+_ATTEMPT_FIELDS = ("n", "endpoint_id", "phase", "started_at", "ended_at", "outcome", "reason")
 _HIDDEN = ("lease_id", "ack_mode", "ack_timeout_ms", "body", "metadata", "ack_late", "deferred_since")
 
 
@@ -50,15 +51,7 @@ def message(tx: Transaction, request: GetMessage) -> dict[str, Any]:
     if row is None:
         raise NotFound("the message does not exist")
     attempts = [
-        {
-            "n": attempt.n,
-            "endpoint_id": attempt.endpoint_id,
-            "phase": attempt.phase,
-            "started_at": attempt.started_at,
-            "ended_at": attempt.ended_at,
-            "outcome": attempt.outcome,
-            "reason": attempt.reason,
-        }
+        {name: getattr(attempt, name) for name in _ATTEMPT_FIELDS}
         for attempt in tx.all("attempts", message_id=row.message_id)
     ]
     return {"message": to_receipt(tx, row, body=request.include_body) | {"attempts": attempts}}

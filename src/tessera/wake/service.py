@@ -7,6 +7,7 @@ import logging
 import os
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -15,7 +16,7 @@ from msgspec.structs import replace
 
 from tessera.core.clock_and_chance import Runtime
 from tessera.core.names import VERSION
-from tessera.wake import ack_files, admission, deliveries, endpoint_registry, limits, queries
+from tessera.wake import ack_files, admission, deliveries, endpoint_registry, limits, protocol, queries
 from tessera.wake.capture_log import PAGE, Capture, missing, newest_known
 from tessera.wake.dispatch import Dispatcher
 from tessera.wake.endpoints.file import FileTarget
@@ -23,26 +24,7 @@ from tessera.wake.endpoints.hook import HookTarget
 from tessera.wake.endpoints.tmux import TmuxTarget
 from tessera.wake.errors import InvalidRequest, NotFound, Unavailable, UnknownOp, WakeError
 from tessera.wake.gita_registry import Registry
-from tessera.wake.protocol import (
-    CAPABILITIES,
-    OPERATIONS,
-    PROTOCOL,
-    Ack,
-    Detach,
-    Endpoints,
-    GetMessage,
-    Heartbeat,
-    History,
-    HookActivity,
-    Ping,
-    Register,
-    Retry,
-    Send,
-    Sessions,
-    Stats,
-    check_version,
-    decode_request,
-)
+from tessera.wake.protocol import CAPABILITIES, OPERATIONS, PROTOCOL, check_version, decode_request
 from tessera.wake.sessions.live_sessions import LiveSessions
 from tessera.wake.socket import peer_check
 from tessera.wake.store import Store, Transaction
@@ -75,15 +57,15 @@ class Service:
         self._operations: dict[str, Callable[[Any], Awaitable[Fields]]] = {
             "ping": self._ping,
             "register": self._register,
-            "heartbeat": self._heartbeat,
+            "heartbeat": partial(self.run, endpoint_registry.heartbeat),
             "activity": self._activity,
-            "detach": self._detach,
+            "detach": partial(self.run, endpoint_registry.detach),
             "endpoints": self._endpoints,
             "sessions": self._sessions,
             "send": self._send,
-            "message": self._message,
-            "history": self._history,
-            "ack": self._ack,
+            "message": partial(self.run, queries.message),
+            "history": partial(self.run, queries.history),
+            "ack": partial(self.run, deliveries.acknowledge),
             "retry": self._retry,
             "stats": self._stats,
         }
@@ -124,10 +106,11 @@ class Service:
         for repo, path in await self.run_blocking(self._repositories, await self.run(_repos)):
             for message_id in await self.run_blocking(ack_files.found, path):
                 try:
-                    stored = await self.run(queries.message, GetMessage(message_id=message_id))
+                    stored = await self.run(queries.message, protocol.GetMessage(message_id=message_id))
                     if stored["message"]["target_repo"] == repo:
                         await self.run(
-                            deliveries.acknowledge, Ack(message_id=message_id, source="file", by=repo)
+                            deliveries.acknowledge,
+                            protocol.Ack(message_id=message_id, source="file", by=repo),
                         )
                         await self.run_blocking(ack_files.clear, path, message_id)
                 except WakeError:
@@ -136,7 +119,7 @@ class Service:
     def _repositories(self, names: set[str]) -> list[tuple[str, Path]]:
         return [(name, path) for name in sorted(names) for path in self.registry.paths(name)]
 
-    async def _ping(self, request: Ping) -> Fields:
+    async def _ping(self, request: protocol.Ping) -> Fields:
         return {
             "service": "tessera-wake",
             "version": VERSION,
@@ -163,7 +146,7 @@ class Service:
             },
         }
 
-    async def _register(self, request: Register) -> Fields:
+    async def _register(self, request: protocol.Register) -> Fields:
         for repo in request.repos:
             await self.run_blocking(self.registry.require, repo)
         try:
@@ -176,17 +159,14 @@ class Service:
         self.work_pending.set()
         return response
 
-    async def _heartbeat(self, request: Heartbeat) -> Fields:
-        return await self.run(endpoint_registry.heartbeat, request)
-
-    async def _activity(self, request: HookActivity) -> Fields:
+    async def _activity(self, request: protocol.HookActivity) -> Fields:
         endpoint_id = request.endpoint_id or await self._endpoint_of_session(request)
         response = await self.run(deliveries.hook_activity, replace(request, endpoint_id=endpoint_id))
         self.dispatcher.record_hook_event(endpoint_id, request.hook_event)
         self.work_pending.set()
         return response
 
-    async def _endpoint_of_session(self, request: HookActivity) -> str:
+    async def _endpoint_of_session(self, request: protocol.HookActivity) -> str:
         """Return the endpoint of a hook's session, rescanning in case the session has just started."""
         if request.program is None or request.session_id is None:
             raise InvalidRequest("specify endpoint_id, or program and session_id", field="endpoint_id")
@@ -198,10 +178,7 @@ class Service:
                 return endpoint_id
         raise NotFound("there is no endpoint for this session", session_id=request.session_id)
 
-    async def _detach(self, request: Detach) -> Fields:
-        return await self.run(endpoint_registry.detach, request)
-
-    async def _endpoints(self, request: Endpoints) -> Fields:
+    async def _endpoints(self, request: protocol.Endpoints) -> Fields:
         await self.sessions.scan(0)
         await self.dispatcher.refresh(request.repo)
         response = await self.run(endpoint_registry.listed, request)
@@ -212,11 +189,11 @@ class Service:
                 endpoint["activity"] = session.status
         return response
 
-    async def _sessions(self, request: Sessions) -> Fields:
+    async def _sessions(self, request: protocol.Sessions) -> Fields:
         await self.sessions.scan(0)
         return {"sessions": self.sessions.to_json()}
 
-    async def _send(self, request: Send) -> Fields:
+    async def _send(self, request: protocol.Send) -> Fields:
         metadata = admission.check_sizes(request)
         await self.run_blocking(self._check_repos, request)
         await self.dispatcher.refresh(request.target_repo)
@@ -234,12 +211,12 @@ class Service:
             self.work_pending.set()
         return response
 
-    def _check_repos(self, request: Send) -> None:
+    def _check_repos(self, request: protocol.Send) -> None:
         self.registry.require(request.target_repo)
         if request.provenance != "local":
             self.registry.require_sender(request.sender_repo)
 
-    def _admit(self, request: Send, metadata: str) -> Fields:
+    def _admit(self, request: protocol.Send, metadata: str) -> Fields:
         """Store a wake and append it to the capture file."""
         response = self.store.run(admission.send, request, metadata)
         if not response["deduplicated"]:
@@ -264,21 +241,12 @@ class Service:
         except OSError as error:
             log.warning("cannot write the capture file %s: %s", self.capture.path, error.strerror)
 
-    async def _message(self, request: GetMessage) -> Fields:
-        return await self.run(queries.message, request)
-
-    async def _history(self, request: History) -> Fields:
-        return await self.run(queries.history, request)
-
-    async def _ack(self, request: Ack) -> Fields:
-        return await self.run(deliveries.acknowledge, request)
-
-    async def _retry(self, request: Retry) -> Fields:
+    async def _retry(self, request: protocol.Retry) -> Fields:
         response = await self.run(admission.retry, request)
         self.work_pending.set()
         return response
 
-    async def _stats(self, request: Stats) -> Fields:
+    async def _stats(self, request: protocol.Stats) -> Fields:
         uptime_s = (self.runtime.elapsed_us() - self._started_us) // 1_000_000
         counted = await self.run(queries.stats)
         return counted | {"db_bytes": await self.run_blocking(self.store.bytes), "uptime_s": uptime_s}

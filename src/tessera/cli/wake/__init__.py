@@ -26,7 +26,7 @@ COMMANDS: Final[Headings] = {
         "mcp": ("wake.hooks", "Run an MCP server for acknowledging wakes."),
         "bridge": ("wake.bridge", "Wake agents when a store's events match your rules."),
         "doctor": ("wake.serving", "Diagnose problems with wake delivery."),
-    },
+    }
 }
 
 

@@ -13,7 +13,6 @@ from tessera.cli.wake import common
 
 if TYPE_CHECKING:
     from tessera.wake.client import Client
-    from tessera.wake.gita_registry import Registry
 
 HARNESSES = ["claude", "codex", "other"]
 
@@ -84,22 +83,19 @@ def _warn_of_unknown(repos: list[str]) -> None:
 
     The service rejects them, and `wake run` keeps retrying the registration.
     """
-    registry = _registry()
+    from tessera.wake.gita_registry import user_registry
+
+    registry = user_registry()
     for name in repos:
         if not registry.paths(name):
             click.echo(f"warning: {registry.hint(name)}; no wakes will arrive here until then", err=True)
 
 
-def _registry() -> Registry:
-    from tessera.core.clock_and_chance import real_runtime
-    from tessera.wake import gita_registry
-
-    return gita_registry.Registry(gita_registry.registry_path(), real_runtime())
-
-
 def _current_repo() -> str:
     """Return gita's name for the repository that contains the current directory."""
-    name = _registry().name_of(Path.cwd())
+    from tessera.wake.gita_registry import user_registry
+
+    name = user_registry().name_of(Path.cwd())
     if name is None:
         raise click.UsageError("the current directory is not in a repository known to gita: pass --repo")
     return name

@@ -36,12 +36,7 @@ POLL_SECONDS: Final = 0.2
     help="Wait until the wake is written or acknowledged.",
 )
 @click.option(
-    "--within",
-    type=SECONDS,
-    default=60.0,
-    show_default=True,
-    metavar="SECONDS",
-    help="Timeout for --wait.",
+    "--within", type=SECONDS, default=60.0, show_default=True, metavar="SECONDS", help="Timeout for --wait."
 )
 @common.prints
 @common.takes_socket
@@ -105,11 +100,10 @@ def send(
 
 def _advice_for_agent(name: str) -> str | None:
     """Return a hint on how to reach a swarm agent, if `name` is a local agent and not a repository."""
-    from tessera.core.clock_and_chance import real_runtime
     from tessera.swarm.agent_names import how_to_reach
-    from tessera.wake.gita_registry import Registry, registry_path
+    from tessera.wake.gita_registry import user_registry
 
-    if Registry(registry_path(), real_runtime()).paths(name):
+    if user_registry().paths(name):
         return None
     return how_to_reach(name, Path.cwd())
 

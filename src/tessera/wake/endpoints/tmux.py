@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import os
 import subprocess
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
@@ -92,25 +92,10 @@ def run_tmux(socket: str, *args: str, stdin: bytes | None = None) -> str:
 
 def capture(socket: str, pane: str) -> PaneSnapshot:
     """Capture a pane's state and screen in a single tmux call."""
-    out = run_tmux(
-        socket,
-        "list-clients",
-        "-F",
-        _CLIENT_FORMAT,
-        ";",
-        "display-message",
-        "-p",
-        "-t",
-        pane,
-        _PANE_FORMAT,
-        ";",
-        "capture-pane",
-        "-p",
-        "-e",
-        "-N",
-        "-t",
-        pane,
-    ).split("\n")
+    list_clients = ("list-clients", "-F", _CLIENT_FORMAT)
+    describe = ("display-message", "-p", "-t", pane, _PANE_FORMAT)
+    screen = ("capture-pane", "-p", "-e", "-N", "-t", pane)
+    out = run_tmux(socket, *list_clients, ";", *describe, ";", *screen).split("\n")
     clients = []
     while out and out[0].startswith("client "):
         clients.append(out.pop(0).split(" ")[1:])
@@ -312,20 +297,9 @@ class TmuxEndpoint:
             condition = f"#{{&&:{condition},#{{==:#{{{name}}},{value}}}}}"
         flags = "-p -r" if step is Action.PASTE else "-r"
         paste = f"paste-buffer {flags} -d -b {buffer} -t {target.pane} ; display-message -p WROTE"
-        args: tuple[Any, ...] = (
-            "load-buffer",
-            "-b",
-            buffer,
-            "-",
-            ";",
-            "if-shell",
-            "-F",
-            "-t",
-            target.pane,
-            condition,
-            paste,
-            f"delete-buffer -b {buffer} ; display-message -p REFUSED",
-        )
+        discard = f"delete-buffer -b {buffer} ; display-message -p REFUSED"
+        load = ("load-buffer", "-b", buffer, "-")
+        args = (*load, ";", "if-shell", "-F", "-t", target.pane, condition, paste, discard)
         stdin = text.encode() if step is Action.PASTE else b"\r"
         output = await asyncio.to_thread(lambda: run_tmux(target.socket, *args, stdin=stdin))
         if output.strip() != "WROTE":

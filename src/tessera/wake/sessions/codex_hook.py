@@ -14,7 +14,6 @@ from typing import Any, Final
 
 import psutil
 
-from tessera.core.clock_and_chance import real_runtime
 from tessera.wake import gita_registry
 from tessera.wake.client import Client
 from tessera.wake.foreground import SHELLS
@@ -50,7 +49,7 @@ def register(payload: dict[str, Any], client: Client, environ: Mapping[str, str]
     session, folder = payload.get("session_id"), payload.get("cwd")
     if not isinstance(session, str) or not isinstance(folder, str):
         return None
-    repo = gita_registry.Registry(gita_registry.registry_path(), real_runtime()).name_of(Path(folder))
+    repo = gita_registry.user_registry().name_of(Path(folder))
     agent = _agent()
     if (
         repo is None
