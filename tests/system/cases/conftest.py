@@ -1,4 +1,4 @@
-"""The cases stand on the harness of the verbs, and on the terminals of the wake room."""
+"""Fixtures from other test packages: the store harness, and the wake service with its terminals."""
 
 from __future__ import annotations
 

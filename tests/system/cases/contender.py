@@ -1,6 +1,6 @@
-"""A process that claims whenever it is told to, in a race with others. Run as a program by the cases.
+"""A subprocess that competes for tasks.
 
-It reads lines; for each it claims once from the queue `q` and answers with what it got.
+For each line on stdin, it claims once from the queue `q` and prints the task id and token, or `nothing`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Processes of the cases about operations."""
+"""Subprocess helpers for the tests of operational faults."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ with tessera.open(sys.argv[1]) as store:
 
 
 def started(code: str, *args: str) -> subprocess.Popen[str]:
-    """A Python process with pipes."""
+    """Start a Python process that runs `code`, with its standard streams piped."""
     return subprocess.Popen(
         [sys.executable, "-c", code, *args],
         stdin=subprocess.PIPE,
@@ -28,11 +28,11 @@ def started(code: str, *args: str) -> subprocess.Popen[str]:
 
 
 def ended_well(processes: Sequence[subprocess.Popen[str]]) -> None:
-    """Let them begin and wait for them; none may have failed."""
+    """Tell the processes to start, wait for them, and assert that each exits with 0 and an empty stderr."""
     for process in processes:
         process.stdin.write("go\n")
         process.stdin.flush()
-    said = [process.communicate(timeout=120)[1] for process in processes]
-    assert [(process.returncode, text) for process, text in zip(processes, said, strict=True)] == [
+    errors = [process.communicate(timeout=120)[1] for process in processes]
+    assert [(process.returncode, text) for process, text in zip(processes, errors, strict=True)] == [
         (0, "") for _ in processes
     ]

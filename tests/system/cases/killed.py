@@ -1,9 +1,9 @@
-"""Processes that are killed before the nth statement of one verb. Run as a program by the cases:
+"""Run one operation on several copies of a store, killing it before a different SQL statement each time.
 
-    killed.py VERB ASK INSTANT_US COPY…
+    kill_before_statement.py OPERATION REQUEST INSTANT_US COPY…
 
-The process of the nth copy is killed before its nth statement; that of the last one lives. How each one ended
-(a signal as a negative number) is the output, a line each.
+The process for the nth copy is killed before its nth statement, and the one for the last copy runs to
+completion. Prints one exit code per line, negative for a signal.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from tessera.testing import World
 
 
 class Countdown:
-    """Lets statements pass, up to the one that it dies before."""
+    """An SQL tracer that kills the process when its statement count reaches zero."""
 
     def __init__(self) -> None:
         self.left = 0
@@ -33,7 +33,7 @@ class Countdown:
 
 
 def run(path: str, nth: int, verb: str, ask: bytes, now_us: int) -> None:
-    """Carry out the verb at an instant, dying before its nth statement; 0: never."""
+    """Run the operation at time `now_us`, and kill the process before its nth statement (never if 0)."""
     countdown = Countdown()
 
     def watch(connection: apsw.Connection) -> None:
@@ -46,7 +46,7 @@ def run(path: str, nth: int, verb: str, ask: bytes, now_us: int) -> None:
 
 
 def main(verb: str, ask: str, now_us: str, *copies: str) -> None:
-    """One child for each copy."""
+    """Fork one child per copy and print its exit code."""
     for nth, copy in enumerate(copies, 1):
         child = os.fork()
         if not child:

@@ -1,4 +1,4 @@
-"""A store whose process dies on cue: what is on the disk at that moment is all that the next one finds."""
+"""Simulate a process crash by copying the store's files at a crash point and reopening the copy."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _numbers = count(1)
 
 
 class Mortal:
-    """Opens a harness's store so that it can die at a crash point of a verb, and go on in a new process."""
+    """Reopens a harness's store so that a test can simulate a crash at any crash point."""
 
     def __init__(self, harness: StoreHarness) -> None:
         self.harness = harness
@@ -27,8 +27,9 @@ class Mortal:
         self._open()
 
     def dies_in(self, act: Callable[[], Any], nth: int) -> bool:
-        """Run an action, dying at its nth crash point. Return True if it got that far; if so, the harness
-        now stands on what was left, and nobody has heard an answer.
+        """Run an action and simulate a crash at its nth crash point. Return True if that point was reached.
+
+        After a crash, the harness uses the files as they were at that point, and the response is discarded.
         """
         self._left, self._remains = nth, None
         attempt(act)
@@ -51,8 +52,9 @@ class Mortal:
 
 
 def remains(path: Path) -> Path:
-    """A copy of a store as its process would leave it if it were killed now: the file and its log. By another
-    process, for closing a file of one's own would end one's locks on it.
+    """Copy the database and its write-ahead log as a crash would leave them, and return the copy's path.
+
+    A subprocess makes the copy, because closing the file in this process would release its locks on it.
     """
     copy = path.with_name(f"remains-{next(_numbers)}.db")
     for suffix in ("", "-wal"):

@@ -1,4 +1,4 @@
-"""Doing things at the same time, a few times or, with TESSERA_LONG=1, many."""
+"""Helpers that run actions concurrently and repeat races."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ LONG = os.environ.get("TESSERA_LONG") == "1"
 
 
 def rounds(short: int, long: int) -> range:
-    """How often to repeat a race."""
+    """Return the rounds of a race: `long` with TESSERA_LONG=1, otherwise `short`."""
     return range(long if LONG else short)
 
 
 def attempt(act: Callable[[], Any]) -> Any:
-    """The answer, or the code of the refusal."""
+    """Return the action's result, or the error code if it raises `TesseraError`."""
     try:
         return act()
     except TesseraError as refusal:
@@ -27,7 +27,7 @@ def attempt(act: Callable[[], Any]) -> Any:
 
 
 def together(acts: Sequence[Callable[[], Any]]) -> list[Any]:
-    """Let each act run in a thread of its own, all at once; their answers or codes, in order."""
+    """Start each action in its own thread simultaneously, and return the results or error codes in order."""
     start = Barrier(len(acts))
 
     def run(act: Callable[[], Any]) -> Any:

@@ -1,4 +1,4 @@
-"""Lite claims and the log they are decided by: outcomes that are uncertain, messages that are no claims."""
+"""Lite claims on an ordered log: uncertain submissions, and messages that are not valid claims."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.lite.workshop import ROLE, claims, fresh, furnish, messages, put, won
 
 @pytest.fixture
 def network() -> Iterator[Network]:
-    """A network of its own."""
+    """A private stand-in Hedera network."""
     with running() as network:
         yield network
 
@@ -33,7 +33,7 @@ def network() -> Iterator[Network]:
 def on_hedera(
     network: Network, tmp_path: Path, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[Tessera]:
-    """A store whose claims go to that network."""
+    """A store that sends its claims to the stand-in network."""
     with store_on(network, tmp_path, world, monkeypatch) as store:
         yield store
 
@@ -41,10 +41,8 @@ def on_hedera(
 @pytest.mark.parametrize(
     "faults", [["lost after"], ["lost before"], ["late"], ["lost after", "BUSY", "lost before"]]
 )
-def test_c03_an_uncertain_submission(on_hedera: Tessera, network: Network, faults: list[str]) -> None:
-    """C03: a submission whose outcome is unknown is looked up before anything is sent anew: one message, one
-    claim, one win.
-    """
+def test_c03_uncertain_submission_is_not_duplicated(on_hedera: Tessera, network: Network, faults: list[str]) -> None:
+    """C03: a submission with an unknown outcome is looked up before a resend, so one message wins once."""
     put(on_hedera)
     network.faults[:] = faults
     answer = won(on_hedera)
@@ -56,17 +54,18 @@ def test_c03_an_uncertain_submission(on_hedera: Tessera, network: Network, fault
     assert on_hedera.claim_next("drafts", "agt_bob", fresh()).status == "no_tasks"
 
 
-def test_c05_busy_for_longer_than_a_message_is_valid(on_hedera: Tessera, network: Network) -> None:
-    """C05: what was never taken leaves nothing behind, and a message that stands in the topic twice, under
-    another transaction, neither wins again nor counts as a rival.
+def test_c05_busy_until_message_expires(on_hedera: Tessera, network: Network) -> None:
+    """C05: a submission that is never accepted leaves nothing behind.
+
+    A message repeated under another transaction neither wins again nor counts as a competing claim.
     """
     task_id = put(on_hedera)
     network.faults[:] = ["BUSY"] * 1_000
-    with pytest.raises(Unavailable) as refused:
+    with pytest.raises(Unavailable) as raised:
         on_hedera.claim_next("drafts", "agt_ann", "once")
     network.faults.clear()
     topic = topic_of(on_hedera)
-    assert refused.value.definite
+    assert raised.value.definite
     assert network.rows(topic) == []
 
     first = won(on_hedera, agent="agt_bob")
@@ -77,9 +76,10 @@ def test_c05_busy_for_longer_than_a_message_is_valid(on_hedera: Tessera, network
     assert on_hedera.claim_next("drafts", "agt_ann", fresh()).status == "no_tasks"
 
 
-def test_c06_messages_of_every_size(store: Tessera) -> None:
-    """C06: a claim with ids of the greatest length fits one chunk; a larger message is refused before it is
-    sent, and a row that is part of one is no claim.
+def test_c06_message_size_limits(store: Tessera) -> None:
+    """C06: a claim with the longest ids fits in one chunk.
+
+    A larger message is rejected before it is sent, and one chunk of a multi-chunk message is not a claim.
     """
     workspace_id, agent, queue = "ws_" + "w" * 64, "agt_" + "a" * 64, "q" * 64
     furnish(store, workspace_id, queue, agent)
@@ -98,9 +98,10 @@ def test_c06_messages_of_every_size(store: Tessera) -> None:
         message(claim_id="clm_" + "f" * 1_000)
 
 
-def test_c08_read_paths_that_disagree(on_hedera: Tessera, network: Network) -> None:
-    """C08: while the mirror answers 404 for a row that is there, the claim is neither lost nor another's; its
-    proof waits, and then has the number and the nanoseconds exactly.
+def test_c08_mirror_returns_404_for_existing_row(on_hedera: Tessera, network: Network) -> None:
+    """C08: while the mirror returns 404 for an existing row, the claim is neither lost nor given to a rival.
+
+    Once the mirror recovers, the proof has the exact sequence number and nanosecond timestamp.
     """
     task_id = put(on_hedera)
     network.mirror_status = 404
@@ -111,7 +112,7 @@ def test_c08_read_paths_that_disagree(on_hedera: Tessera, network: Network) -> N
 
     network.mirror_status = 200
     answer = on_hedera.claim_next("drafts", "agt_ann", "once")
-    for _ in range(100):  # the store's clock moves with each look
+    for _ in range(100):  # each poll advances the store's clock
         if answer.status == "claimed":
             break
         on_hedera.recover_claims()
@@ -126,8 +127,9 @@ FORBIDDEN = ("task_title", "task_input", "brief_ref", "plan_json", "artifact_ref
 
 
 def test_c13_the_schema_is_an_allow_list(store: Tessera) -> None:
-    """C13: no forbidden field is a claim, nested, in another case, as an extra key or in the value of an
-    allowed one; and what is rejected or finds no task writes nothing.
+    """C13: a message with a forbidden field is not a claim, and unsuccessful claims write no message.
+
+    The field is tried as an extra key, nested, in different case, and inside the value of an allowed field.
     """
     right = json.loads(message())
     for name in FORBIDDEN:

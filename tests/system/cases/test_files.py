@@ -1,4 +1,4 @@
-"""Blobs and objects: ranges, half uploads, damage, refused writes that leave something."""
+"""Blobs and objects: ranges, partial uploads, corruption and rejected writes."""
 
 from __future__ import annotations
 
@@ -21,9 +21,10 @@ MIB = 1 << 20
 TEN = b"0123456789"
 
 
-def ask(harness: StoreHarness, header: str | None) -> tuple[bytes, bool, int] | str:
-    """What a `Range` header is answered with for ten bytes: those given, whether they are a part, and where
-    they begin; or the code of the refusal. The same for a blob, an object, and a version of it.
+def read_range(harness: StoreHarness, header: str | None) -> tuple[bytes, bool, int] | str:
+    """Read ten stored bytes with a `Range` header. Return (bytes, is partial, offset) or the error code.
+
+    Asserts that a blob, an object and an explicit object version give the same response.
     """
     sha256 = harness.store.put_blob(TEN)
     if not harness.store.list_objects("nouns").objects:
@@ -45,11 +46,11 @@ def ask(harness: StoreHarness, header: str | None) -> tuple[bytes, bool, int] | 
     return answers[0]
 
 
-def test_b03_ranges_that_cost_time(harness: StoreHarness) -> None:
-    """B03: a header of thousands of ranges or endless digits is ignored or refused within 50 ms."""
-    ask(harness, None)
+def test_b03_expensive_range_headers(harness: StoreHarness) -> None:
+    """B03: a header with thousands of ranges or digits is handled or rejected within 50 ms."""
+    read_range(harness, None)
     pairs = ",".join(f"{n}-{n + 5}" for n in range(10_000))
-    for header, right in (
+    for header, expected in (
         (f"bytes={pairs}", (TEN, False, 0)),
         ("bytes=" + "9" * 100_000, (TEN, False, 0)),
         ("bytes=" + "9" * 100_000 + "-", "range_not_satisfiable"),
@@ -58,27 +59,27 @@ def test_b03_ranges_that_cost_time(harness: StoreHarness) -> None:
         ("bytes=0-1,0-1,0-1", (TEN, False, 0)),
         ("bytes=" + "0-," * 21_000, (TEN, False, 0)),
     ):
-        start = time.process_time()  # of which the disk takes none
-        assert ask(harness, header) == right
+        start = time.process_time()  # CPU time, which excludes waiting for the disk
+        assert read_range(harness, header) == expected
         assert time.process_time() - start < 4 * 0.05  # a put and three gets
 
 
-def test_b05_the_last_bytes(harness: StoreHarness) -> None:
-    """B05: of the last 0 bytes there are none; the last 1, 10, 11 and very many are cut at the first byte."""
-    assert ask(harness, "bytes=-0") == "range_not_satisfiable"
-    assert ask(harness, "bytes=-1") == (b"9", True, 9)
+def test_b05_suffix_ranges(harness: StoreHarness) -> None:
+    """B05: a suffix range of 0 bytes is unsatisfiable, and one longer than the content returns all of it."""
+    assert read_range(harness, "bytes=-0") == "range_not_satisfiable"
+    assert read_range(harness, "bytes=-1") == (b"9", True, 9)
     for header in ("bytes=-10", "bytes=-11", "bytes=-99999999999999999999"):
-        assert ask(harness, header) == (TEN, True, 0)
+        assert read_range(harness, header) == (TEN, True, 0)
 
 
-def test_b06_a_range_of_everything(harness: StoreHarness) -> None:
-    """B06: a range that happens to cover all is a part like others, for blobs, objects and versions alike."""
+def test_b06_range_covering_all_content(harness: StoreHarness) -> None:
+    """B06: a range that covers all the content is still a partial response, for blobs and objects."""
     for header in ("bytes=0-9", "bytes=0-"):
-        assert ask(harness, header) == (TEN, True, 0)
+        assert read_range(harness, header) == (TEN, True, 0)
 
 
-def test_b07_ranges_that_are_none(harness: StoreHarness) -> None:
-    """B07: another unit or bad syntax is ignored; the unit's case is not; other scripts' digits are none."""
+def test_b07_invalid_ranges_are_ignored(harness: StoreHarness) -> None:
+    """B07: unknown units, bad syntax and non-ASCII digits are ignored, and the unit is case-insensitive."""
     for header in (
         "invalid",
         "bytes",
@@ -91,18 +92,16 @@ def test_b07_ranges_that_are_none(harness: StoreHarness) -> None:
         "bytes=0-4, bytes=5-6",
         "",
     ):
-        assert ask(harness, header) == (TEN, False, 0)
-    assert ask(harness, "BYTES=0-4") == (TEN[:5], True, 0)
+        assert read_range(harness, header) == (TEN, False, 0)
+    assert read_range(harness, "BYTES=0-4") == (TEN[:5], True, 0)
 
 
 def put(harness: StoreHarness, data: bytes) -> Any:
     return harness.store.put_object("nouns", "k", io.BytesIO(data))
 
 
-def test_b14_a_put_that_dies_anywhere(harness: StoreHarness) -> None:
-    """B14: wherever a put dies, there is nothing of it or all of it; what it leaves is swept, and it can be
-    made again.
-    """
+def test_b14_put_is_atomic_under_crashes(harness: StoreHarness) -> None:
+    """B14: a put that crashes is stored completely or not at all, is cleaned up, and can be retried."""
     data = hashlib.shake_256(b"b14").digest(2 * MIB + 5)
     mortal, nth = Mortal(harness), 1
     outcomes = set()
@@ -120,11 +119,11 @@ def test_b14_a_put_that_dies_anywhere(harness: StoreHarness) -> None:
         assert dump(harness.path)["chunks"] == dump(harness.path)["uploads"] == []
         nth += 1
     assert outcomes == {False, True}
-    assert nth > 12  # read, written and the commit of each of three chunks and of the end
+    assert nth > 12  # read, written and commit points, for three chunks and the final transaction
 
 
-def test_b14_an_upload_that_breaks_off(harness: StoreHarness) -> None:
-    """B14: half an upload is absent, under its own hash and under that of the whole."""
+def test_b14_interrupted_upload(harness: StoreHarness) -> None:
+    """B14: an interrupted upload is not readable under the hash of the partial or of the full content."""
 
     class Torn(io.BytesIO):
         def read(self, size: int | None = -1) -> bytes:
@@ -140,8 +139,8 @@ def test_b14_an_upload_that_breaks_off(harness: StoreHarness) -> None:
     refused(harness, "not_found", harness.store.get_object, "nouns", "k")
 
 
-def test_b14_a_flipped_bit(harness: StoreHarness) -> None:
-    """B14: one bit flipped on disk, and no byte is given, by hash or by key, nor of a range elsewhere."""
+def test_b14_flipped_bit_fails_all_reads(harness: StoreHarness) -> None:
+    """B14: one flipped bit on disk fails every read by hash or key, even of an unaffected range."""
     data = hashlib.shake_256(b"bit").digest(3 * MIB)
     meta = harness.store.put_object("nouns", "k", data)
     harness.store.close()
@@ -156,10 +155,8 @@ def test_b14_a_flipped_bit(harness: StoreHarness) -> None:
     assert harness.store.object_meta("nouns", "k") == meta
 
 
-def test_b15_writes_that_are_refused_leave_nothing(harness: StoreHarness) -> None:
-    """B15: a lost comparison and a byte too many, at 16 MiB and through a file, leave no version, no blob, no
-    total and no line of the log.
-    """
+def test_b15_rejected_writes_leave_nothing(harness: StoreHarness) -> None:
+    """B15: a version conflict or an upload one byte over 16 MiB changes no version, blob, total or event."""
     harness.store.put_object("nouns", "k", b"first")
     full = bytes(16 * MIB)
     before, log = dump(harness.path), harness.log()
@@ -170,6 +167,6 @@ def test_b15_writes_that_are_refused_leave_nothing(harness: StoreHarness) -> Non
     harness.store.reap()
 
     after = dump(harness.path)
-    del before["meta"], after["meta"]  # when the reaper ran
+    del before["meta"], after["meta"]  # holds the time of the last reap
     assert after == before
     assert harness.log() == log

@@ -1,4 +1,4 @@
-"""Leases under races and sudden deaths: one holder, one end, one event each."""
+"""Leases under races and crashes: one holder, one outcome, and one event for each change."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from tests.system.cases.mortal import remains
 from tests.system.cases.races import attempt, rounds, together
 
 HERE = Path(__file__).parent
-STATEMENTS_MAX = 30  # more than a claim has, with a lapse settled on the way
+STATEMENTS_MAX = 30  # more than a claim runs, even if it also expires a lease
 
 
-def test_q09_one_of_many_claims(harness: StoreHarness) -> None:
-    """Q09: of sixteen threads and two processes that claim one task at the same time, one gets it."""
+def test_q09_one_of_many_claims_wins(harness: StoreHarness) -> None:
+    """Q09: when 16 threads and 2 processes claim one task concurrently, exactly one gets it."""
     harness.store.close()
-    with tessera.open(str(harness.path)) as store:  # on the real clock, which the processes share
+    with tessera.open(str(harness.path)) as store:  # use the real clock, like the subprocesses
         store.define_queue("q", lease_seconds=3_600, heartbeat_seconds=600)
         processes = [
             subprocess.Popen(
@@ -35,7 +35,7 @@ def test_q09_one_of_many_claims(harness: StoreHarness) -> None:
             for number in range(2)
         ]
 
-        def ask(process: subprocess.Popen[str]) -> str | None:
+        def claim_in_process(process: subprocess.Popen[str]) -> str | None:
             assert process.stdin is not None
             assert process.stdout is not None
             process.stdin.write("claim\n")
@@ -46,7 +46,7 @@ def test_q09_one_of_many_claims(harness: StoreHarness) -> None:
         for _ in rounds(20, 200):
             task_id = store.enqueue(queue="q", kind="k", brief={})
             threads = [partial(store.claim, "q", f"thread {number}") for number in range(16)]
-            answers = together([*threads, *(partial(ask, process) for process in processes)])
+            answers = together([*threads, *(partial(claim_in_process, process) for process in processes)])
             won = [one for one in answers if one is not None]
             assert len(won) == 1, answers
             assert won[0] == f"{task_id} 1" or won[0].task_id == task_id
@@ -61,23 +61,24 @@ def test_q09_one_of_many_claims(harness: StoreHarness) -> None:
     harness.reopened()
 
 
-def test_q10_a_claim_is_whole_or_not_at_all(harness: StoreHarness) -> None:
-    """Q10: a process killed before any statement of a claim leaves the task as it was, or leased with its
-    event and its count; a lapse on the way likewise.
+def test_q10_claim_is_atomic(harness: StoreHarness) -> None:
+    """Q10: a claim killed before any of its statements leaves the task untouched or fully leased.
+
+    The event and the counts change with the task. Expiring an earlier lease during the claim is atomic too.
     """
     for lapse in (False, True):
         task_id = harness.leased().task_id if lapse else harness.enqueue()
         harness.world.pass_seconds(10 * lapse)
         token = harness.store.task(task_id).fencing_token
         copies = [remains(harness.path) for _ in range(STATEMENTS_MAX)]
-        ask = ["claim", '{"queue":"q","worker":"w"}', str(harness.world.now_us), *map(str, copies)]
+        arguments = ["claim", '{"queue":"q","worker":"w"}', str(harness.world.now_us), *map(str, copies)]
         ran = subprocess.run(
-            [sys.executable, str(HERE / "killed.py"), *ask], stdout=subprocess.PIPE, check=True, text=True
+            [sys.executable, str(HERE / "killed.py"), *arguments], stdout=subprocess.PIPE, check=True, text=True
         )
-        ends = [int(line) for line in ran.stdout.split()]
-        died = ends.index(0)
+        exit_codes = [int(line) for line in ran.stdout.split()]
+        died = exit_codes.index(0)
         assert died > 5, "a claim has more statements than this"
-        assert ends == [-9] * died + [0] * (STATEMENTS_MAX - died)
+        assert exit_codes == [-9] * died + [0] * (STATEMENTS_MAX - died)
         found = [after_death(harness, copy, task_id, token) for copy in copies]
         assert found[died:] == ["leased"] * (STATEMENTS_MAX - died)
         assert set(found[:died]) <= {"untouched", "settled"}
@@ -86,7 +87,7 @@ def test_q10_a_claim_is_whole_or_not_at_all(harness: StoreHarness) -> None:
 
 
 def after_death(harness: StoreHarness, copy: Path, task_id: str, token: int) -> str:
-    """What a death has left of a claim, which must be one of the whole states."""
+    """Assert that a killed claim left one of three consistent states, and return its name."""
     with tessera.open(str(copy), runtime=harness.world.runtime()) as store:
         task = store.task(task_id)
         events = [line.type for line in store.events(limit=10_000) if line.task_id == task_id]
@@ -105,8 +106,11 @@ def after_death(harness: StoreHarness, copy: Path, task_id: str, token: int) -> 
     return "untouched"
 
 
-def test_q15_one_death_of_many_lapses(harness: StoreHarness) -> None:
-    """Q15: eight claims and a reap that meet one last lapse bury the task once and serve the other once."""
+def test_q15_racing_expiries_dead_letter_once(harness: StoreHarness) -> None:
+    """Q15: eight claims and a reap that race on a final expired lease dead-letter the task once.
+
+    The other ready task is leased once.
+    """
     harness.queue("q", max_attempts=1)
     for _ in rounds(10, 200):
         lapsed = harness.leased(kind="lapsed").task_id
@@ -122,9 +126,10 @@ def test_q15_one_death_of_many_lapses(harness: StoreHarness) -> None:
         harness.ok(leases[0])
 
 
-def test_q16_an_id_enqueued_by_twenty_at_once(harness: StoreHarness) -> None:
-    """Q16: however many enqueue one id at once, while it is worked on and when it has ended, there is one
-    task; every caller gets its id, and nothing starts it again.
+def test_q16_concurrent_enqueues_of_one_id(harness: StoreHarness) -> None:
+    """Q16: concurrent enqueues of one id create one task, even while it is leased or after it has ended.
+
+    Every caller gets the id, and the task is never restarted.
     """
     harness.queue("other")
     harness.queue("q", max_attempts=1)
@@ -150,8 +155,10 @@ def test_q16_an_id_enqueued_by_twenty_at_once(harness: StoreHarness) -> None:
             assert attempt(partial(harness.enqueue, "other", task_id=task_id)) == "idempotency_conflict"
 
 
-def test_q25_a_heartbeat_beside_the_end(harness: StoreHarness) -> None:
-    """Q25: a heartbeat that meets the end of its lease extends nothing, and the end does not depend on it."""
+def test_q25_heartbeat_races_with_lease_end(harness: StoreHarness) -> None:
+    """Q25: a heartbeat racing with a submit, park or cancel neither revives the lease nor alters the
+    outcome.
+    """
     for number in rounds(30, 1_000):
         end = ("submit", "park", "cancel")[number % 3]
         lease = harness.leased(kind=end)

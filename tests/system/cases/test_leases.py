@@ -1,4 +1,4 @@
-"""Leases: who holds one, when it ends, and what its end means to the one who held it."""
+"""Leases: ownership, expiry, and what a former holder can still do."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from tests.support.harness import StoreHarness
 from tests.support.refusals import dump, refused, refused_after_lapse, unchanged
 
 
-def test_q01_a_lapse_is_the_leases_own(harness: StoreHarness) -> None:
-    """Q01: a lease lapses by its own clock, though a worker of the same name is alive on another lease."""
+def test_q01_each_lease_expires_independently(harness: StoreHarness) -> None:
+    """Q01: a lease expires even while a worker with the same name sends heartbeats for other leases."""
     harness.queue("q", heartbeat_seconds=1, miss_limit=1, lease_seconds=60)
     gone = harness.leased()
     alive = [harness.leased() for _ in range(3)]
@@ -24,8 +24,8 @@ def test_q01_a_lapse_is_the_leases_own(harness: StoreHarness) -> None:
         assert (held.state, held.worker, held.failures) == ("leased", "w", 0)
 
 
-def test_q06_the_hard_deadline_holds(harness: StoreHarness) -> None:
-    """Q06: work that is longer than its lease is fenced off at the hard deadline, heartbeats or not."""
+def test_q06_heartbeats_do_not_extend_hard_deadline(harness: StoreHarness) -> None:
+    """Q06: work that outlasts its lease is fenced off at the hard deadline, despite heartbeats."""
     harness.queue("q", heartbeat_seconds=60, miss_limit=3, lease_seconds=10)
     first = harness.leased()
     for _ in range(4):
@@ -43,8 +43,8 @@ def test_q06_the_hard_deadline_holds(harness: StoreHarness) -> None:
     assert (result.output, result.worker, result.fencing_token) == ("in time", "second", 2)
 
 
-def test_q07_the_token_is_the_right(harness: StoreHarness) -> None:
-    """Q07: after a restart the same name with the token goes on, and a guessed token is nothing."""
+def test_q07_token_stays_valid_across_restart(harness: StoreHarness) -> None:
+    """Q07: a worker can keep using its fencing token after a restart, and guessed tokens are rejected."""
     issued = harness.store.issue_key()
     key = harness.store.as_key(issued.key)
     harness.enqueue()
@@ -60,7 +60,7 @@ def test_q07_the_token_is_the_right(harness: StoreHarness) -> None:
 
 
 def test_q08_a_split_ends_the_lease(harness: StoreHarness) -> None:
-    """Q08: after a split its token writes nothing any more, and the split was no failure."""
+    """Q08: a split invalidates the fencing token and does not count as a failure."""
     lease = harness.leased(task_id="p")
     harness.store.split("p", 1, [{"brief": {}, "kind": "c"}, {"brief": {}, "kind": "c"}])
     refused(harness, "stale_lease", harness.store.heartbeat, "p", 1)
@@ -75,8 +75,8 @@ def test_q08_a_split_ends_the_lease(harness: StoreHarness) -> None:
     assert harness.store.task(lease.task_id).failures == 0
 
 
-def test_q12_a_submit_after_the_lapse(harness: StoreHarness) -> None:
-    """Q12: a submit that is the first to meet a lapse settles it and is refused, on the last attempt too."""
+def test_q12_submit_after_expiry_is_rejected(harness: StoreHarness) -> None:
+    """Q12: a submit on an overdue lease expires the lease and is rejected, even on the last attempt."""
     for attempts, state in ((3, "ready"), (1, "dead")):
         harness.queue("q", max_attempts=attempts, backoff_base_seconds=30)
         lease = harness.leased(kind=state)
@@ -88,10 +88,8 @@ def test_q12_a_submit_after_the_lapse(harness: StoreHarness) -> None:
         assert harness.store.results(lease.task_id) == []
 
 
-def test_q14_the_first_claim_after_a_start(harness: StoreHarness) -> None:
-    """Q14: the first request after a start may be a claim: it settles its own queue, and health tells of the
-    others.
-    """
+def test_q14_first_claim_after_restart_expires_leases(harness: StoreHarness) -> None:
+    """Q14: the first claim after a restart expires its own queue's leases, and health reports the others."""
     harness.queue("other")
     harness.store.reap()
     reaped = harness.now()
@@ -111,8 +109,8 @@ def test_q14_the_first_claim_after_a_start(harness: StoreHarness) -> None:
     assert harness.store.task(live.task_id).worker == "w"
 
 
-def test_q17_one_of_two_holders_hands_in(harness: StoreHarness) -> None:
-    """Q17: of two leases in sequence only the live one hands in, in whichever order both try."""
+def test_q17_only_current_holder_can_submit(harness: StoreHarness) -> None:
+    """Q17: of two successive lease holders only the current one can submit, whichever tries first."""
     for order in ((1, 2), (2, 1)):
         task_id = harness.leased().task_id
         harness.world.pass_seconds(10)
@@ -125,8 +123,8 @@ def test_q17_one_of_two_holders_hands_in(harness: StoreHarness) -> None:
         assert [(one.output, one.fencing_token) for one in harness.store.results(task_id)] == [("two", 2)]
 
 
-def test_q19_a_cancelled_lease_is_gone_at_once(harness: StoreHarness) -> None:
-    """Q19: cancelling a leased task leaves no state between: the lease is gone and nothing revives it."""
+def test_q19_cancel_ends_lease_immediately(harness: StoreHarness) -> None:
+    """Q19: cancelling a leased task removes the lease immediately, and nothing revives the task."""
     lease = harness.leased()
     harness.store.cancel(lease.task_id, "r")
     assert dump(harness.path)["leases"] == []
@@ -137,9 +135,9 @@ def test_q19_a_cancelled_lease_is_gone_at_once(harness: StoreHarness) -> None:
     assert (task.state, task.failures) == ("cancelled", 0)
 
 
-def test_q22_giving_back_costs_no_lease(harness: StoreHarness) -> None:
-    """Q22: a park that is over, a failure without backoff and a release are claimable at once, not when the
-    lease would have ended.
+def test_q22_returned_task_is_claimable_immediately(harness: StoreHarness) -> None:
+    """Q22: after a timed-out park, a failure without backoff or a release, a task is claimable
+    immediately.
     """
     harness.queue("q", lease_seconds=3_600, heartbeat_seconds=600, backoff_base_seconds=0)
     parked = harness.leased()
@@ -154,7 +152,9 @@ def test_q22_giving_back_costs_no_lease(harness: StoreHarness) -> None:
 
 
 def test_q23_one_task_per_slot(harness: StoreHarness) -> None:
-    """Q23: a schedule that names its slot in the task's id has one task per slot, however often it fires."""
+    """Q23: a scheduler that puts the time slot in the task id gets one task per slot, however often it
+    fires.
+    """
     slots = [f"nightly:2026-11-{day}T02:00" for day in (29, 30)]
     with harness.beside() as other:
         for slot in slots:
@@ -168,7 +168,7 @@ def test_q23_one_task_per_slot(harness: StoreHarness) -> None:
 
 
 def test_q24_delayed_work_is_not_leased_while_it_waits(harness: StoreHarness) -> None:
-    """Q24: a delay or a backoff far longer than a lease is waited out by the queue, not by a worker."""
+    """Q24: a task stays unleased during a delay or backoff that is much longer than a lease."""
     harness.queue("q", lease_seconds=1, backoff_base_seconds=900, backoff_cap_seconds=900)
     delayed = harness.enqueue(task_id="delayed", delay_seconds=900)
     harness.enqueue(task_id="failed", kind="f")
@@ -184,8 +184,8 @@ def test_q24_delayed_work_is_not_leased_while_it_waits(harness: StoreHarness) ->
     assert harness.store.task("failed").failures == 1
 
 
-def test_q26_a_holder_learns_of_the_end_at_its_next_heartbeat(harness: StoreHarness) -> None:
-    """Q26: after a cancel or a lapse the holder's next word is refused, and nothing it sends is stored."""
+def test_q26_lost_lease_rejects_all_writes(harness: StoreHarness) -> None:
+    """Q26: after a cancel or expiry, all requests of the former holder are rejected and nothing is stored."""
     for end in ("cancel", "lapse"):
         lease = harness.leased(kind=end)
         at = lease.task_id, 1

@@ -1,4 +1,4 @@
-"""Faults of mail kept in files, that users of comparable systems reported. See README.md here."""
+"""Faults in file-based mail that users of comparable systems have reported. See README.md."""
 
 from __future__ import annotations
 
@@ -49,19 +49,19 @@ def bob(catalog: Path) -> Sent:
     return Sent(catalog, BOB)
 
 
-def dies(mail: Mail, world: World, point: str, key: str | None = None) -> bool:
-    """Send "hello" from Alice to Bob and die at a point, if that is on the way."""
-    with messages.open(mail.catalog.path, runtime=mortal(world, point)) as one:
+def send_and_crash(mail: Mail, world: World, point: str, key: str | None = None) -> bool:
+    """Send "hello" from Alice to Bob with a simulated crash at `point`. Return True if it crashed."""
+    with messages.open(mail.catalog.path, runtime=mortal(world, point)) as sender:
         try:
-            one.send(ALICE, BOB, "hello", idempotency_key=key)
+            sender.send(ALICE, BOB, "hello", idempotency_key=key)
         except Death:
             return True
     return False
 
 
 @pytest.mark.parametrize("one_sender", [False, True])
-def test_l01_crowds(mail: Mail, catalog: Path, bob: Sent, one_sender: bool) -> None:
-    """L01: however many send at once, nothing is lost or doubled, and no list ever shrinks."""
+def test_l01_concurrent_senders(mail: Mail, catalog: Path, bob: Sent, one_sender: bool) -> None:
+    """L01: concurrent sends lose and duplicate nothing, and the sent list never shrinks."""
     senders = [ALICE] * PROCESSES if one_sender else [f"h.s{number}" for number in range(PROCESSES)]
     for sender in {*senders} - {ALICE}:
         mail.add_agent(sender)
@@ -72,16 +72,16 @@ def test_l01_crowds(mail: Mail, catalog: Path, bob: Sent, one_sender: bool) -> N
             listed = {one.filename for one in reader.sent(senders[0]).messages}
             assert known <= listed
             known = listed
-    told = told_by(processes)
+    sent_names = told_by(processes)
 
-    assert len({*told}) == PROCESSES * SENDS == len(bob.inbox())
-    assert sum(certain_count(mail.sent(sender)) for sender in {*senders}) == len(told)
+    assert len({*sent_names}) == PROCESSES * SENDS == len(bob.inbox())
+    assert sum(certain_count(mail.sent(sender)) for sender in {*senders}) == len(sent_names)
     assert all(report.ok for report in mail.verify())
 
 
 @pytest.mark.parametrize("point", POINTS)
-def test_l03_locks_of_the_dead(mail: Mail, catalog: Path, point: str) -> None:
-    """L03: a sender that dies at any step leaves no lock behind; the next one just goes on."""
+def test_l03_crashed_sender_leaves_no_lock(mail: Mail, catalog: Path, point: str) -> None:
+    """L03: a sender that crashes at any step leaves no lock behind, so the next send succeeds."""
     assert run(catalog, "send", BOB, "--as", ALICE, "-m", "hello", at=point).returncode == DEATH
 
     assert not isinstance(mail.sent(ALICE).coverage, NoLedger)
@@ -89,8 +89,8 @@ def test_l03_locks_of_the_dead(mail: Mail, catalog: Path, point: str) -> None:
     assert isinstance(mail.sent(ALICE).coverage, Since)
 
 
-def test_l03_locks_that_are_none(mail: Mail, alice: Sent) -> None:
-    """L03: a directory in the lock's place is an error, for a reader too, and never an empty list."""
+def test_l03_directory_in_place_of_lock_file(mail: Mail, alice: Sent) -> None:
+    """L03: a directory in place of the lock file is an error for readers and senders, not an empty list."""
     mail.send(ALICE, BOB, "hello")
     (alice.path / ".lock").unlink()
     (alice.path / ".lock").mkdir()
@@ -101,7 +101,9 @@ def test_l03_locks_that_are_none(mail: Mail, alice: Sent) -> None:
 
 
 def test_l05_names_after_a_restored_copy(mail: Mail, alice: Sent, bob: Sent, world: World) -> None:
-    """L05: with an older copy restored and the clock put back, no name or copy of before is touched."""
+    """L05: after an older copy is restored and the clock is set back, no name is reused or file
+    overwritten.
+    """
     mail.send(ALICE, BOB, "one")
     shutil.copytree(alice.path, alice.home / "copy")
     later = [mail.send(ALICE, BOB, f"later {number}") for number in range(3)]
@@ -117,8 +119,8 @@ def test_l05_names_after_a_restored_copy(mail: Mail, alice: Sent, bob: Sent, wor
 
 
 @pytest.mark.parametrize("damage", ["delete", "roll back"])
-def test_l05_a_head_that_went_back(mail: Mail, alice: Sent, damage: str) -> None:
-    """L05: a head that is deleted or put back leaves rows that nothing explains, and is refused."""
+def test_l05_deleted_or_rolled_back_head(mail: Mail, alice: Sent, damage: str) -> None:
+    """L05: a deleted or rolled-back head leaves unexplained rows and raises `LedgerDamaged`."""
     mail.send(ALICE, BOB, "one")
     old = alice.index.read_bytes()
     mail.send(ALICE, BOB, "two")
@@ -134,17 +136,17 @@ def test_l05_a_head_that_went_back(mail: Mail, alice: Sent, damage: str) -> None
 @pytest.mark.parametrize(
     ("number", "first"), [(errno.ENOSPC, 1), (errno.EDQUOT, 2), (errno.EIO, 3), (errno.EROFS, 4)]
 )
-def test_l07_half_written(
+def test_l07_disk_error_during_send(
     mail: Mail, catalog: Path, bob: Sent, monkeypatch: pytest.MonkeyPatch, number: int, first: int
 ) -> None:
-    """L07: wherever the disk refuses, the caller hears of it, no half record counts, and a retry goes on."""
+    """L07: a disk error at any step is reported, no partial record counts, and a retry succeeds."""
     for nth in itertools.count(first, 4):
         failing = Failing(nth, number, lasting=True)
         before = {*bob.inbox()}
-        with monkeypatch.context() as patch, messages.open(catalog) as hurt:
+        with monkeypatch.context() as patch, messages.open(catalog) as sender:
             patch.setattr(folders, "os", failing)
             try:
-                hurt.send(ALICE, BOB, f"message {nth}", idempotency_key=f"k{nth}")
+                sender.send(ALICE, BOB, f"message {nth}", idempotency_key=f"k{nth}")
             except Unavailable:
                 assert failing.failed
         if not failing.failed:
@@ -159,8 +161,8 @@ def test_l07_half_written(
 
 
 @pytest.mark.parametrize("gone", ["node", "row", "head", "node and row", "the head goes back"])
-def test_l08_an_end_that_is_cut_off(mail: Mail, alice: Sent, gone: str) -> None:
-    """L08: whatever is missing at the end shows, unless the head and all below it are rewritten together."""
+def test_l08_truncated_ledger_is_detected(mail: Mail, alice: Sent, gone: str) -> None:
+    """L08: a truncated ledger is detected, unless the head and everything below it are rewritten together."""
     mail.send(ALICE, BOB, "one")
     old = alice.index.read_bytes()
     mail.send(ALICE, BOB, "two")
@@ -176,31 +178,33 @@ def test_l08_an_end_that_is_cut_off(mail: Mail, alice: Sent, gone: str) -> None:
 
     with pytest.raises(LedgerDamaged):
         mail.sent(ALICE)
-    if gone == "node and row":  # the documented root of trust: nobody claims more
+    if gone == "node and row":  # the documented limit, since the head is the root of trust
         alice.index.write_bytes(old)
         assert certain_count(mail.sent(ALICE)) == 1
 
 
 @pytest.mark.parametrize("order", list(itertools.permutations(["read", "send", "verify"])), ids="-".join)
 def test_l09_readers_and_recovery_agree(mail: Mail, world: World, order: tuple[str, ...]) -> None:
-    """L09: after a crash anywhere, and another inside recovery, no order of acts ever finds damage."""
+    """L09: after a crash, and a second during recovery, no order of read, send and verify finds damage."""
     acts: dict[str, Callable[[], object]] = {
         "read": lambda: mail.sent(ALICE).coverage,
         "send": lambda: mail.send(ALICE, BOB, "next"),
         "verify": lambda: [report.ok for report in mail.verify()],
     }
     for point, second in zip(POINTS, [*POINTS[3:], *POINTS[:3]], strict=True):
-        dies(mail, world, point)
-        dies(mail, world, second)
+        send_and_crash(mail, world, point)
+        send_and_crash(mail, world, second)
         for act in order:
             answer = acts[act]()
             assert answer == [True] * 3 if act == "verify" else answer != NoLedger()
         assert isinstance(mail.sent(ALICE).coverage, Since)
 
 
-def test_l10_archived_before_the_sender_came_back(mail: Mail, bob: Sent, world: World) -> None:
-    """L10: the recipient archives a message whose sender died: recovery takes the same bytes as delivered."""
-    dies(mail, world, "message.recipient", "k")
+def test_l10_message_archived_before_recovery(mail: Mail, bob: Sent, world: World) -> None:
+    """L10: if the recipient archives a crashed sender's message, recovery treats identical bytes as
+    delivered.
+    """
+    send_and_crash(mail, world, "message.recipient", "k")
     (name,) = bob.inbox()
     mail.archive(BOB, name)
     content = bob.box("archive", name).read_bytes()
@@ -213,9 +217,11 @@ def test_l10_archived_before_the_sender_came_back(mail: Mail, bob: Sent, world: 
     assert bob.inbox() == []
 
 
-def test_l12_what_a_key_stands_for(mail: Mail, alice: Sent, world: World) -> None:
-    """L12: a key stands for one content to one recipient's id, also after a crash before its receipt."""
-    dies(mail, world, "message.head", "k")
+def test_l12_idempotency_key_scope(mail: Mail, alice: Sent, world: World) -> None:
+    """L12: an idempotency key binds one content to one recipient id, even after a crash before its
+    receipt.
+    """
+    send_and_crash(mail, world, "message.head", "k")
     assert alice.names("keys") == []
     (first,) = [one.filename for one in mail.sent(ALICE).messages]
     mail.move_agent(BOB, "h.moved")
@@ -232,8 +238,10 @@ def test_l12_what_a_key_stands_for(mail: Mail, alice: Sent, world: World) -> Non
     assert mail.send(ALICE, BOB, "hello", idempotency_key="k") != first
 
 
-def test_l13_how_much_a_list_claims(mail: Mail, alice: Sent, world: World) -> None:
-    """L13: a list is complete, honestly partial, or not available; a number is told only if it is certain."""
+def test_l13_sent_list_reports_its_coverage(mail: Mail, alice: Sent, world: World) -> None:
+    """L13: a sent list is complete, marked partial or unavailable, and has a count only if that is
+    certain.
+    """
 
     def count() -> int | str:
         try:
@@ -242,10 +250,10 @@ def test_l13_how_much_a_list_claims(mail: Mail, alice: Sent, world: World) -> No
             return refusal.code
 
     assert (mail.sent(ALICE).coverage, count()) == (NoLedger(), IncompleteCoverage.code)
-    dies(mail, world, "message.coverage")
+    send_and_crash(mail, world, "message.coverage")
     since = alice.head()["since"]
     assert (mail.sent(ALICE).coverage, count()) == (Since(since), 0)
-    dies(mail, world, "message.active")
+    send_and_crash(mail, world, "message.active")
     assert (mail.sent(ALICE).coverage, count()) == (Partial(since, 1), IncompleteCoverage.code)
     name = mail.send(ALICE, BOB, "hello")
     ts = load(row(alice, 0))["ts"]

@@ -1,4 +1,4 @@
-"""Lite claims: who is told that a task is theirs, and what becomes of a claim that nobody answered for."""
+"""Lite claims: who wins a task, and how abandoned claims are recovered."""
 
 from __future__ import annotations
 
@@ -31,8 +31,9 @@ from tests.lite.workshop import (
 
 
 def test_c04_one_key_one_message(store: Tessera) -> None:
-    """C04: a call repeated while the first waits for the log sends nothing, and ends with the first's answer;
-    with another body it is a conflict at once.
+    """C04: a retry while the first call waits for the log sends nothing and gets the same response.
+
+    A retry with a different body conflicts immediately.
     """
     furnish(store)
     put(store), put(store)
@@ -47,9 +48,10 @@ def test_c04_one_key_one_message(store: Tessera) -> None:
     assert len(messages(store)) == 1
 
 
-def test_c07_an_agent_of_many_roles(store: Tessera, world: World) -> None:
-    """C07: an agent with twelve roles, each with a topic, is answered in bounded steps, whatever they hold;
-    what it was left with is settled by the recovery.
+def test_c07_agent_with_many_roles(store: Tessera, world: World) -> None:
+    """C07: a claim by an agent with twelve roles, each with its own topic, takes a bounded number of steps.
+
+    Recovery completes a claim that the agent abandoned.
     """
     furnish(store)
     roles = [f"role_{number}" for number in range(12)]
@@ -71,8 +73,9 @@ def test_c07_an_agent_of_many_roles(store: Tessera, world: World) -> None:
 
 
 def test_c11_two_readers_one_winner(tmp_path: Path, world: World) -> None:
-    """C11: whoever reads the topic finds the winner that the store has; a win that a crash kept from the
-    store is given its lease later, and no rival is told otherwise meanwhile.
+    """C11: every reader of the topic finds the same winner as the store.
+
+    A win that a crash kept out of the store gets its lease during recovery, and no rival wins meanwhile.
     """
     path = str(tmp_path / "s.db")
     with tessera.open(path, runtime=world.runtime()) as store:
@@ -86,23 +89,25 @@ def test_c11_two_readers_one_winner(tmp_path: Path, world: World) -> None:
         assert bob.finish().status == "missed"
     shutil.copy(path, tmp_path / "copy.db")
     world.pass_seconds(61)
-    told = []
+    winner_ids = []
     for name in ("s.db", "copy.db"):
         with tessera.open(str(tmp_path / name), runtime=world.runtime()) as store:
             store.recover_claims()
             (topic,) = {one.topic_id for one in claims(store)}
             rows = log_rows(store, topic)
             decided = winners(rows, {row.payer_account_id for row in rows}).values()
-            told.append([found.claim.claim_id for found in decided])
-            assert [one.claim_id for one in claims(store) if one.state == "claimed"] == told[-1]
+            winner_ids.append([found.claim.claim_id for found in decided])
+            assert [one.claim_id for one in claims(store) if one.state == "claimed"] == winner_ids[-1]
             assert store.task(task_id).worker == "agt_ann"
             assert_sound(store)
-    assert told[0] == told[1]
+    assert winner_ids[0] == winner_ids[1]
 
 
-def test_c14_candidates_lost_and_hidden(store: Tessera) -> None:
-    """C14: a lost candidate gives way to the next, three of them to `no_tasks`; roles that are not assigned
-    give nothing, another workspace's queue does not exist, and details come with the win alone.
+def test_c14_lost_and_hidden_candidates(store: Tessera) -> None:
+    """C14: a claim that loses a candidate tries the next, and returns `no_tasks` after three losses.
+
+    Unassigned roles get no tasks, another workspace's queue looks nonexistent, and only the winner sees the
+    brief.
     """
     furnish(store)
     furnish(store, "ws_b", "letters")
@@ -120,8 +125,8 @@ def test_c14_candidates_lost_and_hidden(store: Tessera) -> None:
 
     before, key = len(messages(store)), agents_key(store)
     last = put(store)
-    asked = key.claim_next("drafts", "agt_ann", fresh(), ["role_other"])
-    assert asked == Rejected("role_not_assigned", retryable=False)
+    response = key.claim_next("drafts", "agt_ann", fresh(), ["role_other"])
+    assert response == Rejected("role_not_assigned", retryable=False)
     assert key.claim_next("letters", "agt_ann", fresh()) == key.claim_next("no", "agt_ann", fresh())
     with pytest.raises(NotFound):
         key.claim_task(put(store, "ws_b", "letters"), "agt_ann", fresh())
@@ -130,9 +135,10 @@ def test_c14_candidates_lost_and_hidden(store: Tessera) -> None:
     assert key.claim_next("drafts", "agt_ann", fresh(), [ROLE, "role_other"]).brief == "the brief of it"
 
 
-def test_c15_nothing_for_a_while(store: Tessera, world: World) -> None:
-    """C15: an empty answer stands for its seconds and no longer, for its key alone; one whose lease has ended
-    is a conflict that tells to take another key.
+def test_c15_no_tasks_response_is_replayed_briefly(store: Tessera, world: World) -> None:
+    """C15: a `no_tasks` response is replayed only for its idempotency key and only until its retry time.
+
+    Reusing the key of a lease that has ended gives a conflict, which can be retried with a new key.
     """
     furnish(store)
     nothing = store.claim_next("drafts", "agt_ann", "once")

@@ -1,4 +1,4 @@
-"""Operations: files shared by processes, migrations, copies, restores, callers that go away."""
+"""Operational faults: shared database files, migrations, backups, restores and cancelled calls."""
 
 from __future__ import annotations
 
@@ -31,8 +31,10 @@ from tests.system.crash import upgrade
 VERBS = {name: row.run() for name, row in SURFACE.items()}
 
 
-def test_o01_no_process_is_told_that_the_store_is_locked(harness: StoreHarness) -> None:
-    """O01: eight processes claim and hand in on one file while readers page the log, and no call fails."""
+def test_o01_no_lock_errors_under_contention(harness: StoreHarness) -> None:
+    """O01: no call fails while eight processes claim and submit on one file and readers page through
+    events.
+    """
     tasks = [harness.enqueue() for _ in rounds(160, 4_000)]
     processes = [started(DRAIN, str(harness.path), f"p{n}") for n in range(8)]
     stop, failed = threading.Event(), []
@@ -60,26 +62,28 @@ def test_o01_no_process_is_told_that_the_store_is_locked(harness: StoreHarness) 
     assert harness.store.verify().findings == []
 
 
-def test_o01_a_store_that_stays_locked_is_told_as_unavailable(
+def test_o01_persistent_lock_raises_unavailable(
     harness: StoreHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """O01: behind a lock that stays, a verb that writes is told so before it has read or done anything."""
+    """O01: a write that times out on the database lock raises a definite `Unavailable` and changes
+    nothing.
+    """
     lease = harness.leased()
     holder = apsw.Connection(str(harness.path))
     holder.execute("begin immediate")
     harness.store._door._engine._writer.connection.set_busy_timeout(50)
-    with pytest.raises(Unavailable, match="lock") as refusal:
+    with pytest.raises(Unavailable, match="lock") as raised:
         harness.store.submit(lease.task_id, lease.fencing_token, 1, "key")
     holder.execute("rollback")
 
-    assert refusal.value.definite
+    assert raised.value.definite
     assert harness.store.results(lease.task_id) == []
     assert not harness.store.submit(lease.task_id, lease.fencing_token, 1, "key").replayed
 
 
 @pytest.mark.parametrize("number", rounds(3, 50))
-def test_o02_a_store_is_made_once(tmp_path: Path, number: int) -> None:
-    """O02: six processes that start on an empty folder at once make one store, in WAL mode."""
+def test_o02_store_is_created_once(tmp_path: Path, number: int) -> None:
+    """O02: six processes that start concurrently in an empty directory create one store, in WAL mode."""
     path = str(tmp_path / "s.db")
     code = "import sys, tessera; sys.stdin.readline(); tessera.open(sys.argv[1]).close()"
     ended_well([started(code, path) for _ in range(6)])
@@ -92,9 +96,10 @@ def test_o02_a_store_is_made_once(tmp_path: Path, number: int) -> None:
     assert connection.execute("select count(*) from meta where name = 'store_id'").get == 1
 
 
-def test_o03_a_migration_is_made_once(tmp_path: Path) -> None:
-    """O03: of processes that open an older store at once one dies in the middle of the migration; the others
-    end it, each step is there once, the data is whole, and the old version is refused clearly.
+def test_o03_migration_is_applied_once(tmp_path: Path) -> None:
+    """O03: after a crash during a migration, concurrent processes finish it and apply each step once.
+
+    The data is intact, and the older version rejects the upgraded store with a clear error.
     """
     path, folder = str(tmp_path / "s.db"), tmp_path / "migrations"
     with tessera.open(path) as store:
@@ -121,9 +126,10 @@ def test_o03_a_migration_is_made_once(tmp_path: Path) -> None:
         tessera.open(path)
 
 
-def test_o04_a_backup_holds_what_is_still_in_the_log(harness: StoreHarness, tmp_path: Path) -> None:
-    """O04: a copy made while claims go on has every task committed before, though none had left the log; it
-    is sound, and its counts are its tasks'.
+def test_o04_backup_includes_write_ahead_log(harness: StoreHarness, tmp_path: Path) -> None:
+    """O04: a backup taken during claims has every committed task, even those only in the write-ahead log.
+
+    The backup passes verification, and its counts match its tasks.
     """
     harness.store._door._engine._writer.connection.execute("pragma wal_autocheckpoint = 0")
     tasks = {harness.enqueue() for _ in range(100)}
@@ -141,7 +147,7 @@ def test_o04_a_backup_holds_what_is_still_in_the_log(harness: StoreHarness, tmp_
 
 
 def test_o05_a_bad_backup_touches_nothing(harness: StoreHarness, tmp_path: Path) -> None:
-    """O05: a copy that was cut short or changed is noticed, and refused before the store is touched."""
+    """O05: a truncated or modified backup is rejected before the store is changed."""
     for _ in range(50):
         harness.enqueue(brief={"x": "y" * 2_000})
     cut, changed = (Path(harness.store.backup(tmp_path / name).file) for name in ("cut.db", "changed.db"))
@@ -157,8 +163,8 @@ def test_o05_a_bad_backup_touches_nothing(harness: StoreHarness, tmp_path: Path)
 
 
 def test_o06_a_restore_revives_no_token(harness: StoreHarness, tmp_path: Path) -> None:
-    """O06: a store that runs is not restored over; once it is, logs that are left of another do not get in,
-    and holders of leases that the backup knows or does not know are refused.
+    """O06: a restore rejects a store in use, ignores a leftover write-ahead log and invalidates old
+    tokens.
     """
     task_id = harness.enqueue()
     backed_up = harness.store.backup(tmp_path / "b.db").file
@@ -180,11 +186,13 @@ def test_o06_a_restore_revives_no_token(harness: StoreHarness, tmp_path: Path) -
     assert store.verify().findings == []
 
 
-def test_o08_callers_that_go_away_leave_nothing_by_half(tmp_path: Path) -> None:
-    """O08: calls that are cancelled at random moments happen whole or not at all, and hold up nobody."""
+def test_o08_cancelled_calls_are_atomic(tmp_path: Path) -> None:
+    """O08: calls cancelled at random moments take effect completely or not at all, and block no other
+    call.
+    """
     chance = random.Random(20261130)
 
-    async def scene() -> Any:
+    async def run_callers() -> Any:
         engine = LoopEngine(str(tmp_path / "s.db"), real_runtime(), asyncio.get_running_loop())
         try:
             await engine.submit(VERBS["define_queue"], OWNER, DefineQueue(name="q"))
@@ -208,7 +216,7 @@ def test_o08_callers_that_go_away_leave_nothing_by_half(tmp_path: Path) -> None:
         finally:
             engine.close()
 
-    counts = asyncio.run(scene())
+    counts = asyncio.run(run_callers())
     assert counts.agree
     with tessera.open(str(tmp_path / "s.db")) as store:
         assert store.verify().findings == []

@@ -1,4 +1,4 @@
-"""Cases of group "ops" that take a service and its clients: pauses, hang-ups, slow answers."""
+"""Operational faults between a service and its clients: frozen processes, disconnects and slow responses."""
 
 from __future__ import annotations
 
@@ -45,8 +45,8 @@ with tessera.open(sys.argv[1]) as store:
 
 
 @pytest.fixture
-def place(tmp_path: Path) -> Iterator[tuple[Tessera, Service, str]]:
-    """A store's owner, its service, and a key for the queue `q`."""
+def served_store(tmp_path: Path) -> Iterator[tuple[Tessera, Service, str]]:
+    """The owner's store handle, a service on the store, and an API key for the queue `q`."""
     path = tmp_path / "store.db"
     with tessera.open(str(path)) as owner, serving(path, log=tmp_path / "log") as service:
         owner.define_queue("q", heartbeat_seconds=1, miss_limit=1, backoff_base_seconds=0, max_attempts=20)
@@ -56,7 +56,7 @@ def place(tmp_path: Path) -> Iterator[tuple[Tessera, Service, str]]:
 
 
 def request(service: Service, key: str, verb: str, body: dict[str, Any], **headers: str) -> bytes:
-    """A request as its bytes."""
+    """Return the raw bytes of an HTTP request."""
     content = json.dumps(body).encode()
     named = "".join(f"{name.replace('_', '-')}: {value}\r\n" for name, value in headers.items())
     head = (
@@ -68,17 +68,18 @@ def request(service: Service, key: str, verb: str, body: dict[str, Any], **heade
 
 
 def hang_up(service: Service, data: bytes, chance: random.Random) -> None:
-    """Send a part of a request, or all of it, and leave without hearing the answer."""
+    """Send all or part of a request, then disconnect without reading the response."""
     parts = urlsplit(service.url)
-    with socket.create_connection((parts.hostname, parts.port), PATIENCE_SECONDS) as bare:
-        bare.sendall(data[: chance.choice([len(data), chance.randrange(len(data))])])
+    with socket.create_connection((parts.hostname, parts.port), PATIENCE_SECONDS) as connection:
+        connection.sendall(data[: chance.choice([len(data), chance.randrange(len(data))])])
 
 
-def test_o08_clients_that_hang_up(place) -> None:
-    """O08: A client that hangs up anywhere in a submit or a split leaves all of it or none, holds nobody up,
-    and leaves no connection behind.
+def test_o08_clients_that_disconnect(served_store) -> None:
+    """O08: a submit or split is atomic if its client disconnects at any point.
+
+    The disconnect blocks no other client and leaks no connection.
     """
-    owner, service, key = place
+    owner, service, key = served_store
     chance, slowest = random.Random(8), 0.0
     owner.define_queue("q", heartbeat_seconds=600, miss_limit=10, lease_seconds=3_600)
     before = len(os.listdir(f"/proc/{service.process.pid}/fd"))
@@ -87,15 +88,15 @@ def test_o08_clients_that_hang_up(place) -> None:
             client.enqueue(queue="q", kind="k", brief={})
             lease = client.claim("q", "w")
             handle = {"task_id": lease.task_id, "fencing_token": lease.fencing_token}
-            once = f"once-{number}"
+            idempotency_key = f"once-{number}"
             if number % 2:
-                data = request(service, key, "submit", {**handle, "output": number}, Idempotency_Key=once)
+                data = request(service, key, "submit", {**handle, "output": number}, Idempotency_Key=idempotency_key)
             else:
                 children = [{"brief": {}, "queue": "q", "kind": "child"} for _ in range(3)]
                 data = request(service, key, "split", {**handle, "children": children})
             hang_up(service, data, chance)
             start = time.monotonic()
-            _finish(client, handle, once, number)
+            _finish(client, handle, idempotency_key, number)
             slowest = max(slowest, time.monotonic() - start)
         for task in _all(owner):
             results = owner.results(task.task_id)
@@ -104,14 +105,14 @@ def test_o08_clients_that_hang_up(place) -> None:
         assert slowest < 5
     end = time.monotonic() + PATIENCE_SECONDS
     while len(os.listdir(f"/proc/{service.process.pid}/fd")) > before + 2:
-        assert time.monotonic() < end, "connections stay behind"
+        assert time.monotonic() < end, "the service leaked connections"
         time.sleep(0.05)
 
 
-def _finish(client: Tessera, handle: dict[str, Any], once: str, number: int) -> None:
-    """Hand the same in again: a replay, a first submit, or too late because the split came through."""
+def _finish(client: Tessera, handle: dict[str, Any], idempotency_key: str, number: int) -> None:
+    """Submit the task, which is a replay, a first submit, or rejected because the split was applied."""
     try:
-        client.submit(handle["task_id"], handle["fencing_token"], number, once)
+        client.submit(handle["task_id"], handle["fencing_token"], number, idempotency_key)
     except StaleLease:
         task = client.task(handle["task_id"])
         assert (task.state, task.pending_children) == ("waiting", 3)
@@ -131,7 +132,7 @@ def _all(owner: Tessera) -> list[Any]:
 
 @contextmanager
 def holder(service: Service, key: str) -> Iterator[subprocess.Popen[str]]:
-    """A process that claims, waits for a line, then heartbeats and submits."""
+    """Yield a process that claims, waits for a line on stdin, then sends a heartbeat and submits."""
     env = {**os.environ, "TESSERA_KEY": key}
     with subprocess.Popen(
         [sys.executable, "-c", HOLDER, service.url],
@@ -146,11 +147,9 @@ def holder(service: Service, key: str) -> Iterator[subprocess.Popen[str]]:
             process.kill()
 
 
-def test_o12_a_worker_that_was_stopped(place) -> None:
-    """O12: A holder that stood still for longer than its lease is told `stale_lease` for whatever it does
-    then, and changes nothing about the work of whoever took over.
-    """
-    owner, service, key = place
+def test_o12_frozen_worker(served_store) -> None:
+    """O12: a worker frozen past its lease gets `stale_lease` and does not affect the new lease holder."""
+    owner, service, key = served_store
     task_id = owner.enqueue(queue="q", kind="k", brief={})
     with holder(service, key) as process, tessera.Client(service.url, key) as client:
         assert process.stdout.readline().split() == [task_id, "1"]
@@ -167,11 +166,11 @@ def test_o12_a_worker_that_was_stopped(place) -> None:
     assert [result.output for result in owner.results(task_id)] == ["mine"]
 
 
-def test_o12_a_service_that_was_stopped(place) -> None:
-    """O12: When a service stood still for longer than the leases, a heartbeat that comes first is judged by
-    the time it is now, and each task is claimed once more.
+def test_o12_frozen_service(served_store) -> None:
+    """O12: a service frozen past its leases rejects a queued heartbeat, and each task is claimed once
+    more.
     """
-    owner, service, key = place
+    owner, service, key = served_store
     ids = {owner.enqueue(queue="q", kind="k", brief={}) for _ in range(5)}
     with tessera.Client(service.url, key) as client:
         held = client.claim_batch("q", "w", 5)
@@ -188,11 +187,11 @@ def test_o12_a_service_that_was_stopped(place) -> None:
     assert {(lease.fencing_token, lease.failures) for lease in again} == {(2, 1)}
 
 
-def test_o13_answers_that_are_late(place) -> None:
-    """O13: With answers that take half a second the worker's own idea of its lease's end is never later than
-    the truth.
+def test_o13_slow_responses(served_store) -> None:
+    """O13: with responses delayed by half a second, a worker never overestimates the time left on its
+    lease.
     """
-    owner, service, key = place
+    owner, service, key = served_store
     owner.define_queue("q", heartbeat_seconds=2, miss_limit=1)
     task_id, seen = owner.enqueue(queue="q", kind="k", brief={}), []
     with delayed(service.url, 0.5) as url, tessera.Client(url, key) as client:
@@ -218,12 +217,12 @@ def _seconds(earlier: str, later: str) -> float:
 
 @contextmanager
 def delayed(url: str, seconds: float) -> Iterator[str]:
-    """The same service by a way on which each answer takes so long."""
+    """Yield the URL of a proxy to the service that delays each response by `seconds`."""
     parts, listener = urlsplit(url), socket.create_server(("127.0.0.1", 0))
-    ends: list[socket.socket] = [listener]
-    ways: list[threading.Thread] = []
+    sockets: list[socket.socket] = [listener]
+    threads: list[threading.Thread] = []
 
-    def carry(source: socket.socket, target: socket.socket, pause: float) -> None:
+    def forward(source: socket.socket, target: socket.socket, pause: float) -> None:
         with suppress(OSError):
             while data := source.recv(65_536):
                 time.sleep(pause)
@@ -235,20 +234,20 @@ def delayed(url: str, seconds: float) -> Iterator[str]:
             while True:
                 near, _ = listener.accept()
                 far = socket.create_connection((parts.hostname, parts.port))
-                ends.extend((near, far))
-                for way in ((near, far, 0.0), (far, near, seconds)):
-                    ways.append(threading.Thread(target=carry, args=way))
-                    ways[-1].start()
+                sockets.extend((near, far))
+                for arguments in ((near, far, 0.0), (far, near, seconds)):
+                    threads.append(threading.Thread(target=forward, args=arguments))
+                    threads[-1].start()
 
     accepting = threading.Thread(target=accept)
     accepting.start()
     try:
         yield f"http://127.0.0.1:{listener.getsockname()[1]}"
     finally:
-        for end in ends:
+        for sock in sockets:
             with suppress(OSError):
-                end.shutdown(socket.SHUT_RDWR)
-        for way in (accepting, *ways):
-            way.join()
-        for end in ends:
-            end.close()
+                sock.shutdown(socket.SHUT_RDWR)
+        for thread in (accepting, *threads):
+            thread.join()
+        for sock in sockets:
+            sock.close()

@@ -1,4 +1,4 @@
-"""Operations: clocks, processes that stand still, counts, stores of the first version."""
+"""Operational faults: time zones, frozen processes, drifting counts and stores of the first version."""
 
 from __future__ import annotations
 
@@ -61,11 +61,12 @@ with tessera.open(sys.argv[1], runtime=world.runtime()) as store:
 
 
 @pytest.mark.parametrize("instant", [1_793_512_800_000_000, 1_793_512_799_999_999, 1_793_512_800_120_000])
-def test_o10_the_hosts_time_zone_means_nothing(tmp_path: Path, instant: int) -> None:
-    """O10: in every time zone, over the hour in which one of them sets its clocks back, and whatever digits
-    an instant ends in, the same story is told with the same times in one form.
+def test_o10_host_time_zone_has_no_effect(tmp_path: Path, instant: int) -> None:
+    """O10: timestamps are identical and in one format in every time zone.
+
+    This holds across a daylight saving change and for instants with trailing zeros.
     """
-    told = set()
+    outputs = set()
     for zone in ("UTC", "America/New_York", "Asia/Kolkata"):
         ran = subprocess.run(
             [sys.executable, "-c", CLOCK, str(tmp_path / f"{zone.replace('/', '-')}.db"), str(instant)],
@@ -74,18 +75,18 @@ def test_o10_the_hosts_time_zone_means_nothing(tmp_path: Path, instant: int) -> 
             text=True,
             check=True,
         )
-        told.add(ran.stdout)
+        outputs.add(ran.stdout)
 
-    (story,) = told
-    leases, events = json.loads(story)
+    (output,) = outputs
+    leases, events = json.loads(output)
     times = [*leases, *(at for at, _ in events)]
     assert all(re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z", at) for at in times)
     assert [at for at, _ in events] == sorted(at for at, _ in events)
 
 
-def test_o12_a_holder_that_was_stopped_is_too_late(tmp_path: Path) -> None:
-    """O12: a worker that the system stops for longer than its lease is refused when it goes on, heartbeat and
-    submit alike, and the one that took over is not disturbed.
+def test_o12_frozen_holder_is_rejected(tmp_path: Path) -> None:
+    """O12: a worker frozen past its lease can neither heartbeat nor submit, and the new result is
+    unaffected.
     """
     path = str(tmp_path / "s.db")
     with tessera.open(path) as store:
@@ -107,9 +108,10 @@ def test_o12_a_holder_that_was_stopped_is_too_late(tmp_path: Path) -> None:
     assert [one.sha256 for one in results] == [receipt.sha256]
 
 
-def test_o12_a_store_that_was_stopped_judges_by_now(harness: StoreHarness) -> None:
-    """O12: after ten minutes in which nothing ran, the heartbeats that come first are judged by the time it
-    is now, the lapses are settled in the order in which they fell due, and each task is claimed once.
+def test_o12_idle_store_uses_current_time(harness: StoreHarness) -> None:
+    """O12: after ten idle minutes, a late heartbeat is checked against the current time and rejected.
+
+    The other leases expire in deadline order, and each task is claimed once.
     """
     leases = []
     for _ in range(5):
@@ -132,9 +134,7 @@ ACTS = ("enqueue", "claim", "claim", "submit", "fail", "split", "park", "resume"
 
 
 def test_o14_counts_never_drift(harness: StoreHarness) -> None:
-    """O14: after any run of verbs the counts are a recount's, also while others claim, and a new queue begins
-    with six zeros.
-    """
+    """O14: counts match a recount after any sequence of operations, and a new queue starts with six zeros."""
     chance, store = random.Random(20261130), harness.store
     store.define_queue("new")
     new = store.counts().queues["new"]
@@ -157,7 +157,7 @@ def test_o14_counts_never_drift(harness: StoreHarness) -> None:
 def step(
     harness: StoreHarness, act: str, number: int, lease: Any, held: list[Any], chance: random.Random
 ) -> None:
-    """One verb of a random story."""
+    """Run one operation of the random sequence."""
     store = harness.store
     mine = (lease.task_id, lease.fencing_token) if lease else ("none", 1)
     if act == "enqueue":
@@ -181,27 +181,25 @@ def step(
         harness.world.pass_seconds(chance.randrange(12))
 
 
-def test_o14_a_recount_is_of_one_instant(harness: StoreHarness) -> None:
-    """O14: while another process claims and hands in, no recount ever disagrees with the counts beside it."""
+def test_o14_recount_reads_one_snapshot(harness: StoreHarness) -> None:
+    """O14: a recount always matches the stored counts while another process claims and submits."""
     for _ in range(60):
         harness.enqueue()
     process = started(DRAIN, str(harness.path), "p")
     process.stdin.write("go\n")
     process.stdin.flush()
-    looks = 0
-    while process.poll() is None or looks == 0:
+    recounts = 0
+    while process.poll() is None or recounts == 0:
         assert harness.store.counts(recount=True).agree
-        looks += 1
+        recounts += 1
     _, said = process.communicate()
 
     assert (process.returncode, said) == (0, "")
-    assert looks > 1
+    assert recounts > 1
 
 
-def test_o15_a_store_of_the_first_version_counts_on(tmp_path: Path, world: World) -> None:
-    """O15: a store that was made by the first version, with work in it, is opened by this one; its counts are
-    a recount's at once, and parents and dependents behave.
-    """
+def test_o15_first_version_store_is_upgraded(tmp_path: Path, world: World) -> None:
+    """O15: a store from the first schema version opens with correct counts and working dependencies."""
     path = str(tmp_path / "s.db")
     connection = apsw.Connection(path)
     connection.execute(f"pragma application_id = {APPLICATION_ID}")
@@ -227,7 +225,7 @@ def test_o15_a_store_of_the_first_version_counts_on(tmp_path: Path, world: World
         assert store.counts(recount=True).agree
 
 
-# What the first version wrote for a queue, a task, and another one that waits for it.
+# The rows that the first version wrote for a queue, a task and its dependent.
 FIRST = (
     "insert into queues values (1, 'q', 60, 3, 600, 3, 30, 3600, 1, 0)",
     "insert into counts (queue, ready, waiting) values (1, 1, 1)",

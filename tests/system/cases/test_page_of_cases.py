@@ -1,4 +1,4 @@
-"""The page of faults beside these tests and the tests themselves say the same."""
+"""The table of faults in README.md matches the tests."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ FILES = [
 
 
 def faults_by_file() -> dict[Path, dict[str, list[str]]]:
-    """Each file that tests faults: their numbers, with the docstrings of their tests."""
+    """Return the docstrings of the fault tests, grouped by file and fault number."""
     found: dict[Path, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
     for path in FILES:
         for node in ast.parse(path.read_text(encoding="utf-8")).body:
@@ -26,7 +26,7 @@ def faults_by_file() -> dict[Path, dict[str, list[str]]]:
 
 
 def test_page_lists_every_test_of_a_fault() -> None:
-    """Each file has one row, which names the faults that it tests and no others."""
+    """Each test file has one row, which lists exactly the faults that the file tests."""
     page = (HERE / "README.md").read_text(encoding="utf-8")
     rows = re.findall(r"^\| \[(test_\w+\.py)\]\((.+?)\) \| .+ \| ([A-Z0-9 ]+) \|$", page, re.MULTILINE)
     listed = [((HERE / link).resolve(), numbers.split()) for _, link, numbers in rows]
@@ -34,8 +34,8 @@ def test_page_lists_every_test_of_a_fault() -> None:
     assert sorted(listed) == sorted((path, sorted(faults)) for path, faults in faults_by_file().items())
 
 
-def test_every_test_says_which_fault_it_is() -> None:
-    """The docstring of each test of a fault begins with its number and is a sentence."""
+def test_docstrings_start_with_fault_number() -> None:
+    """The docstring of each fault test starts with the fault's number and ends with a period."""
     for faults in faults_by_file().values():
         for number, docs in faults.items():
             for doc in docs:

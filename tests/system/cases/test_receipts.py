@@ -1,4 +1,4 @@
-"""Idempotency keys and receipts: what a replay gets, and one hash in every language."""
+"""Idempotency keys and receipts: replays, and hashes that match across languages."""
 
 from __future__ import annotations
 
@@ -16,7 +16,8 @@ MIB = 1 << 20
 VECTORS = json.loads(
     (Path(__file__).parents[3] / "conformance" / "canonical_vectors.json").read_text(encoding="utf-8")
 )
-# Computed by Node.js: an output's canonical text, and the receipt of its success as the first of a task `t`.
+# Each row has an output, its canonical text, and the receipt hash of a successful first attempt of task `t`.
+# The text and the hash were computed by Node.js.
 BY_NODE: list[tuple[Any, str, str]] = [
     (
         {"\ue000": 1, "\U0001f600": 2}, '{"\U0001f600":2,"\ue000":1}',
@@ -51,12 +52,12 @@ BY_NODE: list[tuple[Any, str, str]] = [
 
 
 def stored(harness: StoreHarness) -> list[str]:
-    """The outputs as the store holds them, oldest first."""
+    """Return the stored text of each output, oldest first."""
     return [row[6] for row in dump(harness.path)["results"]]
 
 
-def handed_in(harness: StoreHarness, output: bytes) -> tuple[str, str]:
-    """The stored text and the receipt's hash of an output, given as raw JSON."""
+def submit_raw(harness: StoreHarness, output: bytes) -> tuple[str, str]:
+    """Submit raw JSON as an output, and return the stored text and the receipt hash."""
     lease = harness.leased()
     ask = {"task_id": lease.task_id, "fencing_token": 1, "idempotency_key": harness.name("i")}
     body = json.dumps(ask)[:-1].encode() + b',"output":' + output + b"}"
@@ -65,9 +66,10 @@ def handed_in(harness: StoreHarness, output: bytes) -> tuple[str, str]:
     return row[6], receipt.sha256
 
 
-def test_i03_a_replay_is_the_first_receipt(harness: StoreHarness) -> None:
-    """I03: a key that was used gets the first receipt, though the task was leased again since and the replay
-    says something else; a key without the right on the task gets none of it.
+def test_i03_replay_returns_first_receipt(harness: StoreHarness) -> None:
+    """I03: a reused idempotency key returns the first receipt, even after a new lease or with another body.
+
+    An API key without access to the task gets `forbidden` instead.
     """
     key, stranger = harness.key(), harness.key(queues=["other"])
     harness.enqueue(task_id="t")
@@ -87,8 +89,10 @@ def test_i03_a_replay_is_the_first_receipt(harness: StoreHarness) -> None:
 
 
 def test_i04_one_key_for_two_tasks(harness: StoreHarness) -> None:
-    """I04: a key that one task used is refused for another with the same output, by the same worker; the
-    detail names nothing of the first, and the second goes on.
+    """I04: an idempotency key used for one task is rejected for another, even with the same worker and
+    output.
+
+    The error reveals nothing about the first task, and the second lease stays valid.
     """
     first, second = harness.leased(task_id="first-task"), harness.leased(task_id="second-task")
     harness.store.submit(first.task_id, 1, {"same": "output"}, "shared")
@@ -101,10 +105,8 @@ def test_i04_one_key_for_two_tasks(harness: StoreHarness) -> None:
     assert harness.store.submit(second.task_id, 1, {"same": "output"}, "fresh").state == "done"
 
 
-def test_i05_what_is_a_key(harness: StoreHarness) -> None:
-    """I05: a key is 1 to 255 visible ASCII characters; none, an empty one, a long one, spaces, line ends and
-    other alphabets are refused and nothing is stored.
-    """
+def test_i05_idempotency_key_format(harness: StoreHarness) -> None:
+    """I05: an idempotency key must be 1 to 255 visible ASCII characters, or the request stores nothing."""
     lease = harness.leased()
     long = ["k" * 256, "k" * 10_240]
     for key in (None, "", *long, "é", "€", " k", "k ", "k\tk", "k\r\n", "k\nX: y", "\x00", "\x7f"):
@@ -119,8 +121,8 @@ def test_i05_what_is_a_key(harness: StoreHarness) -> None:
 
 @pytest.mark.parametrize(("output", "text", "sha256"), BY_NODE, ids=lambda value: ascii(value)[:20])
 def test_i06_one_hash_in_two_languages(harness: StoreHarness, output: Any, text: str, sha256: str) -> None:
-    """I06: the text and the receipt of an output are those that JavaScript computes: its order of keys, its
-    way to write a number.
+    """I06: an output's canonical text and receipt match JavaScript's, including key order and number
+    format.
     """
     harness.leased(task_id="t")
     assert harness.store.submit("t", 1, output, "k").sha256 == sha256
@@ -128,8 +130,9 @@ def test_i06_one_hash_in_two_languages(harness: StoreHarness, output: Any, text:
 
 
 def test_i07_integers_that_javascript_would_round(harness: StoreHarness) -> None:
-    """I07: an integer beyond 2^53 - 1 is refused however it is written, so that no two share a receipt; one
-    of five thousand digits is a bad request like any other.
+    """I07: an integer beyond 2^53 - 1 is rejected in any notation, so no two integers share a receipt.
+
+    Even an integer with thousands of digits is an ordinary `invalid_request`.
     """
     lease = harness.leased()
     for literal in (
@@ -150,15 +153,15 @@ def test_i07_integers_that_javascript_would_round(harness: StoreHarness) -> None
         assert refusal.detail.startswith("output[0]")
     for value in (2**53, -(2**53), 10**20, 1e20, 10**4_999, 10**10_000):
         refused(harness, "invalid_request", harness.store.submit, lease.task_id, 1, {"n": value}, "k")
-    texts = {handed_in(harness, literal)[0] for literal in (b"9007199254740991", b"9007199254740990")}
+    texts = {submit_raw(harness, literal)[0] for literal in (b"9007199254740991", b"9007199254740990")}
     assert texts == {"9007199254740991", "9007199254740990"}
 
 
-def test_i08_every_zero_is_one_zero(harness: StoreHarness) -> None:
-    """I08: negative and fractional zeros are the zero: stored, returned and hashed as such."""
+def test_i08_zeros_are_normalized(harness: StoreHarness) -> None:
+    """I08: negative and fractional zeros are stored, returned and hashed as 0."""
     outputs = [b"-0.0", b"-0", b"0", b"0.0", b"0e5", b"-0.0e-5"]
-    assert {handed_in(harness, output)[0] for output in outputs} == {"0"}
-    assert handed_in(harness, b'[-0.0,{"x":-0.0e5}]')[0] == '[0,{"x":0}]'
+    assert {submit_raw(harness, output)[0] for output in outputs} == {"0"}
+    assert submit_raw(harness, b'[-0.0,{"x":-0.0e5}]')[0] == '[0,{"x":0}]'
     for task in harness.store.tasks().tasks:
         (result,) = harness.store.results(task.task_id)
         row = next(row for row in dump(harness.path)["results"] if row[1] == result.idempotency_key)
@@ -167,20 +170,20 @@ def test_i08_every_zero_is_one_zero(harness: StoreHarness) -> None:
 
 
 def receipt_of(task_id: str, output: Any) -> str:
-    """The specification's formula by the standard library, for what it prints as JavaScript does."""
+    """Compute a receipt hash with the standard library, for outputs that it serializes as JavaScript does."""
     document = {"task_id": task_id, "fencing_token": 1, "ok": True, "output": output, "error": None}
     text = json.dumps(document, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
     return hashlib.sha256(text.encode()).hexdigest()
 
 
 def test_i09_the_published_vectors(harness: StoreHarness) -> None:
-    """I09: every published vector is stored as its canonical text, and every document that the vectors refuse
-    is refused.
+    """I09: every valid published vector is stored as its canonical text, and every invalid one is
+    rejected.
     """
     assert len(VECTORS["valid"]) >= 40
     for vector in VECTORS["valid"]:
         document = bytes.fromhex(vector.get("document_hex", "")) or vector["document"].encode()
-        text, _ = handed_in(harness, document)
+        text, _ = submit_raw(harness, document)
         assert text == vector["canonical"]
         assert hashlib.sha256(text.encode()).hexdigest() == vector["sha256"]
     task_id = harness.leased().task_id.encode()
@@ -195,8 +198,9 @@ def test_i09_the_published_vectors(harness: StoreHarness) -> None:
     "output", [None, [], 0, "", False, "a\x00b", {"k\x00": ["\x00"]}, {}, [None]], ids=ascii
 )
 def test_i11_unusual_outputs(harness: StoreHarness, output: Any) -> None:
-    """I11: null, empty, false and NUL are outputs and come back exactly, to readers and to dependents; an
-    error is kept without its NUL, and a null output is told from none.
+    """I11: null, empty, false and NUL outputs reach readers and dependents unchanged.
+
+    NUL is removed from error messages, and a null output is distinguishable from no result.
     """
     harness.queue("q", max_attempts=2)
     harness.enqueue(task_id="t", kind="first")
@@ -207,16 +211,14 @@ def test_i11_unusual_outputs(harness: StoreHarness, output: Any) -> None:
     assert (failed.error, harness.store.task("t").last_error) == ("ab", "ab")
     assert done.output == output
     assert type(done.output) is type(output)
-    (one,) = harness.claim().dependencies
-    assert one.output == output
-    assert one.result_id == done.result_id
+    (dependency,) = harness.claim().dependencies
+    assert dependency.output == output
+    assert dependency.result_id == done.result_id
     refused(harness, "invalid_request", harness.enqueue, brief=None)
 
 
-def test_i12_no_number_is_no_number(harness: StoreHarness) -> None:
-    """I12: NaN and infinities, also those that a parser makes of large literals, are refused wherever a
-    number may be.
-    """
+def test_i12_non_finite_numbers_are_rejected(harness: StoreHarness) -> None:
+    """I12: NaN, infinities and literals that overflow to infinity are rejected in every numeric position."""
     lease = harness.leased()
     at = f'"task_id":"{lease.task_id}","fencing_token":1'
     for literal in ("NaN", "Infinity", "-Infinity", "1e400", "-1e400", "1" + "0" * 400 + ".5"):
@@ -234,28 +236,28 @@ def test_i12_no_number_is_no_number(harness: StoreHarness) -> None:
             refused(harness, "invalid_request", harness.raw, verb, body.encode())
 
 
-def test_i13_one_reading_of_a_body(harness: StoreHarness) -> None:
-    """I13: of a name given twice the last counts, in a request as in a document, for every reader alike; what
-    is no JSON in UTF-8 is refused and leaves nothing.
+def test_i13_request_bodies_are_unambiguous(harness: StoreHarness) -> None:
+    """I13: the last of duplicate JSON keys wins at any depth, and a body that is not UTF-8 JSON is
+    rejected.
     """
     lease = harness.leased()
-    fine = f'{{"task_id":"{lease.task_id}","fencing_token":1,"idempotency_key":"k","ok":true}}'
+    valid = f'{{"task_id":"{lease.task_id}","fencing_token":1,"idempotency_key":"k","ok":true}}'
     for body in (
         b"",
         b"null",
         b"[]",
-        b"\xef\xbb\xbf" + fine.encode(),
-        fine.encode("utf-16"),
-        fine.encode() + b"x",
-        fine.encode()[:-1],
-        fine.replace("k", "\xff").encode("latin-1"),
-        fine.encode() * 2,
+        b"\xef\xbb\xbf" + valid.encode(),
+        valid.encode("utf-16"),
+        valid.encode() + b"x",
+        valid.encode()[:-1],
+        valid.replace("k", "\xff").encode("latin-1"),
+        valid.encode() * 2,
     ):
         refused(harness, "invalid_request", harness.raw, "submit", body)
     refused(
-        harness, "stale_lease", harness.raw, "submit", fine.replace(":1,", ':1,"fencing_token":2,').encode()
+        harness, "stale_lease", harness.raw, "submit", valid.replace(":1,", ':1,"fencing_token":2,').encode()
     )
-    twice = fine[:-1] + ',"ok":false,"ok":true,"output":{"a":1,"a":2}}'
+    twice = valid[:-1] + ',"ok":false,"ok":true,"output":{"a":1,"a":2}}'
     assert harness.raw("submit", twice.encode()).state == "done"
     (result,) = harness.store.results(lease.task_id)
     assert (result.ok, result.output) == (True, {"a": 2})
@@ -263,8 +265,9 @@ def test_i13_one_reading_of_a_body(harness: StoreHarness) -> None:
 
 @pytest.mark.parametrize("character", ["€", "\U0001f600", "x", "\\u20ac"], ids=ascii)
 def test_i15_the_limit_counts_canonical_bytes(harness: StoreHarness, character: str) -> None:
-    """I15: a mebibyte is counted in the bytes of the canonical text, quotes included, whatever the request's
-    own way of writing it; the limit itself is allowed and one byte more is not.
+    """I15: the 1 MiB limit applies to the canonical text, including quotes, however the request escapes it.
+
+    Exactly 1 MiB is accepted, and one more byte is rejected.
     """
     width = len("€".encode()) if character == "\\u20ac" else len(character.encode())
     full = character * ((MIB - 2) // width) + "x" * ((MIB - 2) % width)

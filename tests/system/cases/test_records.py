@@ -1,4 +1,4 @@
-"""Faults of records, keys, lists and feeds that users of comparable systems have reported."""
+"""Faults in records, keys, lists and feeds that users of comparable systems have reported."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 from tests.system.cases.races import attempt, rounds, together
 
-# Keys that a router, a shell or a file system might take for something else.
+# Keys that a router, a shell or a file system might interpret.
 PATHS = (
     "..", ".", "%2e%2e", "a%2Fb", "a/../b", "a/b", "/", "//", "a/", "%00", "\x00", "a\x00", "a%0Ab", "a\n",
     "\na", "%252e", "k%3Ak", "%61", "a\\b", "a?version=1", "a#b", "a b", "~", "-a",
@@ -21,10 +21,8 @@ PATHS = (
 COMPOSED, DECOMPOSED = "caf\u00e9", "cafe\u0301"
 
 
-def test_b09_a_prefix_is_no_pattern(harness: StoreHarness) -> None:
-    """B09: a prefix stands for itself in lists of records and of objects: `_` and `%` are characters, case
-    matters, and keys come in byte order whatever the limit.
-    """
+def test_b09_prefix_is_literal(harness: StoreHarness) -> None:
+    """B09: list prefixes are literal and case-sensitive, and keys are in byte order at any page size."""
     keys = ["a_b", "axb", "A_b", "a.b", "a:b"]
     for key in keys:
         harness.store.put_record("s", key, key)
@@ -52,10 +50,8 @@ def test_b09_a_prefix_is_no_pattern(harness: StoreHarness) -> None:
             assert page.next == (found[limit - 1] if limit < len(found) else None)
 
 
-def test_b09_a_query_is_no_pattern(harness: StoreHarness) -> None:
-    """B09: a search takes `_`, `%` and `*` for no pattern: what has no word in it finds nothing, and a key is
-    found by its own words.
-    """
+def test_b09_search_query_has_no_wildcards(harness: StoreHarness) -> None:
+    """B09: `_`, `%` and `*` are not wildcards in a search, and a query without words finds nothing."""
     for key in ("a_b", "axb", "A_c", "a.d"):
         harness.store.put_record("s", key, {})
         harness.store.put_object("nouns", key, b"")
@@ -65,9 +61,10 @@ def test_b09_a_query_is_no_pattern(harness: StoreHarness) -> None:
         assert {noun.ref for noun in harness.store.search_nouns(query)} == {"s/a_b", "nouns/a_b"}
 
 
-def test_b10_one_first_version(harness: StoreHarness) -> None:
-    """B10: of 16 that make one key, one does, then of 16 that follow its first version, one does; the others
-    are told the version there is, and the history has no gap.
+def test_b10_one_writer_per_version(harness: StoreHarness) -> None:
+    """B10: of 16 concurrent writers of a record's first or second version, one succeeds.
+
+    The others get a conflict with the current version, and the history has no gaps.
     """
     for number in rounds(6, 200):
         key = f"k{number}"
@@ -87,25 +84,25 @@ def test_b10_one_first_version(harness: StoreHarness) -> None:
 
 
 @pytest.mark.parametrize("version", ["0", "-1", "1.0", "1.5", '"1"', "true", "[]", "1e999", "9" * 400, "NaN"])
-def test_b10_what_is_no_version(harness: StoreHarness, version: str) -> None:
-    """B10: an expected version is a whole number from 1: what a lenient reader would turn into one is
-    refused.
+def test_b10_invalid_expected_version(harness: StoreHarness, version: str) -> None:
+    """B10: an expected version must be a positive integer, and other values are rejected rather than
+    coerced.
     """
     harness.store.put_record("s", "k", "first")
     ask = f'{{"store":"s","key":"k","value":2,"expected_version":{version}}}'
     refused(harness, "invalid_request", harness.raw, "put_record", ask.encode())
 
 
-def test_b11_heads_only_rise(harness: StoreHarness) -> None:
-    """B11: while one record is written, no reader ever misses it, sees its version fall, or finds an earlier
-    version changed.
+def test_b11_versions_never_decrease(harness: StoreHarness) -> None:
+    """B11: during writes, readers always find the record, its version never decreases, and history is
+    stable.
     """
     harness.store.put_record("s", "k", {"n": 1})
-    last, over = 150, threading.Event()
+    last, finished = 150, threading.Event()
 
     def read(_: int) -> list[int]:
         seen = []
-        while not over.is_set():
+        while not finished.is_set():
             head = harness.store.get_record("s", "k")
             assert head.value == {"n": head.version}
             assert harness.store.get_record("s", "k", 1).value == {"n": 1}
@@ -119,7 +116,7 @@ def test_b11_heads_only_rise(harness: StoreHarness) -> None:
             for version in range(1, last):
                 harness.store.put_record("s", "k", {"n": version + 1}, version)
         finally:
-            over.set()
+            finished.set()
         for reader in readers:
             assert all(before <= after for before, after in pairwise(reader.result()))
     assert [one.value for one in harness.store.record_history("s", "k", limit=last).versions] == [
@@ -127,24 +124,25 @@ def test_b11_heads_only_rise(harness: StoreHarness) -> None:
     ]
 
 
-def test_b12_a_batch_is_whole_or_nothing(harness: StoreHarness) -> None:
-    """B12: the same key twice makes two versions in order; one bad write, no write at all or too many of them
-    leave nothing, and a conflict names the write that lost.
+def test_b12_batch_is_atomic(harness: StoreHarness) -> None:
+    """B12: a batch that is empty, too large or has one bad write changes nothing.
+
+    A key written twice gets two versions in order, and a conflict identifies the write that failed.
     """
-    one, two = dict(store="s", key="k", value=1), dict(store="s", key="k", value=2, expected_version=1)
-    assert [record.version for record in harness.store.put_records([one, two])] == [1, 2]
+    first, second = dict(store="s", key="k", value=1), dict(store="s", key="k", value=2, expected_version=1)
+    assert [record.version for record in harness.store.put_records([first, second])] == [1, 2]
     fresh = [dict(store="s", key=f"new-{n}", value=n) for n in range(3)]
     for bad, code in (
-        (one, "version_conflict"),
+        (first, "version_conflict"),
         (fresh[0], "version_conflict"),
-        ({**one, "key": "a/b"}, "invalid_request"),
-        ({**one, "store": "negative.knowledge"}, "forbidden"),
+        ({**first, "key": "a/b"}, "invalid_request"),
+        ({**first, "store": "negative.knowledge"}, "forbidden"),
     ):
         before = harness.log()
         with_bad = [fresh[0], fresh[1], bad, fresh[2]]
         assert attempt(lambda batch=with_bad: harness.store.put_records(batch)) == code
         assert harness.log() == before
-    refusal = refused(harness, "version_conflict", harness.store.put_records, [fresh[0], fresh[1], one])
+    refusal = refused(harness, "version_conflict", harness.store.put_records, [fresh[0], fresh[1], first])
     assert (refusal.detail[:9], refusal.extra) == ("writes[2]", {"current_version": 2})
     refused(harness, "invalid_request", harness.store.put_records, [])
     many = [dict(store="s", key=f"many-{n}", value=n) for n in range(10_000)]
@@ -153,9 +151,7 @@ def test_b12_a_batch_is_whole_or_nothing(harness: StoreHarness) -> None:
 
 
 def test_b12_batches_in_opposite_order(harness: StoreHarness) -> None:
-    """B12: two batches of the same keys in opposite order never wait for each other for ever; one wins them
-    all.
-    """
+    """B12: two batches that write the same keys in opposite order do not deadlock, and one wins every key."""
     for number in rounds(15, 300):
         keys = [f"{number}-{n}" for n in range(5)]
 
@@ -172,9 +168,9 @@ def test_b12_batches_in_opposite_order(harness: StoreHarness) -> None:
 
 
 @pytest.mark.parametrize("key", PATHS, ids=ascii)
-def test_b16_a_key_is_no_path(harness: StoreHarness, key: str) -> None:
-    """B16: a key that could be taken for a path, or for an escape of another key, is refused everywhere; it
-    is never decoded, and nothing appears beside the store.
+def test_b16_path_like_keys_are_rejected(harness: StoreHarness, key: str) -> None:
+    """B16: a key that looks like a path or an escaped key is rejected, is never decoded and creates no
+    file.
     """
     for known in ("a", "k:k", "b"):
         harness.store.put_record("s", known, known)
@@ -192,7 +188,7 @@ def test_b16_a_key_is_no_path(harness: StoreHarness, key: str) -> None:
 
 
 def test_b17_names_are_ascii(harness: StoreHarness) -> None:
-    """B17: a name with an accent is refused in either of its forms, so no two names can look alike."""
+    """B17: an accented name is rejected in composed and decomposed form, so no two names can look alike."""
     for name in (COMPOSED, DECOMPOSED):
         refused(harness, "invalid_request", harness.store.put_record, name, "k", 1)
         refused(harness, "invalid_request", harness.store.put_record, "s", name, 1)
@@ -205,10 +201,8 @@ def test_b17_names_are_ascii(harness: StoreHarness) -> None:
         )
 
 
-def test_b17_text_keeps_its_form(harness: StoreHarness) -> None:
-    """B17: free text comes back byte for byte: the two forms of one word stay two, in values, in the names
-    inside them, in payloads and for workers.
-    """
+def test_b17_text_is_not_normalized(harness: StoreHarness) -> None:
+    """B17: values, JSON keys, feed payloads and worker names keep their Unicode form byte for byte."""
     both = {COMPOSED: DECOMPOSED, DECOMPOSED: COMPOSED}
     assert harness.store.put_record("s", "k", both).value == both
     harness.store.publish_feed("f", both)
@@ -223,9 +217,10 @@ def test_b17_text_keeps_its_form(harness: StoreHarness) -> None:
     assert [line.worker for line in harness.log() if line.type == "claimed"] == workers
 
 
-def test_b19_pages_of_a_burst(harness: StoreHarness) -> None:
-    """B19: a log that grew by 25,000 lines at once is read in three pages without loss or repeat; a page of
-    more than the limit, or of none, is refused, and an empty one stays where it is.
+def test_b19_paging_through_event_burst(harness: StoreHarness) -> None:
+    """B19: a burst of 25,000 events is read in three pages without gaps or duplicates.
+
+    A page size that is above the maximum or below 1 is rejected.
     """
     start = harness.seq()
     spec = dict(queue="q", kind="k", brief={})
@@ -242,9 +237,10 @@ def test_b19_pages_of_a_burst(harness: StoreHarness) -> None:
         refused(harness, "invalid_request", harness.store.poll_feed, "f", limit=limit)
 
 
-def test_b19_a_feed_that_is_followed(harness: StoreHarness) -> None:
-    """B19: a reader that goes on after `next` gets every item once while others publish; an empty page leaves
-    it where it was.
+def test_b19_following_a_feed(harness: StoreHarness) -> None:
+    """B19: a reader that follows `next` gets every item once while others publish.
+
+    An empty page leaves the cursor unchanged.
     """
     publishers, each = 8, 60
     seen: list[int] = []
@@ -270,8 +266,8 @@ def test_b19_a_feed_that_is_followed(harness: StoreHarness) -> None:
     )
 
 
-def test_b19_pages_of_what_is_mostly_hidden(harness: StoreHarness) -> None:
-    """B19: a key that sees few of many tasks gets every one of them, and full pages while there are more."""
+def test_b19_paging_with_mostly_hidden_tasks(harness: StoreHarness) -> None:
+    """B19: an API key that can see few of many tasks gets all of them, in full pages until the last."""
     harness.queue("hidden")
     shown = []
     for n in range(300):

@@ -1,4 +1,4 @@
-"""Retries: how long, how often, and what comes of the last one."""
+"""Retries: backoff, attempt limits and dead-lettering."""
 
 from __future__ import annotations
 
@@ -16,9 +16,7 @@ from tests.system.cases.races import rounds, together
 
 
 def test_r02_no_backoff_overflows(harness: StoreHarness) -> None:
-    """R02: no number of failures and no setting makes a delay that is negative, infinite or above its cap;
-    what is no finite number is no setting.
-    """
+    """R02: a backoff is never negative, infinite or above its cap, and out-of-range settings are rejected."""
     for base in (0, 1e-9, 1, 1e308):
         for cap in (0, 1, 1e308):
             for failures in (1, 2, 20, 63, 64, 1023, 1024, 10**6):
@@ -37,8 +35,8 @@ def test_r02_no_backoff_overflows(harness: StoreHarness) -> None:
     assert harness.claim().failures == 19
 
 
-def test_r03_a_poison_task_dies_of_its_lapses(harness: StoreHarness) -> None:
-    """R03: a task whose holders vanish, never handing anything in, is dead after its last attempt."""
+def test_r03_poison_task_is_dead_lettered(harness: StoreHarness) -> None:
+    """R03: a task whose workers always vanish without submitting is dead after its last attempt."""
     task_id = harness.enqueue()
     for lapses in (1, 2, 3):
         harness.claim()
@@ -56,29 +54,27 @@ def test_r03_a_poison_task_dies_of_its_lapses(harness: StoreHarness) -> None:
     assert harness.store.claim("q", "w") is None
 
 
-def test_r05_a_reaper_may_die_anywhere(harness: StoreHarness) -> None:
-    """R05: a reaper that dies at any of its crash points leaves no lock and no half of its work; the next one
-    finishes it, each lapse once.
-    """
+def test_r05_reaper_may_crash_anywhere(harness: StoreHarness) -> None:
+    """R05: a crashed reaper leaves no lock or partial work, and the next one expires each lease once."""
     mortal = Mortal(harness)
-    deaths = 0
+    crashes = 0
     for nth in range(1, 20):
         lapsed = [harness.leased().task_id for _ in range(3)]
         harness.world.pass_seconds(10)
         if not mortal.dies_in(lambda: harness.store.reap(), nth):
             break
-        deaths += 1
+        crashes += 1
         assert harness.store.reap() in {0, 3}
         assert harness.store.health().reaper_last_run == harness.now()
         for task_id in lapsed:
             assert harness.store.task(task_id).failures == 1
             assert harness.story(task_id).count("lease_lapsed") == 1
             harness.store.cancel(task_id, "done with")
-    assert deaths >= 5
+    assert crashes >= 5
 
 
-def test_r05_two_reapers_at_once(harness: StoreHarness) -> None:
-    """R05: two reapers on one store, in two processes as it were, settle each lapse exactly once."""
+def test_r05_concurrent_reapers(harness: StoreHarness) -> None:
+    """R05: two reapers with separate connections to one store expire each lease exactly once."""
     with harness.beside() as other:
         for _ in rounds(5, 50):
             lapsed = [harness.leased().task_id for _ in range(20)]
@@ -90,8 +86,8 @@ def test_r05_two_reapers_at_once(harness: StoreHarness) -> None:
         assert (harness.store.reap(), harness.store.health().reaper_last_run) == (0, harness.now())
 
 
-def test_r07_a_retry_is_no_end(harness: StoreHarness) -> None:
-    """R07: what depends on a task waits through all its retries and is released by its end alone, once."""
+def test_r07_retry_does_not_release_dependents(harness: StoreHarness) -> None:
+    """R07: a dependent waits through all retries of its dependency and is released once, when that ends."""
     for end in ("done", "dead", "cancelled"):
         first = harness.enqueue(kind="first")
         second = harness.enqueue(kind="second", depends_on=[first])
@@ -108,10 +104,8 @@ def test_r07_a_retry_is_no_end(harness: StoreHarness) -> None:
         assert [one.state for one in harness.claim(kinds=["second"]).dependencies] == [end]
 
 
-def test_r08_a_retry_beside_an_enqueue_of_the_same_id(harness: StoreHarness) -> None:
-    """R08: a failure whose task is enqueued again in the same instant goes to its retry, and the enqueue is
-    the no-op that it always was.
-    """
+def test_r08_retry_races_with_duplicate_enqueue(harness: StoreHarness) -> None:
+    """R08: a failed task is retried even if its id is enqueued concurrently, and the enqueue is a no-op."""
     harness.queue("q", max_attempts=20, backoff_base_seconds=5)
     for number in rounds(20, 200):
         lease = harness.leased(task_id=f"t{number}")
@@ -127,8 +121,10 @@ def test_r08_a_retry_beside_an_enqueue_of_the_same_id(harness: StoreHarness) -> 
         assert harness.story(lease.task_id) == ["enqueued", "claimed", "submitted", "retry_scheduled"]
 
 
-def test_r09_a_dead_letter_makes_no_work(harness: StoreHarness) -> None:
-    """R09: a task that handles dead letters and fails is itself dead once, and no task appears by itself."""
+def test_r09_dead_letters_create_no_tasks(harness: StoreHarness) -> None:
+    """R09: a failing dead-letter handler is itself dead-lettered once, and no task is created
+    automatically.
+    """
     harness.queue("dlq-handler", max_attempts=1)
     harness.queue("q", max_attempts=1)
     dead = harness.dead()
@@ -141,15 +137,13 @@ def test_r09_a_dead_letter_makes_no_work(harness: StoreHarness) -> None:
 
 
 @pytest.mark.parametrize("way", ["submit", "lapse"])
-def test_r09_a_tombstone_that_cannot_be_written(
+def test_r09_dead_letter_and_tombstone_are_atomic(
     harness: StoreHarness, caplog: pytest.LogCaptureFixture, way: str
 ) -> None:
-    """R09: a death and its tombstone are one transaction: if the one cannot be written the other is not, and
-    both are as soon as they can be.
-    """
+    """R09: a task does not become dead if its tombstone cannot be written, and both succeed on a retry."""
     harness.queue("q", max_attempts=1)
     lease = harness.leased()
-    stray = apsw.Connection(str(harness.path))  # another program: users cannot write there
+    stray = apsw.Connection(str(harness.path))  # the API does not allow writes to this record store
     stray.execute("insert into records values ('negative.knowledge', ?, 1, '{}', 0)", (lease.task_id,))
     if way == "lapse":
         harness.world.pass_seconds(10)
@@ -168,15 +162,16 @@ def test_r09_a_tombstone_that_cannot_be_written(
     assert len(dump(harness.path)["records"]) == 1
 
 
-def test_r10_a_damaged_task_holds_up_no_other(harness: StoreHarness) -> None:
-    """R10: a task of top priority whose stored brief is damaged, into other text or into no text, is buried
-    with an event; those behind it are served, and every look still answers.
+def test_r10_corrupt_task_does_not_block_queue(harness: StoreHarness) -> None:
+    """R10: a top-priority task with a corrupt brief is dead-lettered with an event.
+
+    The tasks behind it are still claimed, and queries still work.
     """
-    for harm in ("'{}'", "cast(x'7bff7d' as text)", "'{\"a\":'", "''"):
+    for corrupt_brief in ("'{}'", "cast(x'7bff7d' as text)", "'{\"a\":'", "''"):
         bad = harness.enqueue(priority=9)
         good = [harness.enqueue() for _ in range(5)]
         file = apsw.Connection(str(harness.path))
-        file.execute(f"update briefs set brief = {harm} where serial = (select max(serial) from briefs) - 5")
+        file.execute(f"update briefs set brief = {corrupt_brief} where serial = (select max(serial) from briefs) - 5")
         file.close()
         assert harness.store.task(bad).brief is None
         assert harness.store.health().queues["q"].ready == 6

@@ -1,4 +1,4 @@
-"""Waiting: for children, for dependencies, for input; and what ends each wait."""
+"""Tasks that wait for children, dependencies or input, and what ends each wait."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ CHILD = {"brief": {}, "kind": "c"}
 
 
 def ended(harness: StoreHarness, end: str, **fields: Any) -> str:
-    """A task that has ended in a given way."""
+    """Create a task in the final state `end` and return its id."""
     harness.queue("ends", max_attempts=1)
     task_id = harness.enqueue("ends", **fields)
     if end == "cancelled":
@@ -26,13 +26,14 @@ def ended(harness: StoreHarness, end: str, **fields: Any) -> str:
     return task_id
 
 
-def test_d01_every_end_of_a_child_counts_one(harness: StoreHarness) -> None:
-    """D01: however a child ends, in whatever queue, its parent counts exactly one less, and comes back once
-    with all of them on its lease.
+def test_d01_parent_counts_each_child_once(harness: StoreHarness) -> None:
+    """D01: each child that ends, in any state or queue, lowers the parent's pending count by exactly one.
+
+    The parent becomes ready once, and its lease lists all the children.
     """
     harness.queue("other", max_attempts=1)
     harness.leased(task_id="p", kind="p")
-    made = harness.store.split(
+    children = harness.store.split(
         "p", 1, [{**CHILD, "queue": "other", "kind": kind} for kind in ("a", "b", "c")]
     )
     assert harness.store.task("p").pending_children == 3
@@ -42,7 +43,7 @@ def test_d01_every_end_of_a_child_counts_one(harness: StoreHarness) -> None:
     harness.world.pass_seconds(10)
     harness.store.reap()
     assert harness.store.task("p").pending_children == 1
-    harness.store.cancel(made[2], "r")
+    harness.store.cancel(children[2], "r")
     assert (harness.state("p"), harness.store.task("p").pending_children) == ("ready", 0)
     assert harness.story("p").count("parent_ready") == 1
     assert [(one.state, one.output) for one in harness.claim().children] == [
@@ -53,7 +54,7 @@ def test_d01_every_end_of_a_child_counts_one(harness: StoreHarness) -> None:
 
 
 def test_d04_a_waiting_parent_is_never_leased(harness: StoreHarness) -> None:
-    """D04: a parent of top priority is not leased before its last child has ended, whoever asks how often."""
+    """D04: a top-priority parent cannot be claimed until its last child has ended."""
     harness.leased(task_id="p", kind="p", priority=1_000)
     harness.store.split("p", 1, [{**CHILD, "priority": -n, "after": [n - 1] if n else []} for n in range(4)])
     for _ in range(4):
@@ -66,7 +67,7 @@ def test_d04_a_waiting_parent_is_never_leased(harness: StoreHarness) -> None:
 
 
 def test_d05_the_reaper_releases_dependents(harness: StoreHarness) -> None:
-    """D05: when the last lapse of a task is met by the reaper alone, its dependents go on in that run."""
+    """D05: when the reaper expires a task's last attempt, it releases the dependents in the same run."""
     harness.queue("q", max_attempts=1)
     first = harness.leased(kind="first").task_id
     second = harness.enqueue(depends_on=[first])
@@ -74,13 +75,15 @@ def test_d05_the_reaper_releases_dependents(harness: StoreHarness) -> None:
     assert harness.store.reap() == 1
     assert (harness.state(first), harness.state(second)) == ("dead", "ready")
     assert harness.story(second) == ["enqueued", "dependencies_met"]
-    (one,) = harness.claim().dependencies
-    assert (one.task_id, one.state, one.output, one.result_id) == (first, "dead", None, None)
+    (dependency,) = harness.claim().dependencies
+    assert (dependency.task_id, dependency.state, dependency.output, dependency.result_id) == (first, "dead", None, None)
 
 
 def test_d09_a_dependency_must_exist(harness: StoreHarness) -> None:
-    """D09: an unknown dependency is not taken for a resolved one: nothing is made. One named twice counts
-    once, none is none, and one in a queue outside the grant is refused without a word about it.
+    """D09: an unknown dependency is rejected rather than treated as finished.
+
+    A duplicate counts once, and an empty list means no dependencies. A dependency in a queue that the API key
+    cannot access is rejected without naming the queue.
     """
     harness.queue("hidden")
     harness.enqueue(task_id="a", delay_seconds=100)
@@ -97,9 +100,10 @@ def test_d09_a_dependency_must_exist(harness: StoreHarness) -> None:
     assert harness.store.task(harness.enqueue(depends_on=[])).state == "ready"
 
 
-def test_d10_one_meaning_of_claimable(harness: StoreHarness) -> None:
-    """D10: claims, health and the lists agree on what could be claimed now: what is delayed, waits or is
-    parked could not, though a delayed task counts as ready.
+def test_d10_claims_health_and_lists_agree(harness: StoreHarness) -> None:
+    """D10: claims, health and task lists agree that delayed, waiting and parked tasks are not claimable.
+
+    A delayed task still counts as ready.
     """
     harness.enqueue(task_id="delayed", delay_seconds=50)
     harness.parked()
@@ -121,14 +125,14 @@ def test_d10_one_meaning_of_claimable(harness: StoreHarness) -> None:
 
 
 @pytest.mark.parametrize("end", ["done", "dead", "cancelled"])
-def test_d11_a_dependency_that_has_ended_already(harness: StoreHarness, end: str) -> None:
-    """D11: an edge to a task that has ended holds nothing up, and still carries its outcome."""
+def test_d11_already_ended_dependency(harness: StoreHarness, end: str) -> None:
+    """D11: a dependency that has already ended does not block, and its outcome is still on the lease."""
     first = ended(harness, end)
-    open_one = harness.enqueue(kind="open")
+    unfinished = harness.enqueue(kind="open")
     free = harness.store.task(harness.enqueue(depends_on=[first]))
-    mixed = harness.store.task(harness.enqueue(depends_on=[first, open_one]))
+    mixed = harness.store.task(harness.enqueue(depends_on=[first, unfinished]))
     assert (free.state, free.pending_deps) == ("ready", 0)
-    assert (mixed.state, mixed.pending_deps, mixed.depends_on) == ("waiting", 1, [first, open_one])
+    assert (mixed.state, mixed.pending_deps, mixed.depends_on) == ("waiting", 1, [first, unfinished])
     output = f"out of {first}" if end == "done" else None
     assert [(one.state, one.output) for one in harness.claim(kinds=["k"]).dependencies] == [(end, output)]
     harness.ok(harness.claim(kinds=["open"]), "late")
@@ -139,18 +143,18 @@ def test_d11_a_dependency_that_has_ended_already(harness: StoreHarness, end: str
 
 
 def test_d12_all_children_cancelled(harness: StoreHarness) -> None:
-    """D12: a parent whose children are cancelled one by one comes back after the last."""
+    """D12: a parent whose children are cancelled one by one becomes ready after the last."""
     harness.leased(task_id="p", kind="p")
-    made = harness.store.split("p", 1, [CHILD] * 3)
-    for left, child in zip((2, 1, 0), made, strict=True):
+    children = harness.store.split("p", 1, [CHILD] * 3)
+    for left, child in zip((2, 1, 0), children, strict=True):
         assert harness.state("p") == "waiting"
         harness.store.cancel(child, "r")
         assert harness.store.task("p").pending_children == left
     assert [one.state for one in harness.claim(kinds=["p"]).children] == ["cancelled"] * 3
 
 
-def test_d13_an_answer_is_for_its_park(harness: StoreHarness) -> None:
-    """D13: a resume that names a park answers that one and no later one, and nothing of it is kept."""
+def test_d13_resume_applies_only_to_named_park(harness: StoreHarness) -> None:
+    """D13: a resume that names a park number is rejected for any other park, and its input is discarded."""
     task_id = harness.parked().task_id
     harness.store.resume(task_id, "first")
     harness.store.park(task_id, harness.claim().fencing_token, "again")
@@ -162,8 +166,8 @@ def test_d13_an_answer_is_for_its_park(harness: StoreHarness) -> None:
     assert [(one.park, one.input) for one in harness.claim().inputs] == [(1, "first"), (2, "second")]
 
 
-def test_d15_parks_outlive_the_process(harness: StoreHarness) -> None:
-    """D15: parked tasks survive a restart; time brings back the one with an end, and inputs keep order."""
+def test_d15_parks_survive_restart(harness: StoreHarness) -> None:
+    """D15: parked tasks, their timeouts and the order of their inputs survive a restart."""
     timed = harness.parked(resume_within=60).task_id
     first, second = harness.parked().task_id, harness.parked(input_schema={"type": "string"}).task_id
     harness.reopened()
@@ -184,9 +188,10 @@ def test_d15_parks_outlive_the_process(harness: StoreHarness) -> None:
     assert [one.input for one in harness.claim().inputs] == [{"n": 1}, {"n": 2}]
 
 
-def test_d17_a_right_that_was_taken_away(harness: StoreHarness) -> None:
-    """D17: between a park and its resume, or a claim and its submit, a key may be revoked or expire: what
-    counts is the right at that instant, and a lacking effect class is told as such.
+def test_d17_permissions_are_checked_per_request(harness: StoreHarness) -> None:
+    """D17: an API key that is revoked or expires during a park or lease is rejected on its next request.
+
+    A missing effect class is reported as `scope_denied`.
     """
     parked = harness.parked(effect_class="write-internal").task_id
     narrow, resumer = harness.key(), harness.key(effect_classes=["write-internal"])
@@ -203,8 +208,8 @@ def test_d17_a_right_that_was_taken_away(harness: StoreHarness) -> None:
     assert harness.state("t") == "leased"
 
 
-def test_d17_an_effect_class_that_was_cut(harness: StoreHarness) -> None:
-    """D17: a grant that is narrowed in the store counts narrowed from the next verb on."""
+def test_d17_removed_effect_class(harness: StoreHarness) -> None:
+    """D17: removing an effect class from a stored grant takes effect on the next operation."""
     parked = harness.parked(effect_class="write-internal").task_id
     key = harness.key(effect_classes=["read", "write-internal"])
     file = apsw.Connection(str(harness.path))
@@ -214,8 +219,8 @@ def test_d17_an_effect_class_that_was_cut(harness: StoreHarness) -> None:
     assert harness.store.keys()[0].effect_classes == ["read"]
 
 
-def test_d22_no_lease_no_right(harness: StoreHarness) -> None:
-    """D22: the last token of a task that waits, for whatever reason, is no lease; only a park is answered."""
+def test_d22_waiting_task_has_no_lease(harness: StoreHarness) -> None:
+    """D22: a waiting task's last fencing token is rejected, and only a parked task can be resumed."""
     harness.enqueue(task_id="first", delay_seconds=1_000)
     harness.enqueue(task_id="deps", depends_on=["first"])
     harness.leased(task_id="children")

@@ -1,4 +1,4 @@
-"""Ends of waits under races: each wait ends once, by exactly one of those who would end it."""
+"""Races to end a wait: each wait ends exactly once."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from tests.system.cases.races import rounds, together
 
 
 def test_d06_a_dependent_enqueued_while_its_dependencies_end(harness: StoreHarness) -> None:
-    """D06: a task that is enqueued while five threads finish what it depends on is ready in the end, nothing
-    pending, released at most once.
+    """D06: a task enqueued while five threads finish its dependencies becomes ready, released at most
+    once.
     """
     for number in rounds(15, 500):
         leases = [harness.leased(task_id=f"a{number}-{n}", kind="a") for n in range(5)]
@@ -27,9 +27,9 @@ def test_d06_a_dependent_enqueued_while_its_dependencies_end(harness: StoreHarne
         harness.ok(lease)
 
 
-def test_d07_a_cancel_beside_the_submit_of_a_dependency(harness: StoreHarness) -> None:
-    """D07: of a cancel and a submit that meet one wins, and the dependent is released once with what came of
-    it.
+def test_d07_cancel_races_with_dependency_submit(harness: StoreHarness) -> None:
+    """D07: when a cancel races with a submit, one wins, and the dependent is released once with that
+    outcome.
     """
     won = set()
     for number in rounds(30, 500):
@@ -48,13 +48,13 @@ def test_d07_a_cancel_beside_the_submit_of_a_dependency(harness: StoreHarness) -
             assert isinstance(cancelled, TaskView)
             assert submitted == "stale_lease"
         assert harness.story(dependent) == ["enqueued", "dependencies_met"]
-        (one,) = harness.claim(kinds=["k"]).dependencies
-        assert (one.state, one.output) == (state, "out" if state == "done" else None)
+        (dependency,) = harness.claim(kinds=["k"]).dependencies
+        assert (dependency.state, dependency.output) == (state, "out" if state == "done" else None)
     assert won <= {"done", "cancelled"}
 
 
-def test_d16_sixteen_answers_to_one_park(harness: StoreHarness) -> None:
-    """D16: of sixteen resumes by two keys one is taken, and its input alone is kept."""
+def test_d16_sixteen_resumes_of_one_park(harness: StoreHarness) -> None:
+    """D16: of 16 concurrent resumes with two API keys, one succeeds, and only its input is stored."""
     keys = harness.key(), harness.key()
     for _ in rounds(8, 200):
         task_id = harness.parked().task_id
@@ -67,8 +67,8 @@ def test_d16_sixteen_answers_to_one_park(harness: StoreHarness) -> None:
         harness.ok(lease)
 
 
-def test_d16_an_answer_beside_the_end_of_a_park(harness: StoreHarness) -> None:
-    """D16: a resume that meets the reaper at the end of a park's time stores one input, never both."""
+def test_d16_resume_races_with_park_timeout(harness: StoreHarness) -> None:
+    """D16: a resume that races with the reaper at the park's timeout stores one input, never both."""
     with harness.beside() as reaper:
         for number in rounds(12, 200):
             task_id = harness.parked(resume_within=5).task_id
@@ -80,9 +80,9 @@ def test_d16_an_answer_beside_the_end_of_a_park(harness: StoreHarness) -> None:
             harness.store.cancel(task_id, "done with")
 
 
-def test_d19_a_cancel_says_what_it_did(harness: StoreHarness) -> None:
-    """D19: a cancel answers with the task it cancelled or refuses; it is never half an answer, and what has
-    ended is refused.
+def test_d19_cancel_reports_its_outcome(harness: StoreHarness) -> None:
+    """D19: a cancel either returns the cancelled task or fails, and it always fails on a task that has
+    ended.
     """
     for number in rounds(30, 1_000):
         lease = harness.leased()

@@ -1,4 +1,4 @@
-"""The wake service: its deaths, its socket, its slow and blocked endpoints."""
+"""The wake service: crashes, its socket, and slow or blocked endpoints."""
 
 from __future__ import annotations
 
@@ -21,10 +21,11 @@ TMUX_POINTS = ["wake.tmux.pasted", "wake.tmux.entered"]
 
 
 @pytest.mark.parametrize("point", TMUX_POINTS)
-def test_w13_death_at_the_keys(daemon: Daemon, tmux: Tmux, point: str) -> None:
-    """W13: a service that dies between text and Enter presses Enter alone after its restart; one that dies
-    after the Enter may deliver again, with the same id, but not the text. Nothing is typed twice into one
-    composer.
+def test_w13_crash_while_typing(daemon: Daemon, tmux: Tmux, point: str) -> None:
+    """W13: a crash while typing never makes the wake's text appear twice.
+
+    After a crash between the text and Enter, the restarted service only presses Enter. After a crash
+    following Enter, it may deliver the same id again, but without the text.
     """
     pane, log = tmux.composer()
     daemon.start(TESSERA_CRASH_AT=point)
@@ -41,8 +42,8 @@ def test_w13_death_at_the_keys(daemon: Daemon, tmux: Tmux, point: str) -> None:
 
 
 def test_w14_application_that_reads_nothing(daemon: Daemon) -> None:
-    """W14: a terminal whose application has stopped reading costs its wakes attempts with a reason, and keeps
-    nobody else waiting.
+    """W14: wakes to an application that has stopped reading fail with a reason and block no other
+    endpoint.
     """
     daemon.start()
     daemon.register("file", {"path": str(daemon.folder / "out.txt")}, repos=["web"])
@@ -51,9 +52,9 @@ def test_w14_application_that_reads_nothing(daemon: Daemon) -> None:
         "import os, signal, tty; tty.setraw(0); os.write(1, b'\\x1b[?2004h> '); "
         "os.kill(os.getpid(), signal.SIGSTOP)"
     )
-    words = ("run", "--repo", "api", "--attempts", "1", "--", sys.executable, "-c", stopped)
+    arguments = ("run", "--repo", "api", "--attempts", "1", "--", sys.executable, "-c", stopped)
     process = subprocess.Popen(
-        daemon.command(*words), env=daemon.env, stdin=slave, stdout=slave, stderr=slave
+        daemon.command(*arguments), env=daemon.env, stdin=slave, stdout=slave, stderr=slave
     )
     try:
         until(lambda: daemon.client.call("endpoints", repo="api", live=True)["endpoints"], "the endpoint")
@@ -71,25 +72,27 @@ def test_w14_application_that_reads_nothing(daemon: Daemon) -> None:
 
 
 def test_w16_one_daemon_of_many(daemon: Daemon) -> None:
-    """W16: of ten that start at once one serves; the others say who holds the lock, and take nothing away."""
-    crowd = [daemon.popen() for _ in range(10)]
+    """W16: of ten services started concurrently, one serves and the others report the lock holder and
+    exit.
+    """
+    services = [daemon.popen() for _ in range(10)]
     try:
-        until(lambda: sum(one.poll() is None for one in crowd) == 1, "nine to give up")
-        losers = [one for one in crowd if one.poll() is not None]
+        until(lambda: sum(one.poll() is None for one in services) == 1, "nine to give up")
+        losers = [one for one in services if one.poll() is not None]
         assert [one.returncode for one in losers] == [1] * 9
         assert all("another wake service holds" in one.stderr.read() for one in losers)
         until(daemon.socket.exists, "the winner's socket")
-        assert daemon.client.ping()["pid"] in [one.pid for one in crowd]
+        assert daemon.client.ping()["pid"] in [one.pid for one in services]
     finally:
-        for one in crowd:
+        for one in services:
             one.kill()
             one.communicate()
 
 
 @pytest.mark.parametrize("kind", ["file", "folder", "link", "long"])
-def test_w16_what_is_no_socket_stays(daemon: Daemon, kind: str) -> None:
-    """W16: a file, a folder or a link in the socket's place, and a path too long, are refused and left
-    alone.
+def test_w16_unusable_socket_path(daemon: Daemon, kind: str) -> None:
+    """W16: the service exits if its socket path is too long or is a file, directory or link, which it
+    keeps.
     """
     run = daemon.folder / "run"
     if kind == "long":
@@ -110,7 +113,7 @@ def test_w16_what_is_no_socket_stays(daemon: Daemon, kind: str) -> None:
 
 
 def test_w16_stale_socket_is_taken_over(daemon: Daemon) -> None:
-    """W16: a socket that a killed daemon left behind keeps no other from serving."""
+    """W16: a socket left by a killed service does not stop a new one from starting."""
     daemon.start()
     daemon.stop(signal.SIGKILL)
     assert daemon.socket.exists()
@@ -120,10 +123,8 @@ def test_w16_stale_socket_is_taken_over(daemon: Daemon) -> None:
     assert daemon.client.ping()["service"] == "tessera-wake"
 
 
-def test_w16_socket_is_private_from_its_first_instant(daemon: Daemon) -> None:
-    """W16: with umask 000, directory, socket, database and capture are the user's alone, and so is the
-    lock.
-    """
+def test_w16_socket_is_private_with_any_umask(daemon: Daemon) -> None:
+    """W16: even with umask 000, only the user can access the directories, socket, lock and capture file."""
     before = os.umask(0)
     try:
         daemon.start()
@@ -152,8 +153,8 @@ def test_w16_socket_is_private_from_its_first_instant(daemon: Daemon) -> None:
 
 @pytest.mark.parametrize("seconds", [60, 1_200])
 def test_w17_flood_at_a_blocked_endpoint(room: Room, seconds: int) -> None:
-    """W17: fifty wakes from five clients at an endpoint where somebody types arrive afterwards in the
-    order of their admission, each with one attempt.
+    """W17: fifty wakes from five clients, held back while the user types, arrive in order in one attempt
+    each.
     """
     seat = Seat(room)
     seat.press(b"draft")

@@ -1,4 +1,4 @@
-"""Wakes in terminals: what the users of comparable tools have lost, had submitted for them, or never got."""
+"""Faults in typing wakes into terminals: lost drafts, unintended submits and missed wakes."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from tests.wake.test_tmux import attach, body_of, until_deferred
 
 
 def test_w01_dialog_gets_no_key(daemon: Daemon, tmux: Tmux) -> None:
-    """W01: while a menu with a default answer is open nothing is typed and no attempt is counted; afterwards
-    the wake arrives.
+    """W01: while a dialog is open, nothing is typed and no attempt is counted. The wake arrives
+    afterwards.
     """
     daemon.start()
     pane, log = tmux.composer("--dialog")
@@ -34,10 +34,8 @@ def test_w01_dialog_gets_no_key(daemon: Daemon, tmux: Tmux) -> None:
 
 @pytest.mark.parametrize("draft", ["merge only after", "first line\nsecond line", "ends in a line\n"])
 @pytest.mark.parametrize("options", [[], ["--hidden-cursor"]], ids=str)
-def test_w02_draft_stays_alone(daemon: Daemon, tmux: Tmux, draft: str, options: list[str]) -> None:
-    """W02: a half-typed draft, of several lines too, is left as it is; the wake arrives by itself after
-    it.
-    """
+def test_w02_draft_is_preserved(daemon: Daemon, tmux: Tmux, draft: str, options: list[str]) -> None:
+    """W02: a user's draft, even a multiline one, is left intact, and the wake arrives separately after it."""
     daemon.start()
     pane, log = tmux.composer(*options)
     attach(daemon, tmux, pane, "--bracketed", "--ack-mode", "injected")
@@ -55,7 +53,7 @@ def test_w02_draft_stays_alone(daemon: Daemon, tmux: Tmux, draft: str, options: 
 
 @pytest.mark.parametrize("body", ["x", "x\n", "x\r\n", "a\nb", "a\n\n"])
 def test_w03_enter_outside_the_paste(daemon: Daemon, tmux: Tmux, body: str) -> None:
-    """W03: one submit with exactly the body, however it ends, and an empty one is refused."""
+    """W03: a body is submitted exactly once, whatever its line ending, and an empty body is rejected."""
     daemon.start()
     pane, log = tmux.composer()
     attach(daemon, tmux, pane, "--bracketed", "--ack-mode", "injected")
@@ -66,10 +64,8 @@ def test_w03_enter_outside_the_paste(daemon: Daemon, tmux: Tmux, body: str) -> N
         daemon.send("empty", "")
 
 
-def test_w05_enter_that_is_not_taken(daemon: Daemon, tmux: Tmux) -> None:
-    """W05: an application that ignores the first Enter gets another one within the same attempt: one text,
-    one submit, and no success is told before.
-    """
+def test_w05_ignored_enter_is_repeated(daemon: Daemon, tmux: Tmux) -> None:
+    """W05: if the application ignores Enter, it is pressed again in the same attempt without retyping."""
     daemon.start()
     pane, log = tmux.composer("--deaf-enters", "1")
     attach(daemon, tmux, pane, "--bracketed", "--ack-mode", "injected")
@@ -80,7 +76,7 @@ def test_w05_enter_that_is_not_taken(daemon: Daemon, tmux: Tmux) -> None:
 
 
 def test_w07_key_names_are_text(daemon: Daemon, tmux: Tmux) -> None:
-    """W07: bodies that name keys arrive as they were written."""
+    """W07: a body that consists of key names arrives as literal text."""
     daemon.start()
     pane, log = tmux.composer()
     attach(daemon, tmux, pane, "--bracketed", "--ack-mode", "injected")
@@ -93,8 +89,9 @@ def test_w07_key_names_are_text(daemon: Daemon, tmux: Tmux) -> None:
 
 @pytest.mark.parametrize("options", [[], ["--placeholder"], ["--chunks", "7"]], ids=str)
 def test_w08_eight_kibibytes(daemon: Daemon, tmux: Tmux, options: list[str]) -> None:
-    """W08: the largest body, 200 lines with tabs, CRLF, wide and combining characters and control bytes, is
-    one submit, whether the composer shows it, its end, or a stand-in.
+    """W08: a maximum-size body is submitted once, whether the composer shows it, its end or a placeholder.
+
+    The body has 200 lines with tabs, CRLF, control bytes, and wide and combining characters.
     """
     daemon.start()
     line = "\tlarge \u4f60\u597d e\u0301 \x1b[1m; end  \r\n"
@@ -110,9 +107,7 @@ def test_w08_eight_kibibytes(daemon: Daemon, tmux: Tmux, options: list[str]) -> 
 
 @pytest.mark.parametrize("mode", ["copy-mode", "choose-tree", "clock-mode"])
 def test_w09_modes_of_tmux(daemon: Daemon, tmux: Tmux, mode: str) -> None:
-    """W09: in copy mode, a chooser or the clock nothing is typed and the mode stays; afterwards the wake
-    arrives.
-    """
+    """W09: nothing is typed in tmux's copy, tree or clock mode, and the wake arrives after the mode ends."""
     daemon.start()
     pane, log = tmux.composer()
     attach(daemon, tmux, pane, "--bracketed", "--ack-mode", "injected")
@@ -127,8 +122,9 @@ def test_w09_modes_of_tmux(daemon: Daemon, tmux: Tmux, mode: str) -> None:
 
 
 def test_w11_escapes_are_text(daemon: Daemon, tmux: Tmux) -> None:
-    """W11: paste marks, titles, control, C1 and direction characters of a body reach the application as
-    visible text only, and the body is kept as it was sent.
+    """W11: escape sequences and control or direction characters arrive as visible text.
+
+    The stored body is unchanged.
     """
     daemon.start()
     pane, log = tmux.composer()
@@ -141,9 +137,9 @@ def test_w11_escapes_are_text(daemon: Daemon, tmux: Tmux) -> None:
     assert message["body"] == body
 
 
-def test_w12_respawned_pane_is_another_one(daemon: Daemon, tmux: Tmux) -> None:
-    """W12: a new process in the same pane gets nothing of the old one's wakes; the repeated wake goes to the
-    pane that registers anew.
+def test_w12_respawned_pane_is_a_new_endpoint(daemon: Daemon, tmux: Tmux) -> None:
+    """W12: a new process in the same pane gets none of the old one's wakes until it registers and they are
+    resent.
     """
     daemon.start()
     pane, log = tmux.composer("--dialog")
@@ -164,8 +160,8 @@ def test_w12_respawned_pane_is_another_one(daemon: Daemon, tmux: Tmux) -> None:
     assert len(log.lines()) == 1
 
 
-def test_w12_another_process_before_the_enter(room: Room, tmux: Tmux) -> None:
-    """W12: a pane that is respawned between text and Enter gets no Enter, and the attempt says why."""
+def test_w12_pane_respawned_before_enter(room: Room, tmux: Tmux) -> None:
+    """W12: a pane respawned between the text and Enter gets no Enter, and the attempt records the reason."""
     pane, log = tmux.composer()
     second = Log(tmux.folder / "second")
     target = msgspec.structs.asdict(target_of(tmux.socket, pane, bracketed=True))
@@ -179,8 +175,8 @@ def test_w12_another_process_before_the_enter(room: Room, tmux: Tmux) -> None:
             return True
 
         async def typed(self) -> bool:
-            words = (sys.executable, str(HERE / "composer.py"), "--log", str(second.path))
-            tmux("respawn-pane", "-k", "-t", pane, *words)
+            command = (sys.executable, str(HERE / "composer.py"), "--log", str(second.path))
+            tmux("respawn-pane", "-k", "-t", pane, *command)
             until(lambda: second.events("start"), "the second composer")
             return True
 
@@ -188,6 +184,6 @@ def test_w12_another_process_before_the_enter(room: Room, tmux: Tmux) -> None:
             return False
 
     result = room.do(TmuxEndpoint(row, real_runtime()).write(delivery, Gate()))
-    assert result.outcome in ("gone", "staged")  # another program may have got the old one's terminal device
+    assert result.outcome in ("gone", "staged")  # the new process may reuse the old terminal device
     assert result.reason
     assert (log.submitted(), len(second.lines())) == ([], 1)

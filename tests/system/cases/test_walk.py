@@ -1,4 +1,4 @@
-"""What must hold after any step of any walk through the verbs."""
+"""Invariants that hold after every step of a random sequence of operations."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ from tests.system.cases.walk import Walk, must_hold
 
 
 @pytest.mark.parametrize("seed", rounds(3, 20))
-def test_q20_state_and_owner_never_part(harness: StoreHarness, seed: int) -> None:
-    """Q20: after every step of a walk by chance, deaths included, a task is leased if and only if it has one
-    lease, and whatever else the store says of itself agrees.
+def test_q20_state_and_lease_always_agree(harness: StoreHarness, seed: int) -> None:
+    """Q20: after every random operation or crash, a task is leased if and only if it has a lease.
+
+    The store's other invariants hold too.
     """
     walk = Walk(harness, seed)
     for _ in rounds(150, 1_000):

@@ -1,4 +1,4 @@
-"""A walk through the verbs by chance, deaths included, and what must hold after every step of it."""
+"""A random sequence of operations and crashes, and the invariants that must hold after each step."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.harness import StoreHarness
 from tests.system.cases.mortal import Mortal
 from tests.system.cases.races import attempt
 
-# Each row is a question that must have no answer.
+# Each query finds violations of one invariant, so it must return no rows.
 MUST_BE_EMPTY = {
     "a lease without a leased task": """
         select h.serial from leases h left join tasks t on t.serial = h.serial
@@ -23,22 +23,22 @@ MUST_BE_EMPTY = {
         select serial from tasks where state = 1 and serial not in (select serial from leases)""",
     "a wait without a reason, or a reason without a wait": """
         select serial from tasks where (state = 2) <> (wait_reason is not null)""",
-    "a parent that waits for another number of children": """
+    "a parent with a wrong count of pending children": """
         select p.serial from tasks p where p.state = 2 and p.wait_reason = 0 and p.pending_children <>
           (select count(*) from tasks c where c.parent = p.serial and c.state < 3)""",
-    "a dependent that waits for another number of dependencies": """
+    "a dependent with a wrong count of pending dependencies": """
         select t.serial from tasks t where t.state = 2 and t.wait_reason = 1 and t.pending_deps <>
           (select count(*) from task_deps d join tasks o on o.serial = d.dependency
            where d.dependent = t.serial and o.state < 3)""",
-    "a wait for nothing": """
+    "a waiting task with nothing pending": """
         select serial from tasks
         where state = 2 and wait_reason < 2 and pending_children + pending_deps = 0""",
-    "something due that time does not move": """
+    "a due time on a task that is neither ready nor waiting": """
         select serial from tasks where due is not null and state not in (0, 2)""",
     "claims that differ from the token": """
         select t.serial from tasks t where t.fencing_token <> t.attempts or t.attempts <>
           (select count(*) from events e where e.task_id = t.task_id and e.type = 2)""",
-    "a dead task without its tombstone, or one without its death": """
+    "a dead task without its tombstone, or a tombstone without a dead task": """
         select task_id from tasks where (state = 4) <> (task_id in (select key from records))""",
     "counts that differ from the tasks": """
         select queue from counts c where c.ready <>
@@ -52,14 +52,14 @@ MUST_BE_EMPTY = {
 
 
 def must_hold(path: Path) -> None:
-    """Nothing in the store contradicts anything else in it."""
+    """Assert that no query in `MUST_BE_EMPTY` finds a violation."""
     with closing(apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READONLY)) as file:
-        for what, question in MUST_BE_EMPTY.items():
-            assert file.execute(question).fetchall() == [], what
+        for violation, query in MUST_BE_EMPTY.items():
+            assert file.execute(query).fetchall() == [], violation
 
 
 class Walk:
-    """Steps by chance, each of which may be refused or be the process's last."""
+    """Runs random operations, any of which may be rejected or interrupted by a crash."""
 
     def __init__(self, harness: StoreHarness, seed: int) -> None:
         self.harness = harness
@@ -69,7 +69,7 @@ class Walk:
         self.held: list[tuple[str, int]] = []
 
     def step(self) -> None:
-        """One verb; one step in ten is cut short by death."""
+        """Run one random operation. One step in ten is set to crash."""
         act = self.chance.choice(self._acts())
         if self.chance.random() < 0.1:
             self.mortal.dies_in(act, self.chance.randint(1, 5))

@@ -1,4 +1,4 @@
-"""What must hold of a store after a storm: nothing lost, nothing doubled, everything provable."""
+"""Invariants after a chaos run: nothing is lost or duplicated, and every receipt can be verified."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from tests.system.chaos.worker import QUEUE, TALLIES, TALLY
 
 
 class Opened(Backend):
-    """The store itself, as the suite's audit wants it."""
+    """Adapts an open store to the backend interface of the conformance audit."""
 
     def __init__(self, client: Tessera) -> None:
         self.client = client
 
 
 def assert_whole(town: Town) -> None:
-    """The store agrees with itself, and with everything that anybody was answered."""
+    """Assert that the store is consistent and agrees with every response that a client received."""
     with tessera.open(town.store) as store:
         verified = store.verify()
         assert verified.ok, verified.findings
@@ -41,7 +41,7 @@ def assert_whole(town: Town) -> None:
 
 
 def _work_is_done(store: Tessera, town: Town) -> None:
-    """Every task that was brought came to its end, and so did all that it was split into."""
+    """Check that every enqueued task and all its children are done."""
     counts = store.counts(recount=True)
     assert counts.agree
     states = counts.queues[QUEUE]
@@ -52,14 +52,14 @@ def _work_is_done(store: Tessera, town: Town) -> None:
 
 
 def _leases_are_nobody_elses(town: Town) -> None:
-    """No token of a task was given to two workers."""
+    """Check that no fencing token was issued to two workers."""
     given = Counter(lease for answers in town.told("lease") for lease in {tuple(one) for one in answers})
     assert given
     assert max(given.values()) == 1
 
 
 def _receipts_are_kept(store: Tessera, town: Town) -> None:
-    """Every submit that was answered is stored, once, and its receipt can be computed again."""
+    """Check that every acknowledged submit is stored once and that its receipt can be recomputed."""
     answered = [one for answers in town.told("receipt") for one in answers]
     assert answered
     assert len({tuple(one[:2]) for one in answered}) == len(answered)
@@ -70,7 +70,7 @@ def _receipts_are_kept(store: Tessera, town: Town) -> None:
 
 
 def _log_was_followed(store: Tessera, town: Town) -> None:
-    """Who followed the log with `after=` was told every line, once, in order."""
+    """Check that the reader paging with `after=` received every event once, in order."""
     whole: list[Event] = []
     while page := store.events(after=whole[-1].seq if whole else 0, limit=10_000):
         whole += page
@@ -80,9 +80,7 @@ def _log_was_followed(store: Tessera, town: Town) -> None:
 
 
 def _tallies_agree(store: Tessera, town: Town) -> None:
-    """Two records that only ever change together are as old as each other; no change that was answered is
-    missing, none was made twice.
-    """
+    """Check that two records always written together have equal versions, with no lost or duplicate write."""
     versions = [store.get_record(TALLY, key).version for key in TALLIES]
     assert versions[0] == versions[1]
     answered = [version for answers in town.told("tally") for both in answers for version in {*both}]

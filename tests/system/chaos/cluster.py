@@ -1,7 +1,7 @@
-"""A PostgreSQL server of a test's own, to be killed, started again, followed by a standby and promoted.
+"""A private PostgreSQL server that a test can kill, restart, replicate and promote.
 
-The server of the session is shared by every test; this one may die. It syncs like any other: what it has
-answered must survive.
+The session's server is shared by all tests, so it cannot be killed. This one syncs to disk like a production
+server, because acknowledged commits must survive.
 """
 
 from __future__ import annotations
@@ -15,30 +15,30 @@ from typing import Any
 import psutil
 import psycopg
 
-from tessera.testing_postgres import SETTINGS as USUAL
+from tessera.testing_postgres import SETTINGS as DEFAULT_SETTINGS
 from tessera.testing_postgres import Server, on_database
 
 DATABASE = "tessera"
-ENDS_SECONDS = 30
-SETTINGS = {**USUAL, "max_wal_senders": "4", "wal_keep_size": "256MB", "log_min_messages": "warning"}
+EXIT_TIMEOUT_SECONDS = 30
+SETTINGS = {**DEFAULT_SETTINGS, "max_wal_senders": "4", "wal_keep_size": "256MB", "log_min_messages": "warning"}
 
 
 class Cluster(Server):
-    """One cluster on a socket of its own, which stays where it is from life to life."""
+    """A PostgreSQL cluster whose socket path stays the same across restarts."""
 
     def kill(self) -> None:
-        """End it and all its backends at one blow, as the kernel does when memory is short."""
+        """Kill the server and all its backends with SIGKILL, as the out-of-memory killer would."""
         assert self.process is not None
         postmaster = psutil.Process(self.process.pid)
         family = [postmaster, *postmaster.children()]
-        for one in family:
+        for process in family:
             with suppress(psutil.NoSuchProcess):
-                one.kill()
+                process.kill()
         self.end(signal.SIGKILL)
-        psutil.wait_procs(family[1:], ENDS_SECONDS)
+        psutil.wait_procs(family[1:], EXIT_TIMEOUT_SECONDS)
 
     def follow(self, primary: Cluster) -> None:
-        """Begin anew as a copy of a running server, and stream from it as `standby`."""
+        """Replace the data with a base backup of `primary` and stream from it under the name `standby`."""
         shutil.rmtree(self.data, ignore_errors=True)
         if self.user is not None:
             shutil.chown(self.folder, self.user)
@@ -48,11 +48,11 @@ class Cluster(Server):
         self.start()
 
     def promote(self) -> None:
-        """Make a standby the primary."""
+        """Promote this standby to primary."""
         assert self.ask("select pg_promote(true, 60)") == [(True,)]
 
     def ask(self, statement: str) -> list[tuple[Any, ...]]:
-        """Run a statement on a connection of its own; its rows, if it has any."""
+        """Run a statement on a new connection and return its rows, if any."""
         with psycopg.connect(self.dsn, autocommit=True) as connection:
             cursor = connection.execute(statement)
             return cursor.fetchall() if cursor.description else []
@@ -60,7 +60,7 @@ class Cluster(Server):
 
 @contextmanager
 def cluster() -> Iterator[tuple[Cluster, str]]:
-    """A running server, and the DSN of an empty database on it."""
+    """Yield a running server and the DSN of an empty database on it."""
     with Cluster(settings=SETTINGS) as server:
         server.ask(f"create database {DATABASE}")
         yield server, on_database(server.dsn, DATABASE)
@@ -68,7 +68,7 @@ def cluster() -> Iterator[tuple[Cluster, str]]:
 
 @contextmanager
 def pair() -> Iterator[tuple[Cluster, Cluster, str]]:
-    """A primary, a synchronous standby, and the DSN of an empty database on whichever is the primary."""
+    """Yield a primary, a synchronous standby, and the DSN of an empty database on the current primary."""
     with ExitStack() as stack:
         primary, standby = Cluster(settings=SETTINGS), Cluster(settings=SETTINGS)
         stack.callback(standby.throw_away)
@@ -84,7 +84,7 @@ def pair() -> Iterator[tuple[Cluster, Cluster, str]]:
 
 
 def stand_by(standby: Cluster, primary: Cluster) -> None:
-    """Let a server follow another, which from then on answers only what both have on disk."""
+    """Attach a synchronous standby, so that the primary acknowledges only commits that both have on disk."""
     standby.follow(primary)
     primary.ask("alter system set synchronous_standby_names = 'standby'")
     primary.ask("select pg_reload_conf()")

@@ -1,4 +1,4 @@
-"""Services on one store, each at an address that it keeps however often it dies."""
+"""Service and worker processes for chaos tests. A node keeps its address across restarts."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ SERVE = [sys.executable, "-m", "tessera.cli.main", "serve"]
 
 
 def free_port() -> int:
-    """A port of the loopback that nobody has at this moment."""
+    """Return a loopback port that is currently unused."""
     with socket.socket() as probe:
         probe.bind((HOST, 0))
         return int(probe.getsockname()[1])
 
 
 class Node:
-    """One `tessera serve`."""
+    """A `tessera serve` process."""
 
     def __init__(self, name: str, store: str, folder: Path) -> None:
         self.name = name
@@ -35,22 +35,22 @@ class Node:
 
     @property
     def url(self) -> str:
-        """Where it answers."""
+        """The node's base URL."""
         return f"http://{HOST}:{self._port}"
 
     @property
     def process(self) -> subprocess.Popen[str]:
-        """The process that answers."""
+        """The current server process."""
         assert self._process is not None
         return self._process
 
     @property
     def pid(self) -> int:
-        """Its number."""
+        """The process id."""
         return self.process.pid
 
     def start(self) -> None:
-        """Start, and return when it answers."""
+        """Start the node and wait until it is listening."""
         command = [*SERVE, "--store", self._store, "--port", str(self._port)]
         env = {name: value for name, value in os.environ.items() if not name.startswith("TESSERA_")}
         with self.log.open("a") as log:
@@ -66,11 +66,11 @@ class Node:
         assert self._process.stdout.readline().startswith("http"), self.log.read_text()
 
     def kill(self) -> None:
-        """As the kernel does it when memory is short."""
+        """Kill the node with SIGKILL, as the out-of-memory killer would."""
         self.end(signal.SIGKILL)
 
     def end(self, number: signal.Signals = signal.SIGTERM) -> int:
-        """End it; its exit code."""
+        """Stop the node with a signal and return its exit code."""
         assert self._process is not None
         self._process.send_signal(number)
         code = self._process.wait(60)
@@ -79,17 +79,17 @@ class Node:
         return code
 
     def signal(self, number: signal.Signals) -> None:
-        """Freeze it, or let it go on."""
+        """Send a signal, such as SIGSTOP or SIGCONT."""
         assert self._process is not None
         self._process.send_signal(number)
 
     def is_up(self) -> bool:
-        """Whether its process lives."""
+        """Return True if the process is running."""
         return self._process is not None and self._process.poll() is None
 
 
 class Worker:
-    """One worker process, which asks any of the nodes and keeps a diary of what it was answered."""
+    """A worker process that uses any available node and records its responses in a journal."""
 
     def __init__(self, name: str, nodes: list[Node], folder: Path) -> None:
         self.said: list[dict[str, Any]] = []
@@ -114,29 +114,29 @@ class Worker:
             )
 
     def look(self) -> None:
-        """Read on in its diary; a line that is not whole yet waits for the next look."""
+        """Load new journal entries, leaving an incomplete last line for the next call."""
         with self._diary.open("rb") as file:
             file.seek(self._read)
-            whole = file.read().rpartition(b"\n")[0]
-        if whole:
-            self._read += len(whole) + 1
-            self.said += [json.loads(line) for line in whole.splitlines()]
+            complete_lines = file.read().rpartition(b"\n")[0]
+        if complete_lines:
+            self._read += len(complete_lines) + 1
+            self.said += [json.loads(line) for line in complete_lines.splitlines()]
 
     def signal(self, number: signal.Signals) -> None:
-        """Freeze it, or let it go on."""
+        """Send a signal, such as SIGSTOP or SIGCONT."""
         self._process.send_signal(number)
 
     def check(self) -> None:
-        """It must not have failed."""
+        """Assert that the worker is still running."""
         assert self._process.poll() is None, self._log.read_text()
 
     def kill(self) -> None:
-        """As the kernel does it when memory is short."""
+        """Kill the worker with SIGKILL, as the out-of-memory killer would."""
         self._process.kill()
         self._leave()
 
     def stop(self) -> None:
-        """Let it end what it is at; it must not have failed."""
+        """Let the worker finish its current task, and assert that it exits with 0."""
         assert self._process.stdin is not None
         self._process.stdin.close()
         assert self._leave() == 0, self._log.read_text()

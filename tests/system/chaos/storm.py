@@ -1,4 +1,4 @@
-"""What can happen to the processes of a store: each a function that does it and lets the town go on."""
+"""Faults to inject into a running deployment. Each function causes one fault and then ends it."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from collections.abc import Callable
 
 from tests.system.chaos.town import PATIENCE_SECONDS, Town
 
-AFTER = 10  # submits answered between two blows, and while somebody is away
-# How long a node stands still at most: in the short form not until all who asked it have given up.
+AFTER = 10  # submits to wait for between faults, and while a process is down
+# The longest that a node stays frozen. In the short run, it resumes before all its clients time out.
 FREEZE_SECONDS = PATIENCE_SECONDS if os.environ.get("TESSERA_LONG") == "1" else 6
-# Nobody's connection but the one that asks.
+# Terminates every client connection except the one that runs this statement.
 BACKENDS = """select count(pg_terminate_backend(pid)) from pg_stat_activity
               where backend_type = 'client backend' and pid <> pg_backend_pid()"""
 
@@ -20,13 +20,13 @@ Blow = Callable[[Town, random.Random], None]
 
 
 def kill_worker(town: Town, chance: random.Random) -> None:
-    """A worker dies in whatever it was at; another one is hired."""
+    """Kill a random worker and start a replacement."""
     town.fire(chance.choice(town.workers))
     town.hire()
 
 
 def freeze_worker(town: Town, chance: random.Random) -> None:
-    """A worker stands still while others may be given what it holds, then writes with its old token."""
+    """Freeze a worker so that its task may be reassigned, then let it continue with its old token."""
     worker = chance.choice(town.workers)
     worker.signal(signal.SIGSTOP)
     town.progress(3 * AFTER)
@@ -34,7 +34,7 @@ def freeze_worker(town: Town, chance: random.Random) -> None:
 
 
 def kill_node(town: Town, chance: random.Random) -> None:
-    """A node dies; the others do its part until it is back."""
+    """Kill a node, let any other nodes make progress, then restart it."""
     node = chance.choice(town.nodes)
     node.kill()
     if len(town.nodes) > 1:
@@ -43,7 +43,7 @@ def kill_node(town: Town, chance: random.Random) -> None:
 
 
 def freeze_node(town: Town, chance: random.Random) -> None:
-    """A node stands still with whatever it has locked; the others go on without it."""
+    """Freeze a node with the locks it holds, and let any other nodes make progress before it resumes."""
     node = chance.choice(town.nodes)
     node.signal(signal.SIGSTOP)
     if len(town.nodes) > 1:
@@ -52,14 +52,14 @@ def freeze_node(town: Town, chance: random.Random) -> None:
 
 
 def end_backends(town: Town, chance: random.Random) -> None:
-    """Every connection to the database is ended under its node."""
+    """Terminate all database connections of the nodes."""
     assert town.cluster is not None
     ((ended,),) = town.cluster.ask(BACKENDS)
     assert ended > 0
 
 
 def restart_database(town: Town, chance: random.Random) -> None:
-    """The database ends: in order, at once, or as if the machine had died. It starts again."""
+    """Restart the database after a fast shutdown, an immediate shutdown or SIGKILL."""
     assert town.cluster is not None
     how = chance.choice((signal.SIGINT, signal.SIGQUIT, None))
     if how is None:
@@ -74,10 +74,10 @@ ON_A_DATABASE: tuple[Blow, ...] = (*ON_ONE_FILE, end_backends, restart_database)
 
 
 def blow(town: Town, blows: tuple[Blow, ...], rounds: int, seed: int) -> None:
-    """Every kind of blow once a round, in an order that the seed gives, with work done in between."""
+    """Inject each fault once per round in an order derived from `seed`, waiting for progress after each."""
     chance = random.Random(seed)
     town.progress(AFTER)
     for _ in range(rounds):
-        for act in chance.sample(blows, len(blows)):
-            act(town, chance)
+        for fault in chance.sample(blows, len(blows)):
+            fault(town, chance)
             town.progress(AFTER)

@@ -1,4 +1,4 @@
-"""A database that PostgreSQL's own means have brought back gets its new epoch before a node serves it."""
+"""A database restored with PostgreSQL's own tools must get its new epoch before any node serves it."""
 
 from __future__ import annotations
 
@@ -8,10 +8,8 @@ import tessera
 from tessera.core.errors import Unavailable
 
 
-def test_postgres_a_database_in_use_begins_no_epoch(dsn: str) -> None:
-    """While any process has the store open a new epoch is refused, and nothing is changed; afterwards it
-    begins.
-    """
+def test_postgres_new_epoch_is_rejected_while_in_use(dsn: str) -> None:
+    """`new_epoch` fails without changes while a process has the store open, and succeeds afterwards."""
     with tessera.open(dsn) as store:
         store.define_queue("q")
         with pytest.raises(Unavailable, match="in use"):

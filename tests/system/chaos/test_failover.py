@@ -1,4 +1,4 @@
-"""The primary dies under load, its synchronous standby takes over."""
+"""Failover to a synchronous standby after the primary is killed under load."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ ROUNDS = 10 if os.environ.get("TESSERA_LONG") == "1" else 1
 
 
 def fail_over(there: Town, primary: Cluster, standby: Cluster) -> None:
-    """Kill the one, promote the other. It follows nobody, so it waits for nobody."""
+    """Kill the primary and promote the standby, turning off synchronous replication as it has no standby."""
     there.progress(AFTER)
     primary.kill()
     standby.promote()
@@ -24,9 +24,9 @@ def fail_over(there: Town, primary: Cluster, standby: Cluster) -> None:
 
 
 def test_n02_postgres_failover_loses_nothing(tmp_path: Path) -> None:
-    """N02: nodes and workers go on without a restart when the primary is killed under load and its
-    synchronous standby is promoted: every submit that was answered is there, once, and every receipt can be
-    computed again.
+    """N02: nodes and workers survive a failover under load without a restart.
+
+    Every acknowledged submit is stored once, and every receipt can be recomputed.
     """
     with pair() as (primary, standby, dsn), town(dsn, tmp_path, nodes=2, workers=3) as there:
         pids = [node.pid for node in there.nodes]

@@ -1,4 +1,4 @@
-"""Whoever follows the log with `after=` is told all of it, however many nodes write."""
+"""A reader that pages through the event log with `after=` sees every event, however many nodes write."""
 
 from __future__ import annotations
 
@@ -13,26 +13,27 @@ import tessera
 from tessera.library import Tessera
 from tessera.queue.models import Event
 
-NODES, LINES = (8, 110_000) if os.environ.get("TESSERA_LONG") == "1" else (4, 2_000)
+NODES, EVENTS = (8, 110_000) if os.environ.get("TESSERA_LONG") == "1" else (4, 2_000)
 PATIENCE_SECONDS = 900
 
 
 def read_on(store: Tessera, read: list[Event], limit: int) -> bool:
-    """Take the next page, if there is one; whether there was."""
+    """Append the next page of events to `read`. Return True if the page was not empty."""
     page = store.events(after=read[-1].seq if read else 0, limit=limit)
     read += page
     return bool(page)
 
 
 def test_n03_postgres_a_follower_misses_nothing(dsn: str) -> None:
-    """N03: several processes write to one log at once; who reads on from the last line seen, in pages small
-    and large, is told every line once, in order, and time in it never falls.
+    """N03: while several processes write, readers with small and large pages get every event once.
+
+    Events arrive in order, and their timestamps never decrease.
     """
     with tessera.open(dsn) as store, tessera.open(dsn) as other:
         store.define_queue("log", lease_seconds=3_600, heartbeat_seconds=600)
         command = [sys.executable, "-m", "tests.system.chaos.writer", dsn]
         writers = [
-            subprocess.Popen([*command, f"node-{n}", str(LINES // NODES)], cwd=Path(__file__).parents[3])
+            subprocess.Popen([*command, f"node-{n}", str(EVENTS // NODES)], cwd=Path(__file__).parents[3])
             for n in range(NODES)
         ]
         followed: list[list[Event]] = [[], []]
@@ -53,7 +54,7 @@ def test_n03_postgres_a_follower_misses_nothing(dsn: str) -> None:
             while read_on(store, read, 10_000):
                 pass
 
-    assert len(whole) > LINES
+    assert len(whole) > EVENTS
     assert followed[0] == whole
     assert followed[1] == whole
     assert all(earlier.seq < later.seq and earlier.at <= later.at for earlier, later in pairwise(whole))

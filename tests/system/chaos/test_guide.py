@@ -1,4 +1,4 @@
-"""The guide to PostgreSQL says what is so: what it shows runs when it is pasted, in order."""
+"""The commands in the PostgreSQL guide work when pasted in order."""
 
 from __future__ import annotations
 
@@ -18,9 +18,11 @@ GUIDE = ROOT / "docs" / "guides" / "postgres.md"
 DEPLOY = ROOT / "deploy"
 
 
-def test_postgres_guide_runs_as_it_stands(tmp_path: Path) -> None:
-    """Every block of shell in the guide, pasted into one shell beside a new server, ends well: nodes that
-    share the store, a dump that comes back in a new epoch, a log in partitions that still verifies.
+def test_postgres_guide_commands_succeed(tmp_path: Path) -> None:
+    """All shell blocks in the guide succeed when run in one shell against a new server.
+
+    They cover nodes that share a store, restoring a dump into a new epoch, and verifying a partitioned event
+    log.
     """
     blocks = re.findall(r"```sh\n(.*?)```", GUIDE.read_text(encoding="utf-8"), re.DOTALL)
     script = "\n".join(["trap 'kill $(jobs -p) 2> /dev/null || true' EXIT", *blocks])
@@ -52,8 +54,8 @@ def test_postgres_guide_runs_as_it_stands(tmp_path: Path) -> None:
     assert "FAILED verification" not in said
 
 
-def test_postgres_deployment_names_what_there_is() -> None:
-    """Every variable of Tessera's in the deployment's files is a setting, or one of the proxy's own."""
+def test_postgres_deployment_uses_known_settings() -> None:
+    """Every `TESSERA_` variable in the deployment files is a setting or configures the proxy."""
     settings = {f"TESSERA_{name.upper()}" for name in Settings.__struct_fields__}
     named = {
         name

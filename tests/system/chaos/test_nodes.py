@@ -1,4 +1,4 @@
-"""Two services on one database are one: what one has done, the other knows at once."""
+"""Two services on one database behave as one: each sees the other's changes immediately."""
 
 from __future__ import annotations
 
@@ -22,20 +22,20 @@ from tests.system.chaos.nodes import Node
 from tests.system.chaos.storm import BACKENDS
 from tests.system.race.crew import at_once, together
 
-LONG = {"lease_seconds": 3_600, "heartbeat_seconds": 600}
-SOON_SECONDS = 2.0  # a node that only looks now and then takes longer: see LISTEN_SECONDS
+LONG_LEASE = {"lease_seconds": 3_600, "heartbeat_seconds": 600}
+SOON_SECONDS = 2.0  # a node that relied on polling would take longer (see LISTEN_SECONDS)
 
 
 @pytest.fixture(scope="module")
 def shared(postgres: str) -> Iterator[str]:
-    """The DSN of a database that the tests of this module share, with queues of their own."""
+    """The DSN of a database shared by this module. Each test uses its own queues."""
     with database(postgres) as dsn:
         yield dsn
 
 
 @pytest.fixture(scope="module")
 def nodes(shared: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Tessera]]:
-    """Clients of two services on it, with all rights and no patience: what fails is not tried again."""
+    """Admin clients of two services on the shared database, with retries disabled."""
     folder = tmp_path_factory.mktemp("nodes")
     with tessera.open(shared) as store:
         key = store.issue_key(scopes=["admin", "store"]).key
@@ -47,10 +47,8 @@ def nodes(shared: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[lis
         assert all("Traceback" not in node.log.read_text() for node in running)
 
 
-def test_n05_postgres_a_revoked_key_counts_nowhere(nodes: list[Tessera]) -> None:
-    """N05: a key that was used at both nodes and is revoked at one is refused by the other with its next
-    request.
-    """
+def test_n05_postgres_revoked_key_is_rejected_by_all_nodes(nodes: list[Tessera]) -> None:
+    """N05: a key used at both nodes and revoked at one is rejected by the other on its next request."""
     for _ in range(5):
         issued = nodes[0].issue_key(scopes=["admin"])
         holders = [node.as_key(issued.key) for node in nodes]
@@ -61,14 +59,12 @@ def test_n05_postgres_a_revoked_key_counts_nowhere(nodes: list[Tessera]) -> None
                 holder.counts()
 
 
-def test_n06_postgres_waiting_claims_are_told(nodes: list[Tessera]) -> None:
-    """N06: a claim that waits at one node has the task that was enqueued at the other in less than the time
-    after which it would look by itself.
-    """
-    nodes[0].define_queue("told", **LONG)
+def test_n06_postgres_waiting_claims_are_notified(nodes: list[Tessera]) -> None:
+    """N06: a claim waiting at one node gets a task enqueued at the other before its next poll."""
+    nodes[0].define_queue("told", **LONG_LEASE)
     for _ in range(3):
         waiting = Aside(nodes[1].claim, "told", "w", wait_seconds=20)
-        nodes[1].counts()  # the other one was sent first
+        nodes[1].counts()  # give the waiting claim time to arrive
         start = monotonic()
         task_id = nodes[0].enqueue(queue="told", kind="k", brief={})
         lease = waiting.result()
@@ -76,11 +72,9 @@ def test_n06_postgres_waiting_claims_are_told(nodes: list[Tessera]) -> None:
         assert monotonic() - start < SOON_SECONDS
 
 
-def test_n07_postgres_a_lost_answer_is_asked_for_elsewhere(nodes: list[Tessera]) -> None:
-    """N07: a claim whose answer was lost with its node gives the same lease at another, a submit the first
-    receipt: nothing is claimed or stored twice.
-    """
-    nodes[0].define_queue("lost", **LONG)
+def test_n07_postgres_retry_at_another_node_is_idempotent(nodes: list[Tessera]) -> None:
+    """N07: a claim or submit retried at another node returns the original lease or receipt."""
+    nodes[0].define_queue("lost", **LONG_LEASE)
     ids = [nodes[0].enqueue(queue="lost", kind="k", brief={}) for _ in range(2)]
     leases = [node.claim("lost", "w", idempotency_key="lost-claim") for node in nodes]
     assert leases[0] is not None
@@ -93,14 +87,14 @@ def test_n07_postgres_a_lost_answer_is_asked_for_elsewhere(nodes: list[Tessera])
     assert [len(nodes[1].results(task_id)) for task_id in ids] == [1, 0]
 
 
-def test_n07_postgres_the_same_request_at_all_nodes_at_once(nodes: list[Tessera]) -> None:
-    """N07: the same enqueue, claim and submit sent to both nodes at the same moment are carried out once."""
-    nodes[0].define_queue("twice", **LONG)
+def test_n07_postgres_concurrent_duplicates_apply_once(nodes: list[Tessera]) -> None:
+    """N07: an enqueue, claim or submit sent to both nodes simultaneously takes effect once."""
+    nodes[0].define_queue("twice", **LONG_LEASE)
     for number in range(10):
         task_id, key = f"twice-{number}", f"twice:{number}"
         spec = {"queue": "twice", "kind": "k", "brief": {}, "task_id": task_id}
         assert at_once(4, lambda n, spec=spec: nodes[n % 2].enqueue(spec)) == [task_id] * 4
-        nodes[0].enqueue(queue="twice", kind="k", brief={}, priority=-1)  # which nobody may be given
+        nodes[0].enqueue(queue="twice", kind="k", brief={}, priority=-1)  # must stay unclaimed
         leases = at_once(4, lambda n, key=key: nodes[n % 2].claim("twice", "w", idempotency_key=key))
         assert {(lease.task_id, lease.fencing_token) for lease in leases} == {(task_id, 1)}
         receipts = at_once(
@@ -111,9 +105,10 @@ def test_n07_postgres_the_same_request_at_all_nodes_at_once(nodes: list[Tessera]
         assert len(nodes[0].results(task_id)) == 1
 
 
-def test_n08_postgres_skewed_clocks_end_no_lease(shared: str) -> None:
-    """N08: a node whose machine's clock is two hours ahead, or behind, ends no lease that another gave, nor
-    gives one that is over: the database's clock counts.
+def test_n08_postgres_clock_skew_expires_no_lease(shared: str) -> None:
+    """N08: a node whose clock is two hours off neither expires live leases nor issues expired ones.
+
+    All nodes use the database's clock.
     """
     real = real_runtime()
     with ExitStack() as stack:
@@ -124,20 +119,20 @@ def test_n08_postgres_skewed_clocks_end_no_lease(shared: str) -> None:
             for by in (0, 7_200_000_000, -7_200_000_000)
         ]
         stores[0].define_queue("skew", lease_seconds=600, heartbeat_seconds=300)
-        for giver in stores:
-            task_id = giver.enqueue(queue="skew", kind="k", brief={})
-            lease = giver.claim("skew", "w")
+        for issuer in stores:
+            task_id = issuer.enqueue(queue="skew", kind="k", brief={})
+            lease = issuer.claim("skew", "w")
             assert isinstance(lease, Lease)
             for other in stores:
                 other.reap()
                 assert other.claim("skew", "thief") is None
                 other.heartbeat(task_id, lease.fencing_token)
-            assert giver.submit(task_id, lease.fencing_token, {}, f"skew:{task_id}").ok
+            assert issuer.submit(task_id, lease.fencing_token, {}, f"skew:{task_id}").ok
 
 
-def test_n09_postgres_nodes_that_reap_at_once_count_a_lapse_once(shared: str) -> None:
-    """N09: when several nodes reap the same lapsed leases at the same moment, while others claim, each lapse
-    is one failure, one line in the log, and one lease for somebody else.
+def test_n09_postgres_concurrent_reapers_expire_a_lease_once(shared: str) -> None:
+    """N09: when nodes reap and claim concurrently, each expired lease causes one failure and one new
+    lease.
     """
     with ExitStack() as stack:
         stores = [stack.enter_context(tessera.open(shared)) for _ in range(4)]
@@ -146,25 +141,23 @@ def test_n09_postgres_nodes_that_reap_at_once_count_a_lapse_once(shared: str) ->
         ids = stores[0].enqueue_batch([{"queue": "lapse", "kind": "k", "brief": {}}] * 40)
         first = stores[0].claim_batch("lapse", "gone", 40)
         due = max(lease.expires_at for lease in first)
-        while stores[0].health().time <= due:  # a second, by the database's clock
+        while stores[0].health().time <= due:  # about a second, on the database's clock
             pass
-        stores[0].define_queue("lapse", **{**quick, **LONG})
+        stores[0].define_queue("lapse", **{**quick, **LONG_LEASE})
         reaps = [store.reap for store in stores]
         claims = [lambda store=store: store.claim_batch("lapse", "heir", 40) for store in stores]
         answers = together([*reaps, *claims])
-        heirs = [lease.task_id for leases in answers[4:] for lease in leases]
-        heirs += [lease.task_id for lease in stores[0].claim_batch("lapse", "heir", 40)]
+        reclaimed = [lease.task_id for leases in answers[4:] for lease in leases]
+        reclaimed += [lease.task_id for lease in stores[0].claim_batch("lapse", "heir", 40)]
 
-        assert sorted(heirs) == sorted(ids)
+        assert sorted(reclaimed) == sorted(ids)
         assert {(task.failures, task.attempts) for task in map(stores[0].task, ids)} == {(1, 2)}
         assert stores[0].counts(recount=True).agree
 
 
-def test_n10_postgres_ended_connections_are_nobodys_error(nodes: list[Tessera], shared: str) -> None:
-    """N10: after every connection was ended under its node, the very next requests of all kinds are answered,
-    as are those that wait.
-    """
-    nodes[0].define_queue("ended", **LONG)
+def test_n10_postgres_terminated_connections_cause_no_errors(nodes: list[Tessera], shared: str) -> None:
+    """N10: after all database connections are terminated, new and waiting requests succeed."""
+    nodes[0].define_queue("ended", **LONG_LEASE)
     with psycopg.connect(shared, autocommit=True) as connection:
         for _ in range(3):
             waiting = Aside(nodes[1].claim, "ended", "w", wait_seconds=20)
@@ -183,7 +176,7 @@ def test_n10_postgres_ended_connections_are_nobodys_error(nodes: list[Tessera], 
 
 
 def patiently(act: Callable[[], Receipt]) -> Receipt:
-    """What comes of an act that certainly did nothing while it was refused."""
+    """Retry an action for up to 30 seconds while it fails with a definite `Unavailable`."""
     end = monotonic() + 30
     while True:
         try:
@@ -193,11 +186,12 @@ def patiently(act: Callable[[], Receipt]) -> Receipt:
                 raise
 
 
-def test_n11_postgres_what_others_are_settling_holds_up_no_claim(nodes: list[Tessera], shared: str) -> None:
-    """N11: while somebody else has locked everything that has fallen due, and does not go on, claims give
-    what is ready and the reaper ends its round; afterwards what was due is settled.
+def test_n11_postgres_locked_overdue_tasks_do_not_block_claims(nodes: list[Tessera], shared: str) -> None:
+    """N11: claims and the reaper skip overdue tasks that a stalled connection has locked.
+
+    The overdue tasks are processed once the lock is released.
     """
-    nodes[0].define_queue("held", **LONG)
+    nodes[0].define_queue("held", **LONG_LEASE)
     late = nodes[0].enqueue(queue="held", kind="late", brief={}, delay_seconds=0.2)
     with psycopg.connect(shared, application_name="somebody else") as holder:
         holder.execute("select 1 from tasks where task_id = %s for update", (late,))
@@ -215,10 +209,11 @@ def test_n11_postgres_what_others_are_settling_holds_up_no_claim(nodes: list[Tes
 
 
 def test_n12_postgres_a_silent_node_loses_its_locks(nodes: list[Tessera], shared: str) -> None:
-    """N12: a node that falls silent in the middle of a transaction, with the log and rows locked, is cut off
-    by the others within seconds: its transaction is undone and their work goes on.
+    """N12: other nodes disconnect a node that stalls while holding locks on rows and the event log.
+
+    Its transaction is rolled back within seconds, and their work continues.
     """
-    nodes[0].define_queue("silent", **LONG)
+    nodes[0].define_queue("silent", **LONG_LEASE)
     task_id = nodes[0].enqueue(queue="silent", kind="k", brief={})
     lease = nodes[0].claim("silent", "w")
     assert lease is not None
@@ -235,11 +230,12 @@ def test_n12_postgres_a_silent_node_loses_its_locks(nodes: list[Tessera], shared
     assert nodes[1].task(task_id).priority == 0
 
 
-def test_n13_postgres_a_waiting_claim_gets_what_others_let_go_of(nodes: list[Tessera], shared: str) -> None:
-    """N13: a claim that waits while somebody else holds the only ready task is given it once that one lets
-    go, long before its time is up, though nothing was committed that anybody could be told of.
+def test_n13_postgres_waiting_claim_gets_unlocked_task(nodes: list[Tessera], shared: str) -> None:
+    """N13: a waiting claim gets the only ready task soon after another connection unlocks it.
+
+    The unlock is a rollback, so it sends no notification.
     """
-    nodes[0].define_queue("let-go", **LONG)
+    nodes[0].define_queue("let-go", **LONG_LEASE)
     task_id = nodes[0].enqueue(queue="let-go", kind="k", brief={})
     with psycopg.connect(shared, application_name="somebody else") as holder:
         holder.execute("select 1 from tasks where task_id = %s for update", (task_id,))

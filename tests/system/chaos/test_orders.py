@@ -1,4 +1,4 @@
-"""Batches of two nodes that touch the same rows in opposite order all come to an end."""
+"""Batches from different nodes that touch the same rows in opposite order do not deadlock."""
 
 from __future__ import annotations
 
@@ -24,21 +24,22 @@ TREES = 3
 
 @pytest.fixture
 def nodes(dsn: str) -> Iterator[list[Tessera]]:
-    """Four nodes on one database."""
+    """Four store handles on one database."""
     with ExitStack() as stack:
         yield [stack.enter_context(tessera.open(dsn)) for _ in range(4)]
 
 
 def put(node: Tessera, keys: list[str], versions: dict[str, int | None]) -> list[RecordVersion]:
-    """One batch of writes, in that order."""
+    """Write the records in one batch, in the given order."""
     return node.put_records(
         [{"store": "s", "key": key, "value": {}, "expected_version": versions[key]} for key in keys]
     )
 
 
 def test_n04_postgres_records_in_opposite_order(nodes: list[Tessera]) -> None:
-    """N04: of batches that write the same records forwards and backwards at the same moment one is carried
-    out and the others are told of a conflict; none hangs, none is given up as unavailable.
+    """N04: of concurrent batches that write the same records in different orders, one succeeds.
+
+    The others get `version_conflict`. None hangs or fails as unavailable.
     """
     versions: dict[str, int | None] = dict.fromkeys(KEYS)
     for number in range(1, ROUNDS + 1):
@@ -55,7 +56,7 @@ def test_n04_postgres_records_in_opposite_order(nodes: list[Tessera]) -> None:
 
 
 def hand_in(node: Tessera, leases: list[Any], names: Iterator[int]) -> list[Receipt]:
-    """One batch of submits, in that order."""
+    """Submit the leases in one batch, in the given order."""
     outcomes = node.submit_batch(
         [
             dict(
@@ -72,8 +73,9 @@ def hand_in(node: Tessera, leases: list[Any], names: Iterator[int]) -> list[Rece
 
 
 def test_n04_postgres_children_in_opposite_order(nodes: list[Tessera]) -> None:
-    """N04: batches that end children of the same parents in opposite order are all carried out, whole, and
-    each parent comes back when its last child has ended.
+    """N04: concurrent batches that finish children of the same parents in opposite order all succeed.
+
+    Each parent becomes ready when its last child ends.
     """
     names = count()
     nodes[0].define_queue("q", lease_seconds=3_600, heartbeat_seconds=600)

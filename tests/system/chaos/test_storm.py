@@ -1,7 +1,7 @@
-"""A store whose nodes, workers and database are killed and frozen under load.
+"""Kill and freeze nodes, workers and the database under load.
 
-Short here; `make chaos BACKEND=store` or `BACKEND=postgres` goes on for minutes. TESSERA_CHAOS_SEED repeats
-the order of the blows of an earlier run.
+The default run is short. `make chaos BACKEND=store` or `BACKEND=postgres` runs for minutes. Set
+TESSERA_CHAOS_SEED to repeat the fault order of an earlier run.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ SEEDS = [int(os.environ.get("TESSERA_CHAOS_SEED", 7))]
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_n01_store_one_node_on_a_file(tmp_path: Path, seed: int) -> None:
-    """N01: a service on a file and its workers are killed and frozen again and again: nothing is lost,
-    nothing is doubled, counts are a recount, every receipt can be computed again, the log was followed
-    without a gap.
+    """N01: repeatedly killing and freezing a SQLite service and its workers loses and duplicates nothing.
+
+    Counts match a recount, every receipt can be recomputed, and a reader of the event log sees no gaps.
     """
     workers, rounds = (16, 20) if LONG else (3, 1)
     with town(str(tmp_path / "store.db"), tmp_path, nodes=1, workers=workers) as there:
@@ -35,8 +35,9 @@ def test_n01_store_one_node_on_a_file(tmp_path: Path, seed: int) -> None:
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_n01_postgres_nodes_on_one_database(tmp_path: Path, seed: int) -> None:
-    """N01: the same for several nodes on one database, whose connections are ended and which is itself
-    restarted, in order, at once and as if its machine had died.
+    """N01: killing and freezing PostgreSQL nodes and their workers loses and duplicates nothing.
+
+    Connections are also terminated, and the database is restarted after a shutdown or a crash.
     """
     nodes, workers, rounds = (3, 16, 10) if LONG else (2, 4, 1)
     with cluster() as (server, dsn), town(dsn, tmp_path, nodes, workers, server) as there:

@@ -1,4 +1,4 @@
-"""A store under load: its nodes, workers that ask any of them, one who brings work, one who reads the log."""
+"""A deployment under load: nodes, workers, a producer of tasks and a reader of the event log."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from tests.system.chaos.cluster import Cluster
 from tests.system.chaos.nodes import Node, Worker
 from tests.system.chaos.worker import QUEUE
 
-PATIENCE_SECONDS = 120  # with no progress in that time, something is stuck
+PATIENCE_SECONDS = 120  # no progress for this long means that the deployment is stuck
 PLANS = ("plain", "plain", "slow", "flaky", "parent", "parked", "returned", "dependent")
-READY_LOW, READY_STEP = 24, 16  # how much work lies ready at least, and how much is brought at once
+READY_LOW, READY_STEP = 24, 16  # the minimum number of ready tasks, and the size of each refill
 BUSY = """select pid, state, wait_event, clock_timestamp() - state_change as idle, pg_blocking_pids(pid),
             left(query, 80) from pg_stat_activity where backend_type = 'client backend'
             and (state <> 'idle' or wait_event <> 'ClientRead') and pid <> pg_backend_pid()"""
@@ -27,17 +27,19 @@ LEASES = dict(heartbeat_seconds=1, miss_limit=2, max_attempts=20, backoff_base_s
 
 
 class Aside(threading.Thread):
-    """A turn taken again and again until it is told to end; what it failed with is raised then."""
+    """A thread that calls a function repeatedly until stopped, and keeps any exception for the test to
+    raise.
+    """
 
-    def __init__(self, turn: Callable[[], None]) -> None:
+    def __init__(self, step: Callable[[], None]) -> None:
         super().__init__(daemon=True)
-        self._turn = turn
+        self._turn = step
         self._end = threading.Event()
         self._failure: Exception | None = None
         self.start()
 
     def run(self) -> None:
-        """Take turns."""
+        """Call the function until the loop is stopped or the function raises."""
         try:
             while not self._end.is_set():
                 self._turn()
@@ -45,12 +47,12 @@ class Aside(threading.Thread):
             self._failure = failure
 
     def check(self) -> None:
-        """Raise what it has failed with."""
+        """Raise the thread's exception, if it failed."""
         if self._failure is not None:
             raise self._failure
 
     def stop(self) -> None:
-        """Let it end what it is at."""
+        """Wait for the current iteration to finish, then raise any exception."""
         self._end.set()
         self.join(PATIENCE_SECONDS)
         assert not self.is_alive()
@@ -58,7 +60,7 @@ class Aside(threading.Thread):
 
 
 class Town:
-    """Everything that runs, and what each was answered."""
+    """The processes and threads of a chaos run, with the responses they received."""
 
     def __init__(self, store: str, folder: Path, cluster: Cluster | None) -> None:
         self.store = store
@@ -66,7 +68,7 @@ class Town:
         self.nodes: list[Node] = []
         self.workers: list[Worker] = []
         self.gone: list[Worker] = []
-        self.brought: list[str] = []  # tasks whose enqueue was answered
+        self.brought: list[str] = []  # tasks whose enqueue was acknowledged
         self.followed: list[Event] = []
         self._folder = folder
         self._names = count(1)
@@ -77,7 +79,7 @@ class Town:
         (folder / "key").write_text(self.key)
 
     def open(self, nodes: int, workers: int) -> None:
-        """Let everybody begin."""
+        """Start the nodes, the workers, the producer and the event reader."""
         for number in range(nodes):
             self.nodes.append(Node(f"node-{number}", self.store, self._folder))
         for _ in range(workers):
@@ -87,57 +89,60 @@ class Town:
         self._beside = [Aside(self._bring), Aside(self._follow)]
 
     def hire(self) -> None:
-        """A worker more."""
+        """Start one more worker."""
         self.workers.append(Worker(f"worker-{next(self._names)}", self.nodes, self._folder))
 
     def fire(self, worker: Worker) -> None:
-        """Kill one; what it wrote down still counts."""
+        """Kill a worker, keeping its journal for the final checks."""
         worker.kill()
         self.workers.remove(worker)
         self.gone.append(worker)
 
     def told(self, what: str) -> Iterator[list[object]]:
-        """What every worker, dead ones too, has been answered of a kind."""
+        """Yield each worker's journal entries of one kind, including those of killed workers."""
         for worker in [*self.workers, *self.gone]:
             worker.look()
-            yield [line[what] for line in worker.said if what in line]
+            yield [line[what] for line in worker.lines if what in line]
 
     def receipts(self) -> int:
-        """How many submits have been answered."""
+        """Return the number of acknowledged submits."""
         return sum(len(answers) for answers in self.told("receipt"))
 
     def progress(self, receipts: int, seconds: float = PATIENCE_SECONDS) -> None:
-        """Wait until so many more submits have been answered; with less patience, or so many seconds."""
+        """Wait for `receipts` more submits to be acknowledged.
+
+        Timing out fails the test, unless `seconds` is shorter than the default.
+        """
         goal, end = self.receipts() + receipts, time.monotonic() + seconds
         while self.receipts() < goal:
-            for one in (*self._beside, *self.workers):
-                one.check()
+            for member in (*self._beside, *self.workers):
+                member.check()
             if time.monotonic() > end:
                 assert seconds < PATIENCE_SECONDS, f"stuck, {self._state()}"
                 return
             time.sleep(0.05)
 
     def _state(self) -> str:
-        """What can be seen of a town that stands still."""
+        """Describe the state of a stuck deployment for the failure message."""
         up = [node.name for node in self.nodes if node.is_up()]
-        said = [f"up are {up}, {self.receipts()} receipts, {len(self.followed)} lines"]
+        lines = [f"nodes up: {up}, {self.receipts()} receipts, {len(self.followed)} events"]
         if self.cluster is not None:
-            said += map(str, self.cluster.ask(BUSY))
-        return "\n".join(said)
+            lines += map(str, self.cluster.ask(BUSY))
+        return "\n".join(lines)
 
     def finish(self) -> None:
-        """Bring nothing more, let all work come to its end, then let everybody go."""
+        """Stop producing, wait for all tasks to finish, then stop the workers and the event reader."""
         self._beside[0].stop()
         end = time.monotonic() + PATIENCE_SECONDS
         while self._unfinished():
-            assert time.monotonic() < end, "the work never came to its end"
+            assert time.monotonic() < end, "tasks did not finish in time"
             time.sleep(0.1)
         for worker in self.workers:
             worker.stop()
         last = self._bringer.ask(lambda node: node.enqueue(queue=QUEUE, kind="end", brief={}, task_id="end"))
         while not self.followed or self.followed[-1].task_id != last:
             self._beside[1].check()
-            assert time.monotonic() < end, "the follower of the log never came to its end"
+            assert time.monotonic() < end, "the event reader did not catch up in time"
             time.sleep(0.05)
         self._beside[1].stop()
         self._bringer.close()
@@ -148,7 +153,7 @@ class Town:
         return counts.ready + counts.leased + counts.waiting
 
     def _bring(self) -> None:
-        """Keep some work ready. A dependent waits for some that was brought before."""
+        """Enqueue more tasks if few are ready. A `dependent` task depends on two earlier tasks."""
         if self._bringer.ask(lambda node: node.counts()).queues[QUEUE].ready > READY_LOW:
             time.sleep(0.1)
             return
@@ -168,7 +173,7 @@ class Town:
         }
 
     def _follow(self) -> None:
-        """Read on in the log, wherever the last page ended."""
+        """Read the next page of events."""
         after = self.followed[-1].seq if self.followed else 0
         page = self._reader.ask(lambda node: node.events(after=after, limit=1_000))
         self.followed += page
@@ -177,17 +182,17 @@ class Town:
 
 
 @contextmanager
-def town(
+def running_deployment(
     store: str, folder: Path, nodes: int, workers: int, cluster: Cluster | None = None
 ) -> Iterator[Town]:
-    """A town at work. Whatever becomes of the test, none of its processes outlives it."""
-    made = Town(store, folder, cluster)
+    """Yield a running deployment, and kill all its processes on exit."""
+    deployment = Town(store, folder, cluster)
     try:
-        made.open(nodes, workers)
-        yield made
+        deployment.open(nodes, workers)
+        yield deployment
     finally:
-        for worker in made.workers:
+        for worker in deployment.workers:
             worker.kill()
-        for node in made.nodes:
+        for node in deployment.nodes:
             if node.is_up():
                 node.kill()

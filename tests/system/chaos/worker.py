@@ -1,9 +1,9 @@
-"""A worker of the storm: it claims and does what each brief plans, and writes down what it was answered.
+"""A chaos test worker that claims tasks, follows the plan in each brief and records the responses.
 
-    python -m chaos.worker NAME DIARY URL...
+    python -m tests.system.chaos.worker NAME JOURNAL URL...
 
-A line of the diary is written before the next request, so a death leaves at most one answer untold. It ends
-when its input does.
+Each journal line is written before the next request, so a crash loses at most one response. The worker exits
+when stdin is closed.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from tessera.queue.models import Lease
 from tests.system.chaos.anynode import AnyNode, is_unknown
 
 QUEUE = "storm"
-TALLY = "tally"  # two records of this store always change together
+TALLY = "tally"  # a record store whose two records always change together
 TALLIES = ("left", "right")
 PARK_SECONDS = 0.3
-TALLY_SHARE = 0.2  # of the tasks, after which the tally is raised
+TALLY_SHARE = 0.2  # the fraction of tasks after which the tally is updated
 
 
 class Life:
-    """One worker's life."""
+    """Claims and processes tasks, recording each response in a journal."""
 
     def __init__(self, name: str, diary: Path, urls: list[str]) -> None:
         seed = zlib.crc32(name.encode())
@@ -38,7 +38,7 @@ class Life:
         self._chance = random.Random(seed)
 
     def claim(self, number: int) -> Lease | None:
-        """A lease; the same however often it is asked for, and of whichever node."""
+        """Claim a task with an idempotency key, so that a retry at any node returns the same lease."""
         key = f"{self._name}:{number}"
         lease = self._nodes.ask(
             lambda node: node.claim_or_wait(QUEUE, self._name, idempotency_key=key, wait_seconds=0.5)
@@ -46,7 +46,7 @@ class Life:
         return lease if isinstance(lease, Lease) else None
 
     def work(self, lease: Lease) -> None:
-        """What the brief plans for where the task stands. Whoever lost the lease has nothing more to say."""
+        """Run the next step of the task's plan, and give up on the task if the lease is lost."""
         held = (lease.task_id, lease.fencing_token)
         self._write("lease", held)
         try:
@@ -57,12 +57,14 @@ class Life:
         except TesseraError as refusal:
             if not is_unknown(refusal):
                 raise
-            self._write("unknown", held)  # it holds the lease or not: either way time will tell
+            self._write("unknown", held)  # if the lease is still held, it will expire
         if self._chance.random() < TALLY_SHARE:
             self._raise_tally()
 
     def _pass_on(self, lease: Lease, plan: str) -> bool:
-        """End the lease in another way than by a success, where that is planned; whether it did."""
+        """Split, park, release or fail the task if its plan calls for that. Return True if the lease
+        ended.
+        """
         held = (lease.task_id, lease.fencing_token)
         if plan == "parent" and not lease.children:
             children = [{"brief": {"plan": "plain"}}] * 2
@@ -90,7 +92,7 @@ class Life:
         self._write("receipt", (*held, receipt.ok, receipt.sha256))
 
     def _raise_tally(self) -> None:
-        """Change both records in one batch, in either order."""
+        """Update both tally records in one batch, in random order."""
         order = self._chance.sample(TALLIES, 2)
         writes = [
             {"store": TALLY, "key": key, "value": {"by": self._name}, "expected_version": self._version(key)}
@@ -119,12 +121,12 @@ class Life:
 
 
 def main(name: str, diary: str, urls: list[str]) -> None:
-    """Work until the input ends."""
-    life, number = Life(name, Path(diary), urls), 0
+    """Process tasks until stdin is closed."""
+    worker, number = Life(name, Path(diary), urls), 0
     while not select.select([sys.stdin], [], [], 0)[0]:
         number += 1
-        if lease := life.claim(number):
-            life.work(lease)
+        if lease := worker.claim(number):
+            worker.work(lease)
 
 
 if __name__ == "__main__":

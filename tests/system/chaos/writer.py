@@ -1,6 +1,6 @@
-"""A process that writes to the log as fast as it can, by verbs that write one line or many.
+"""A process that generates events as fast as it can, with single and batch operations.
 
-python -m chaos.writer STORE NAME LINES
+python -m tests.system.chaos.writer STORE NAME EVENTS
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ import tessera
 THREADS = 4
 
 
-def write(store: tessera.Tessera, name: str, lines: int) -> None:
-    """At least so many lines: tasks enqueued one or some at a time, claimed and handed in."""
+def write(store: tessera.Tessera, name: str, events: int) -> None:
+    """Generate at least `events` events by enqueuing, claiming and submitting tasks."""
     chance, written = random.Random(zlib.crc32(name.encode())), 0
-    while written < lines:
+    while written < events:
         size = chance.choice((1, 1, 3, 10))
         store.enqueue_batch([{"queue": "log", "kind": "k", "brief": {}}] * size)
         leases = store.claim_batch("log", name, size)
@@ -27,10 +27,10 @@ def write(store: tessera.Tessera, name: str, lines: int) -> None:
         written += size + 2 * len(leases)
 
 
-def main(url: str, name: str, lines: int) -> None:
-    """Write from several threads, which share what the engine lets them share."""
+def main(url: str, name: str, events: int) -> None:
+    """Write from several threads that share one store handle."""
     with tessera.open(url) as store, ThreadPoolExecutor(THREADS) as pool:
-        for done in [pool.submit(write, store, f"{name}.{n}", lines // THREADS) for n in range(THREADS)]:
+        for done in [pool.submit(write, store, f"{name}.{n}", events // THREADS) for n in range(THREADS)]:
             done.result()
 
 

@@ -1,7 +1,8 @@
-"""Eight threads that enqueue, claim and hand in through one store, so that their verbs share commits. Each
-keeps its answers on disk, and starts again from them.
+"""A workload of eight threads that enqueue, claim and submit through one store, so that they share commits.
 
-    python crowd.py STORE FOLDER
+Each thread records its responses on disk and resumes from them after a crash.
+
+    python threaded_workload.py STORE DIRECTORY
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ TASKS = {f"t-{number}-{n}" for number in range(THREADS) for n in range(TASKS_EAC
 
 
 class Member:
-    """One thread's work, and the file of what it was answered."""
+    """One thread's share of the workload, with the file that records its responses."""
 
     def __init__(self, store: tessera.Tessera, folder: str, number: int) -> None:
         self._store = store
@@ -54,7 +55,7 @@ class Member:
 
 
 def answered(file: Path) -> Iterator[tuple[str, Any]]:
-    """What a member was answered, in order."""
+    """Yield the step names and responses that a thread recorded, in order."""
     if file.exists():
         for line in file.read_text(encoding="utf-8").splitlines():
             name, answer = json.loads(line)
@@ -62,7 +63,7 @@ def answered(file: Path) -> Iterator[tuple[str, Any]]:
 
 
 def run(path: str, folder: str) -> None:
-    """All of them, to their end."""
+    """Run all threads to completion."""
     with tessera.open(path) as store:
         store.define_queue("q")
         threads = [threading.Thread(target=Member(store, folder, number).work) for number in range(THREADS)]

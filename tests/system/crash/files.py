@@ -1,4 +1,4 @@
-"""What must hold of the blobs, buckets and objects of any store's file."""
+"""Invariants of a store's blobs, buckets and objects."""
 
 from __future__ import annotations
 
@@ -9,8 +9,10 @@ from tests.support.raw_sql import Raw
 
 
 def assert_files_whole(connection: Raw) -> None:
-    """Every blob has its bytes, every chunk somebody who needs it or sweeps it, every object its versions
-    without a gap, every bucket the totals of its latest versions.
+    """Assert that blobs, chunks, objects and buckets agree with each other.
+
+    Every blob has its bytes, every chunk belongs to a blob or a staged upload, object versions have no gaps,
+    and bucket totals match the latest versions.
     """
     blobs = _blobs(connection)
     latest: dict[int, list[int]] = defaultdict(list)
@@ -30,7 +32,7 @@ def assert_files_whole(connection: Raw) -> None:
 
 
 def _blobs(connection: Raw) -> dict[str, int]:
-    """The size of each blob, whose bytes must match its name; no chunk may be nobody's."""
+    """Check each blob against its hash, check that no chunk is orphaned, and return the sizes by hash."""
     chunks: dict[str, list[bytes]] = defaultdict(list)
     for upload, number, data in connection.execute("select * from chunks order by upload, chunk"):
         assert number == len(chunks[upload])
@@ -43,7 +45,7 @@ def _blobs(connection: Raw) -> dict[str, int]:
         owners.add(upload)
     staged = dict(connection.execute("select upload, chunks from uploads"))
     for upload, number in staged.items():
-        assert number in (0, len(chunks[upload]))  # 0: what a mended blob has left behind
+        assert number in (0, len(chunks[upload]))  # 0 marks the chunks left over from a repaired blob
     assert not owners & staged.keys()
     assert chunks.keys() <= owners | staged.keys()
     return sizes

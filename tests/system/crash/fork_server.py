@@ -1,4 +1,4 @@
-"""Crash the story in forks of one warmed-up process. Imports take longer than the story itself.
+"""Crash the scenario in forks of one warmed-up process, because imports take longer than the scenario.
 
 Each fork is a real process that opens the store itself and exits at the crash point without cleanup.
 """
@@ -24,7 +24,9 @@ TIMEOUT_SECONDS = 60
 
 @contextmanager
 def crashing_stories() -> Iterator[Callable[..., None]]:
-    """Yield a function that takes a crash point and the arguments of `Story`, and runs it until it dies."""
+    """Yield a function that runs `Scenario(*arguments)` in a new process until it crashes at a given
+    point.
+    """
     with subprocess.Popen(
         [sys.executable, "-m", __name__],
         cwd=Path(__file__).parents[3],
@@ -36,7 +38,7 @@ def crashing_stories() -> Iterator[Callable[..., None]]:
         def die_at(point: str, *arguments: str) -> None:
             print(json.dumps([point, *arguments]), file=server.stdin, flush=True)
             code = int(server.stdout.readline())
-            assert code == DEATH, f"{point} was never reached: the story ended with {code}"
+            assert code == DEATH, f"{point} was never reached: the scenario exited with {code}"
 
         yield die_at
 

@@ -1,4 +1,4 @@
-"""The crash points of the source: every name that is handed to `reach`."""
+"""Find the crash points in the source, which are the names passed to `reach`."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ ROOMS = ("lite", "messages", "retention", "wake")
 
 
 def named_in(folder: Path = SOURCE) -> set[str]:
-    """Every point. One whose name is put together at run time could not be walked, and is refused."""
+    """Return the crash points under a directory. Names must be literals, or tests could not list them."""
     points = set()
     for path in sorted(folder.rglob("*.py")):
         if folder == SOURCE and path.relative_to(SOURCE).parts[0] in ROOMS:
-            continue  # a room walks its own
+            continue  # these packages test their own crash points
         text = path.read_text(encoding="utf-8")
         for node in ast.walk(ast.parse(text)) if "reach(" in text else ():
             if not isinstance(node, ast.Call) or not _is_reach(node.func):
                 continue
             (name,) = node.args
-            assert isinstance(name, ast.Constant), f"{path.name}:{node.lineno}: name the point in place"
+            assert isinstance(name, ast.Constant), f"{path.name}:{node.lineno}: use a string literal"
             points.add(name.value)
     return points
 

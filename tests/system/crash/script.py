@@ -1,5 +1,7 @@
-"""How a story is told so that it can be interrupted anywhere and told on: each step's answer is on disk
-before the next step begins, and the step that was in flight is simply taken again.
+"""A base class for scenarios that can crash at any point and resume.
+
+Each step's response is written to disk before the next step starts. On resume, completed steps are skipped
+and the interrupted step is retried.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ PASSED = "passed"
 
 
 class Script:
-    """A store, a clock that moves only when told, and what was answered so far."""
+    """A store, a manually advanced clock, and the responses recorded so far."""
 
     def __init__(
         self,
@@ -39,7 +41,7 @@ class Script:
         self.path = store
         self._answers = Path(answers)
         self.answers: dict[str, Any] = {}
-        self.log: list[dict[str, Any]] = []  # the lines of the log that were read so far
+        self.log: list[dict[str, Any]] = []  # the events read so far
         self.now_us = BEGIN_US + later_us
         self._read_back()
         self._began_with = len(self.answers)
@@ -58,8 +60,10 @@ class Script:
         )
 
     def step(self, name: str, act: Callable[[], Any], happened: Callable[[], bool] = lambda: False) -> Any:
-        """Act, unless that was answered before. `happened` tells whether a refusal means that the act was
-        carried out already and only its answer was lost.
+        """Run a step and record its response, or return the response that was already recorded.
+
+        If the retry of an interrupted step is rejected, `was_applied` must confirm that the first attempt
+        took effect and only its response was lost.
         """
         if name in self.answers:
             return self.answers[name]
@@ -74,7 +78,7 @@ class Script:
         return answer
 
     def refused(self, name: str, code: str, act: Callable[[], Any]) -> None:
-        """An act that must be refused; the refusal is its answer."""
+        """Run a step that must fail with `code`, and record the code as its response."""
         if name in self.answers:
             return
         try:
@@ -82,12 +86,12 @@ class Script:
         except TesseraError as refusal:
             answer = refusal.code
         else:
-            answer = "not refused"
+            answer = "no error"
         assert answer == code
         self._write_down(name, answer)
 
     def seconds_pass(self, name: str, seconds: int) -> None:
-        """Time passes."""
+        """Advance the clock, unless this step was already recorded."""
         if name not in self.answers:
             self.now_us += seconds * SECOND_US
             self._write_down(name, {PASSED: seconds * SECOND_US})

@@ -1,4 +1,4 @@
-"""The chapters of the story that are about what is kept: records, feeds, blobs and objects."""
+"""The steps of the crash scenario that cover records, feeds, blobs and objects."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ import tessera
 from tests.support import raw_sql
 from tests.system.crash.script import Script
 
-BYTES = bytes(range(256)) * 5_000  # a chunk and a rest
+BYTES = bytes(range(256)) * 5_000  # one full chunk and part of another
 
 
 class Overtaken(io.BytesIO):
-    """Bytes that take so long that somebody else's version comes first."""
+    """An upload during which another writer stores the same object first."""
 
     def __init__(self, store: tessera.Tessera) -> None:
         super().__init__(b"too late" * 200_000)
@@ -26,10 +26,10 @@ class Overtaken(io.BytesIO):
 
 
 class Shelf(Script):
-    """Everything that is put on it is numbered, so a retry finds what is there."""
+    """Scenario steps that write versioned data, so a retry can detect whether its write was applied."""
 
     def documents(self) -> None:
-        """Versions of a record, a batch across stores, one that is refused, and items of a feed."""
+        """Write record versions, a batch across stores, a conflicting batch, and feed items."""
         store, put = self.store, self.store.put_record
         again = [dict(store="facts", key="k", value=3, expected_version=2)]
         new = dict(store="more", key="n", value="new")
@@ -37,12 +37,12 @@ class Shelf(Script):
         self.step("write second", lambda: put("facts", "k", None, 1), self.record_is(2))
         self.step("write batch", lambda: store.put_records([*again, new]), self.record_is(3))
         lost = [dict(new, key="m"), *again]
-        self.refused("overtaken batch", "version_conflict", lambda: store.put_records(lost))
+        self.refused("conflicting batch", "version_conflict", lambda: store.put_records(lost))
         for cursor in (1, 2, 3):
             self.step(f"publish {cursor}", lambda cursor=cursor: self.published(cursor))
 
     def files(self) -> None:
-        """Bytes of several chunks, versions of an object, one that is overtaken, and a sweep."""
+        """Store a multi-chunk blob, object versions and a conflicting upload, then clean up."""
         store, put = self.store, self.store.put_object
         self.step("store blob", lambda: store.put_blob(io.BytesIO(BYTES)))
         self.step("define bucket", lambda: store.define_bucket("b", "first"))
@@ -55,7 +55,7 @@ class Shelf(Script):
         self.step("sweep", store.reap)
 
     def upgraded(self) -> None:
-        """As if nothing here had been indexed: what a store of an earlier version leaves to the reaper."""
+        """Clear the search index, as after an upgrade from an older version, so the reaper rebuilds it."""
         connection = raw_sql.connect(self.path)
         for table in ("reflexes_parts", "reflexes_words", "reflexes", "nouns_words", "nouns"):
             connection.execute(f"delete from {table}")
@@ -68,7 +68,7 @@ class Shelf(Script):
         return lambda: self.store.get_record("facts", "k").version == version
 
     def published(self, cursor: int) -> Any:
-        """An item of the feed, published unless it is there: a feed has no keys to tell a retry by."""
+        """Publish a feed item unless it already exists. Feeds have no idempotency keys to detect a retry."""
         items = self.store.poll_feed("f", cursor - 1).items
         return items[0].cursor if items else self.store.publish_feed("f", {"item": cursor}).cursor
 

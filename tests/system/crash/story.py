@@ -1,6 +1,6 @@
-"""A story in which every verb has its part, and everything that time and bad luck can do to a task happens.
+"""A scenario that uses every operation and takes tasks through every kind of failure and timeout.
 
-python story.py STORE ANSWERS
+python scenario.py STORE RESPONSES
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ SCHEMA = {"type": "object", "required": ["go"]}
 
 
 class Story(Shelf):
-    """Told from its beginning, or from wherever it was broken off."""
+    """The full crash scenario, which starts from the beginning or resumes where it was interrupted."""
 
     def tell(self) -> None:
-        """All of it."""
+        """Run all remaining steps."""
         self.settings()
         self.keys()
         self.failing_and_trying_again()
@@ -43,14 +43,16 @@ class Story(Shelf):
         self.files()
 
     def limiting(self) -> None:
-        """Two tasks use one account, which takes one at a time; then it is paused, and the pause is ended."""
+        """Run two tasks on a resource with a concurrency limit of one, pausing and unpausing it between
+        them.
+        """
         store, use = self.store, dict(queue="limited", kind="k", brief={}, uses=["account:a"], alone=["src"])
         self.step("limited queue", lambda: store.define_queue("limited"))
         self.step("limit", lambda: store.define_limit("limited", resource="account:*", at_once=1))
         self.step("enqueue l1", lambda: store.enqueue(use, task_id="l1"))
         self.step("enqueue l2", lambda: store.enqueue(use, task_id="l2"))
         token = self.claim("l1", "limited")
-        self.step("claim in vain", lambda: store.claim("limited", "w"))
+        self.step("claim at the limit", lambda: store.claim("limited", "w"))
         self.finish_held("l1", token)
         self.step("pause an account", lambda: store.pause_starts("limited", 60, resource="account:a"))
         self.step("end the pause", lambda: store.pause_starts("limited", 0, resource="account:a"))
@@ -66,15 +68,15 @@ class Story(Shelf):
         self.step("pause again", lambda: store.pause_queue("q"))
         self.step("enqueue a", lambda: store.enqueue(queue="q", kind="k", brief={"a": 1}, task_id="a"))
         self.step("claim while paused", lambda: store.claim("q", "w"))
-        self.step("go on", lambda: store.resume_queue("q"))
+        self.step("resume the queue", lambda: store.resume_queue("q"))
 
     def keys(self) -> None:
-        """A public key, a plain one, and one that is revoked."""
+        """Issue a key with the `public` effect class, a plain key, and a key that is then revoked."""
         store, public = self.store, ["read", "public"]
         self.step("approval", lambda: store.issue_approval(effect_classes=public))
 
         def issue_public() -> Any:
-            if self.forget_lost("loud"):  # and with it went the approval
+            if self.forget_lost("loud"):  # the lost key used up the approval
                 approval = store.issue_approval(effect_classes=public).approval
             else:
                 approval = self.answers["approval"]["approval"]
@@ -88,7 +90,7 @@ class Story(Shelf):
         self.step("revoke doomed again", lambda: store.revoke_key(doomed))
 
     def forget_lost(self, name: str) -> bool:
-        """A key whose secret was lost with the answer is no use to anybody."""
+        """Revoke keys with this name whose secret was lost in a crash. Return True if there were any."""
         keys = self.store.keys()
         lost = [key.key_id for key in keys if key.name == name and not key.revoked_at]
         for key_id in lost:
@@ -96,7 +98,7 @@ class Story(Shelf):
         return bool(lost)
 
     def failing_and_trying_again(self) -> None:
-        """a fails once; b waits for it, c has a delay of its own."""
+        """Fail and retry task a. Task b depends on it, and task c is delayed."""
         store = self.store
         self.step("enqueue a again", lambda: store.enqueue(queue="q", kind="k", brief={}, task_id="a"))
         b = dict(queue="q", kind="k", brief={"b": 1}, task_id="b", depends_on=["a"])
@@ -113,7 +115,7 @@ class Story(Shelf):
         self.finish("c", queue="other")
 
     def by_the_clock(self) -> None:
-        """A schedule makes a task by hand and one when its slot has come, and ends."""
+        """Define a schedule, run it manually, let it fire once when due, and remove it."""
         store = self.store
         task = dict(queue="other", kind="k", brief={"slot": 1})
         every = dict(every_seconds=600, overlap="skip")
@@ -122,12 +124,12 @@ class Story(Shelf):
         self.step("cancel it", lambda: store.cancel(by_hand, "enough"), self.is_cancelled(by_hand))
         self.seconds_pass("a slot", 600)
         self.step("reap the slot", store.reap)
-        (schedule,) = self.step("look at it", store.schedules)
+        (schedule,) = self.step("list schedules", store.schedules)
         self.finish(schedule["last_task_id"], queue="other")
         self.step("unschedule", lambda: [store.remove_schedule(one.name).name for one in store.schedules()])
 
     def waiting_for_people(self) -> None:
-        """b is parked, answered, parked again, and wakes by itself; then it is given back."""
+        """Park and resume task b, park it again until it times out, then release it."""
         store = self.store
         token = self.claim("b")
         self.step("park b", lambda: store.park("b", token, "why?", input_schema=SCHEMA), self.parked("b", 1))
@@ -135,21 +137,21 @@ class Story(Shelf):
         self.step("resume b", lambda: store.resume("b", {"go": True}, 1), self.is_ready("b"))
         token = self.claim("b")
         self.step("park b again", lambda: store.park("b", token, "why?", 5), self.parked("b", 2))
-        self.seconds_pass("patience of b", 6)
+        self.seconds_pass("park timeout of b", 6)
         self.refused("resume b late", "invalid_state", lambda: store.resume("b", {}, 2))
         token = self.claim("b")
         self.step("release b", lambda: store.release("b", token, 1), self.is_ready("b"))
-        self.seconds_pass("rest of b", 1)
+        self.seconds_pass("release delay of b", 1)
 
     def people_are_told(self) -> None:
-        """Somebody hears of the question of b, and dismisses that."""
+        """Raise an alert for parked task b and dismiss it."""
         runtime = self.store._door._runtime
-        self.step("tell people", lambda: [alert.alert_id for alert in look_once(self.store, runtime)])
-        (alert_id,) = self.answers["tell people"]
+        self.step("raise alerts", lambda: [alert.alert_id for alert in look_once(self.store, runtime)])
+        (alert_id,) = self.answers["raise alerts"]
         self.step("dismiss it", lambda: self.store.dismiss_alert(alert_id))
 
     def a_family(self) -> None:
-        """b splits; a lease on one child lapses, and its holder hears of it."""
+        """Split task b, and let the lease on one child expire so that its heartbeat is rejected."""
         store = self.store
         token = self.claim("b")
         children = [
@@ -166,7 +168,7 @@ class Story(Shelf):
         self.finish("b.x")
 
     def dead_letters(self) -> None:
-        """b.y fails for good, its parent goes on, its work is tried anew."""
+        """Fail task b.y until it is dead, finish its parent, and requeue b.y."""
         store = self.store
         for attempt in (1, 2):
             token = self.claim("b.y")
@@ -177,7 +179,7 @@ class Story(Shelf):
         self.step("requeue b.y", lambda: store.requeue("b.y"))
 
     def cancelling(self) -> None:
-        """A family is cancelled while a child is held, and one that something waits for."""
+        """Cancel and edit requeued tasks, then cancel a parent that has a leased child and a dependent."""
         store, again = self.store, self.answers["requeue b.y"]
         self.step("cancel again", lambda: store.cancel(again, "no need"), self.is_cancelled(again))
         self.step("renew", lambda: store.requeue_tasks(["b.y"]).requeued)
@@ -198,7 +200,7 @@ class Story(Shelf):
         self.finish("e", queue="other")
 
     def damage(self) -> None:
-        """A brief rots on disk; what waited for that task goes on without it."""
+        """Corrupt a task's stored brief. The task that depends on it still runs."""
         store = self.store
         self.step("enqueue f", lambda: store.enqueue(queue="q", kind="k", brief={"f": 1}, task_id="f"))
         g = dict(queue="q", kind="k", brief={}, task_id="g", depends_on=["f"])
@@ -207,7 +209,7 @@ class Story(Shelf):
         self.finish("g")
 
     def reaping(self) -> None:
-        """The reaper finds a lapsed lease and a park whose time is up."""
+        """Let the reaper process an expired lease and a timed-out park."""
         store = self.store
         for name in ("h", "i"):
             self.step(
@@ -224,7 +226,7 @@ class Story(Shelf):
         self.finish("i")
 
     def coming_from_elsewhere(self) -> None:
-        """A task of another store is imported, and done here."""
+        """Import a task from another store and finish it."""
         store, at = self.store, "2026-01-01T00:00:00.000000Z"
         entry = dict(
             type="task",
@@ -243,7 +245,7 @@ class Story(Shelf):
         self.finish("moved", queue="other")
 
     def batches(self) -> None:
-        """Three tasks come together; two of them are claimed together and handed in together."""
+        """Enqueue three tasks in a batch, then claim and submit two of them in batches."""
         store = self.store
         specs = [dict(queue="q", kind="k", brief={"n": n}, task_id=f"k{n}") for n in range(3)]
         specs[2]["depends_on"] = ["k0"]
@@ -259,12 +261,12 @@ class Story(Shelf):
         self.finish("k2")
 
     def model_jobs(self) -> None:
-        """A model job is cancelled under its lease, another one is asked to stop when the task is parked."""
+        """Cancel one model job during its lease, and stop another by parking the task."""
         store = self.store
         self.step("enqueue j", lambda: store.enqueue(queue="q", kind="k", brief={}, task_id="j"))
         token = self.claim("j")
         self.step("register job", lambda: store.register_job("j", token, "job-1", "muse"))
-        self.step("job goes on", lambda: store.update_job("job-1", "in_progress", {"tokens": 5}))
+        self.step("job progresses", lambda: store.update_job("job-1", "in_progress", {"tokens": 5}))
         self.step("job is cancelled", lambda: store.update_job("job-1", "cancelled", {"tokens": 7}, 0.5))
         self.seconds_pass("backoff of j", 5)
         token = self.claim("j")
@@ -275,7 +277,7 @@ class Story(Shelf):
         self.finish("j")
 
     def passing_on(self) -> None:
-        """The holder of p leaves a note, a checkpoint and a question that is answered while it works."""
+        """Add a note, a checkpoint and a question to task p, and answer the question during the lease."""
         store = self.store
         self.step("instruct", lambda: store.set_instructions("q", "Read first."))
         self.step("enqueue p", lambda: store.enqueue(queue="q", kind="k", brief={}, task_id="p"))
@@ -286,10 +288,10 @@ class Story(Shelf):
         self.step("answer", lambda: store.answer(asked["question_id"], "because"))
         self.finish_held("p", token)
 
-    # Turns of phrase
+    # Helpers
 
     def claim(self, task_id: str, queue: str = "q") -> int:
-        """The token of the next lease, which must be on this task. A lost answer comes again for the key."""
+        """Claim the expected task and return its fencing token. An idempotency key makes the retry safe."""
         self.times[task_id] += 1
         name = f"claim {task_id} {self.times[task_id]}"
         key = name.replace(" ", "-")
@@ -298,11 +300,11 @@ class Story(Shelf):
         return int(lease["fencing_token"])
 
     def finish(self, task_id: str, queue: str = "q") -> None:
-        """Claim and hand in."""
+        """Claim a task and submit its result."""
         self.finish_held(task_id, self.claim(task_id, queue))
 
     def finish_held(self, task_id: str, token: int) -> None:
-        """Hand in."""
+        """Submit the result of a leased task."""
         self.step(
             f"finish {task_id}",
             lambda: self.store.submit(task_id, token, {"done": task_id}, f"{task_id}-done"),
@@ -318,7 +320,7 @@ class Story(Shelf):
         return lambda: self.store.task(task_id).state == "cancelled"
 
     def rot(self) -> None:
-        """What a bad disk does."""
+        """Simulate disk corruption in the brief of task f."""
         connection = raw_sql.connect(self.path)
         connection.execute(
             "update briefs set brief = '{' where serial = (select serial from tasks where task_id = 'f')"

@@ -1,5 +1,7 @@
-"""Every crash point of the house, walked with a real death: what was answered is there, nothing is by half,
-and the story goes on as if nothing had happened.
+"""Kill a real process at every crash point.
+
+After each crash, acknowledged writes are present, no write is partial, and the scenario resumes and ends in
+the same state as an uninterrupted run.
 """
 
 from __future__ import annotations
@@ -28,12 +30,12 @@ from tests.system.crash.wholeness import assert_whole
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
 MEMORY = Path("/dev/shm")
-DAMAGED = ("f",)  # whose brief the story itself spoils
+DAMAGED = ("f",)  # tasks whose brief the scenario corrupts on purpose
 
 
 @cache
 def rehearsed(engine: str) -> tuple[Counter[str], dict[str, Any]]:
-    """The whole story without a death: how often it passes each point, and how it ends."""
+    """Run the scenario without a crash. Return the hit count of each crash point and the final state."""
     passed: Counter[str] = Counter()
     with tempfile.TemporaryDirectory() as folder:
         path = f"{folder}/store.db"
@@ -45,7 +47,7 @@ def rehearsed(engine: str) -> tuple[Counter[str], dict[str, Any]]:
 
 
 def ending(path: str) -> dict[str, Any]:
-    """What the story leads to, whatever was repeated on the way."""
+    """Return the parts of the store's final state that do not depend on which steps were retried."""
     with tessera.open(path, runtime=World(now_us=BEGIN_US).runtime()) as store:
         tasks, keys = store.tasks(limit=1_000).tasks, store.keys()
         position = {task.task_id: index for index, task in enumerate(tasks)}  # requeued tasks have random ids
@@ -99,9 +101,11 @@ def ending(path: str) -> dict[str, Any]:
 
 
 def walk() -> list[tuple[str, str]]:
-    """Each point once: before a write where it is first passed, after one where it is last passed. Commits
-    more often. In the long form each passing of each point. On the loop's engine, what is different there:
-    when it commits and syncs.
+    """Return the (crash point, engine) pairs to test.
+
+    By default each point is tested once: at its first hit if it precedes a write, otherwise at its last hit.
+    Commit points are tested four times. The event loop engine differs only in when it commits and syncs, so
+    it gets only the commit points. With TESSERA_LONG=1, every hit of every point is tested.
     """
     stops = []
     for engine in ("direct", "loop"):
@@ -118,31 +122,29 @@ def walk() -> list[tuple[str, str]]:
     return stops
 
 
-def test_every_point_is_walked() -> None:
-    """A point that the source has and the story never passes is one that nobody has died at. Those of a
-    backup, of a restore and of a move to another engine are walked beside it.
-    """
+def test_scenario_reaches_every_crash_point() -> None:
+    """The scenario reaches every crash point, except those of backup, restore and move (tested elsewhere)."""
     beside = {point for point in points.named_in() if point.startswith(("backup.", "restore.", "move."))}
     assert points.named_in() - beside == set(rehearsed("direct")[0])
 
 
 @pytest.fixture
 def place() -> Iterator[Path]:
-    """A folder; in memory where that goes, for only processes die here, no disks."""
+    """A temporary directory, in memory if possible, since these tests crash processes and not disks."""
     with tempfile.TemporaryDirectory(dir=MEMORY if MEMORY.is_dir() else None) as folder:
         yield Path(folder)
 
 
 @pytest.fixture(scope="module")
 def die_at() -> Iterator[Callable[..., None]]:
-    """Run the story in a process that dies at a given crash point."""
+    """A function that runs the scenario in a process that crashes at a given point."""
     with crashing_stories() as die_at:
         yield die_at
 
 
 @pytest.mark.parametrize(("stop", "engine"), walk())
 def test_crash(die_at: Callable[..., None], place: Path, stop: str, engine: str) -> None:
-    """A death at this point loses nothing that was answered, leaves nothing by half and doubles nothing."""
+    """A crash at this point loses no acknowledged write and leaves no partial or duplicate write."""
     folder = place / "now"
     folder.mkdir()
     store, answers = str(folder / "store.db"), str(folder / "answers")
@@ -167,7 +169,7 @@ def test_crash(die_at: Callable[..., None], place: Path, stop: str, engine: str)
 
 
 def assert_nothing_answered_is_lost(story: Story) -> None:
-    """Every line that was read is still in the log, every receipt still holds, every secret still opens."""
+    """Assert that every event, result, record, object and key acknowledged before the crash is present."""
     log = [_plain(event) for event in story.store.events(limit=10_000)]
     assert log[: len(story.log)] == story.log
     tasks = {task.task_id for task in story.store.tasks(limit=1_000).tasks}
@@ -200,7 +202,7 @@ def assert_nothing_answered_is_lost(story: Story) -> None:
 
 
 def assert_opens(story: Story, secret: str, good: bool) -> None:
-    """A secret that was given out opens the store, unless its key was revoked."""
+    """Assert that an issued API key is accepted, unless it was revoked."""
     try:
         story.store.as_key(secret).queues()
     except Unauthorized:
@@ -210,9 +212,7 @@ def assert_opens(story: Story, secret: str, good: bool) -> None:
 
 
 def finish_as_strangers(story: Story) -> None:
-    """A day later a crew that knows nothing of the story reaps, resumes, claims and hands in until all has
-    ended.
-    """
+    """Reap, resume, claim and submit until all tasks have ended, without using the recorded responses."""
     store = story.store
     store.reap()
     assert all(count.leased == 0 for count in store.counts().queues.values())
@@ -230,7 +230,7 @@ def finish_as_strangers(story: Story) -> None:
         if all(count.ready == count.leased == count.waiting == 0 for count in store.counts().queues.values()):
             return
         story.now_us += 60 * SECOND_US
-    raise AssertionError("some tasks never end")
+    raise AssertionError("some tasks never finished")
 
 
 def _keys(story: Story) -> list[Any]:

@@ -1,4 +1,4 @@
-"""A death in the middle of a commit that several threads share."""
+"""Crashes during a commit that several threads share."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ SCRIPT = str(Path(crowd.__file__))
 
 @pytest.mark.parametrize("nth", [3, 24])
 @pytest.mark.parametrize("point", ["commit.before", "commit.written", "commit.synced"])
-def test_a_death_in_a_shared_commit(tmp_path: Path, point: str, nth: int) -> None:
-    """Every thread that was answered finds its work done; those that were not may ask again."""
+def test_crash_in_shared_commit(tmp_path: Path, point: str, nth: int) -> None:
+    """Acknowledged operations survive the crash, and unacknowledged ones are safe to retry."""
     path, folder = str(tmp_path / "store.db"), str(tmp_path)
     die_at(f"{point}:{nth}", [sys.executable, SCRIPT, path, folder])
     with tessera.open(path) as store:

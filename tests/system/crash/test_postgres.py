@@ -1,5 +1,6 @@
-"""Deaths of a process that has a store on PostgreSQL open, at the points where they differ: what was answered
-is there, nothing is by half, and the story goes on and ends as it does on SQLite.
+"""Crash a process that uses a PostgreSQL store.
+
+Acknowledged writes survive, no write is partial, and the scenario resumes and ends as it does on SQLite.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ SOME = ("claim.written:1", "submit.written:2", "settle.written:1", "commit.befor
 
 
 def stops() -> list[str]:
-    """A few; in the long form each point where it is first passed, and twenty commits."""
+    """Return a few crash points or, with TESSERA_LONG=1, the first hit of each point and twenty commits."""
     if not LONG:
         return list(SOME)
     points = [
@@ -33,8 +34,8 @@ def stops() -> list[str]:
     ]
 
 
-def test_postgres_story_ends_as_on_sqlite(dsn: str, tmp_path: Path) -> None:
-    """The whole story, every verb in it, leads to the same store on either database, past the same points."""
+def test_postgres_scenario_ends_as_on_sqlite(dsn: str, tmp_path: Path) -> None:
+    """The scenario reaches the same crash points and the same final state on both databases."""
     passed: Counter[str] = Counter()
     story = Story(dsn, str(tmp_path / "answers"), reach=lambda point: passed.update([point]))
     story.tell()
@@ -48,7 +49,7 @@ def test_postgres_story_ends_as_on_sqlite(dsn: str, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("stop", stops())
 def test_postgres_crash(dsn: str, tmp_path: Path, stop: str) -> None:
-    """A death at this point loses nothing that was answered, leaves nothing by half and doubles nothing."""
+    """A crash at this point loses no acknowledged write and leaves no partial or duplicate write."""
     answers = str(tmp_path / "answers")
     die_at(stop, [sys.executable, STORY, dsn, answers])
 

@@ -1,4 +1,4 @@
-"""A death in the middle of an upgrade."""
+"""Crashes during a schema upgrade."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ NEXT = ("alter table queues add column colour text;", "create table shapes (name
 
 
 @pytest.mark.parametrize("nth", range(1, len(NEXT) + 2))
-def test_a_death_in_an_upgrade(tmp_path: Path, nth: int) -> None:
-    """An upgrade that dies at any step goes on where it stopped: each step is made once, no data is lost."""
+def test_crash_during_upgrade(tmp_path: Path, nth: int) -> None:
+    """An interrupted upgrade resumes, applies each migration once and loses no data."""
     path, folder = str(tmp_path / "store.db"), tmp_path / "migrations"
     with tessera.open(path) as store:
         store.define_queue("q")
@@ -43,8 +43,8 @@ def test_a_death_in_an_upgrade(tmp_path: Path, nth: int) -> None:
 
 
 @pytest.mark.parametrize("nth", [1])
-def test_a_death_in_the_first_moment(tmp_path: Path, nth: int) -> None:
-    """A new store whose making is cut off is made anew by whoever opens it next."""
+def test_crash_during_store_creation(tmp_path: Path, nth: int) -> None:
+    """If creating a store is interrupted, the next process to open it creates it."""
     path = str(tmp_path / "store.db")
     die_at(f"migrate.written:{nth}", [sys.executable, upgrade.__file__, path, str(MIGRATIONS)])
     with tessera.open(path) as store:

@@ -1,6 +1,6 @@
-"""Bring a store to the schema of a folder of migrations.
+"""Apply a directory of migrations to a store.
 
-python upgrade.py STORE FOLDER
+python upgrade.py STORE DIRECTORY
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from tessera.storage.sqlite.writer import connect
 
 
 def run(path: str, folder: str) -> None:
-    """All the steps that are missing."""
+    """Apply the pending migrations."""
     connection = connect(path)
     try:
         migrate(connection, real_runtime(), Path(folder))

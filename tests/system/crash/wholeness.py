@@ -1,4 +1,4 @@
-"""What must hold of any store's file, whatever has happened to its processes."""
+"""Invariants that every store must satisfy, even after crashes."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ Row = dict[str, Any]
 
 
 def assert_whole(path: str, *, damaged: tuple[str, ...] = ()) -> None:
-    """The file is sound, its tables agree with each other, and its log tells how they came to be so. The
-    store's own check says the same.
+    """Assert that the store passes `verify` and that its tables agree with each other and with the event
+    log.
     """
     if path.startswith("postgresql://"):
         with tessera.open(path, runtime=World().runtime()) as store:
@@ -58,7 +58,7 @@ def _tasks(connection: Raw) -> dict[int, Row]:
 
 
 def _counts(connection: Raw, tasks: dict[int, Row]) -> None:
-    """The kept counts are a tally of the tasks."""
+    """Check that the stored counts match the tasks."""
     tally = Counter((task["queue"], STATES[task["state"]]) for task in tasks.values())
     for row in rows(connection, "select * from counts"):
         assert {state: row[state] for state in STATES} == {
@@ -67,7 +67,7 @@ def _counts(connection: Raw, tasks: dict[int, Row]) -> None:
 
 
 def _leases(connection: Raw, tasks: dict[int, Row]) -> None:
-    """A lease for each leased task, with its current token, and for nothing else."""
+    """Check that exactly the leased tasks have a lease, each with the current fencing token."""
     leases = rows(connection, "select * from leases")
     assert sorted((one["serial"], one["queue"], one["fencing_token"]) for one in leases) == sorted(
         (task["serial"], task["queue"], task["fencing_token"])
@@ -77,7 +77,7 @@ def _leases(connection: Raw, tasks: dict[int, Row]) -> None:
 
 
 def _waits(connection: Raw, tasks: dict[int, Row]) -> None:
-    """What a waiting task still waits for has not ended; a task that could start does not wait."""
+    """Check that tasks wait if, and only if, they are parked or have unfinished children or dependencies."""
     children = Counter(task["parent"] for task in tasks.values() if task["state"] not in ENDED)
     dependencies = Counter(
         row["dependent"]
@@ -97,7 +97,7 @@ def _waits(connection: Raw, tasks: dict[int, Row]) -> None:
 
 
 def _briefs(connection: Raw, tasks: dict[int, Row], damaged: tuple[str, ...]) -> None:
-    """Every task has its brief, whole unless it is known to be damaged."""
+    """Check that every task has a brief that matches its hash, unless the task is listed in `damaged`."""
     briefs = {row["serial"]: row for row in rows(connection, "select * from briefs")}
     assert briefs.keys() == tasks.keys()
     for serial, row in briefs.items():
@@ -106,8 +106,10 @@ def _briefs(connection: Raw, tasks: dict[int, Row], damaged: tuple[str, ...]) ->
 
 
 def _log(connection: Raw, tasks: dict[int, Row]) -> dict[str, Counter[str]]:
-    """The log has no gap, time in it never falls, each task's story leads to its state, and no token was
-    given twice. Returns how often each task met each event.
+    """Check the event log and return each task's event counts by type.
+
+    Sequence numbers have no gaps, timestamps never decrease, each task's events lead to its current state,
+    and no fencing token is issued twice.
     """
     events = rows(connection, "select * from events order by seq")
     assert [one["seq"] for one in events] == list(range(1, len(events) + 1))
@@ -133,7 +135,7 @@ def _log(connection: Raw, tasks: dict[int, Row]) -> dict[str, Counter[str]]:
 
 
 def _results(connection: Raw, tasks: dict[int, Row], log: dict[str, Counter[str]]) -> None:
-    """A result for each submit in the log, its receipt right; exactly one good one for each task done."""
+    """Check that each submit has a result with a valid receipt, and each done task exactly one success."""
     results = rows(connection, "select * from results")
     stored, good = Counter(), Counter()
     for one in results:
@@ -150,7 +152,7 @@ def _results(connection: Raw, tasks: dict[int, Row], log: dict[str, Counter[str]
 
 
 def _parks(connection: Raw, tasks: dict[int, Row], log: dict[str, Counter[str]]) -> None:
-    """Each park was answered once, or is still open."""
+    """Check that each park was resumed once or is still open."""
     answered = Counter(row["serial"] for row in rows(connection, "select * from task_inputs"))
     for serial, task in tasks.items():
         met = log[task["task_id"]]
@@ -162,7 +164,7 @@ def _parks(connection: Raw, tasks: dict[int, Row], log: dict[str, Counter[str]])
 
 
 def _dead(connection: Raw, tasks: dict[int, Row]) -> None:
-    """A tombstone for each dead task, and for nothing else."""
+    """Check that exactly the dead tasks have a tombstone."""
     stones = rows(
         connection,
         "select key from record_heads join records using (store, key, version) "
@@ -174,7 +176,7 @@ def _dead(connection: Raw, tasks: dict[int, Row]) -> None:
 
 
 def _documents(connection: Raw) -> None:
-    """Each record has the versions 1 to its head, each feed the cursors 1 to its head."""
+    """Check that record versions and feed cursors run from 1 to their head without gaps."""
     versions = defaultdict(list)
     for row in rows(connection, "select store, key, version from records order by store, key, version"):
         versions[row["store"], row["key"]].append(row["version"])

@@ -1,6 +1,4 @@
-"""The power goes while bytes are stored: every object that was answered is there with its bytes, and nothing
-else can be read.
-"""
+"""Power cuts during uploads: acknowledged objects survive in full, and partial uploads are not readable."""
 
 from __future__ import annotations
 
@@ -23,7 +21,7 @@ CUTS = 60
 
 
 def check(path: str, answered: list[Any]) -> None:
-    """Blobs, objects and totals are whole; what was answered can be read."""
+    """Assert that blobs, objects and totals are consistent and that acknowledged objects are readable."""
     connection = apsw.Connection(path)
     assert connection.execute("pragma integrity_check").get == "ok"
     assert_files_whole(connection)
@@ -35,9 +33,10 @@ def check(path: str, answered: list[Any]) -> None:
             assert hashlib.sha256(data).hexdigest() == meta.sha256
 
 
-def test_a_power_cut_while_bytes_are_stored(story: Story, tmp_path: Path) -> None:
-    """Chunks are answered before they are on disk, the object only after all of them are: wherever the power
-    goes, an answered version has all its bytes.
+def test_power_cut_during_upload(story: Story, tmp_path: Path) -> None:
+    """An acknowledged object version has all its bytes, wherever the power is cut.
+
+    Chunk writes return before they are synced, but the object is acknowledged only after all of them are.
     """
     live = tmp_path / "live"
     live.mkdir()
@@ -68,4 +67,4 @@ def test_a_power_cut_while_bytes_are_stored(story: Story, tmp_path: Path) -> Non
             told += 1
         for file in left.iterdir():
             file.unlink()
-    assert told > len(places) // 4, "the power was rarely cut after an answer"
+    assert told > len(places) // 4, "too few cuts followed an acknowledgement"

@@ -1,4 +1,4 @@
-"""The power goes: whatever was answered is there, everything else is whole or absent."""
+"""Power cuts: acknowledged writes survive, and every other write is either complete or absent."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ VERBS = {name: row.run() for name, row in SURFACE.items()}
 
 @pytest.fixture
 def story(monkeypatch: pytest.MonkeyPatch) -> Iterator[Story]:
-    """What happens on the disk, from now to the end of the test's first half."""
+    """A trace of the disk activity, recorded until the test restores the default VFS."""
     story = Story()
     disk = NotedDisk(story)
     monkeypatch.setattr(wal, "fdatasync", disk.fdatasync)
@@ -40,7 +40,7 @@ def story(monkeypatch: pytest.MonkeyPatch) -> Iterator[Story]:
 
 
 def cut_everywhere(story: Story, folder: Path) -> None:
-    """Cut the power before and after syncs and at random points; each time open what is left and look."""
+    """Simulate power cuts around syncs and at random points, and check the store after each."""
     chance = random.Random(20261130)
     syncs = [place for at in story.syncs() for place in (at, at + 1)]
     places = {chance.randrange(1, len(story.entries)) for _ in range(CUTS // 2)}
@@ -54,11 +54,11 @@ def cut_everywhere(story: Story, folder: Path) -> None:
         if answered:
             check(str(left / "s.db"), answered)
             told += 1
-    assert told > len(places) // 3, "the power was rarely cut after an answer"
+    assert told > len(places) // 3, "too few cuts followed an acknowledgement"
 
 
 def check(path: str, answered: list[tuple[str, Any]]) -> None:
-    """The store opens, is whole, and holds all that was answered."""
+    """Assert that the store opens, is consistent and contains every acknowledged write."""
     connection = apsw.Connection(path)
     assert connection.execute("pragma integrity_check").get == "ok"
     held = "select serial from leases except select serial from tasks where state = 1"
@@ -84,8 +84,8 @@ def check(path: str, answered: list[tuple[str, Any]]) -> None:
                 assert stored[answer.idempotency_key] == answer.sha256
 
 
-def test_threads(story: Story, tmp_path: Path) -> None:
-    """Eight threads of the library are answered; the power goes; nothing answered is missing."""
+def test_power_cut_with_threads(story: Story, tmp_path: Path) -> None:
+    """A power cut loses nothing that was acknowledged to eight threads using the library."""
     live = tmp_path / "live"
     live.mkdir()
     with tessera.open(str(live / "s.db")) as store:
@@ -110,7 +110,7 @@ def test_threads(story: Story, tmp_path: Path) -> None:
 
 
 async def swarm(path: str, story: Story) -> None:
-    """Forty callers of the event loop, some of whose verbs are refused or break."""
+    """Run forty callers on an event loop, including operations that fail with an exception."""
     engine = LoopEngine(path, real_runtime(), asyncio.get_running_loop())
 
     async def ask(verb: str, model: Any) -> Any:
@@ -143,20 +143,18 @@ async def swarm(path: str, story: Story) -> None:
 
 
 def breaks(tx: Any, runtime: Any) -> None:
-    """A verb with a bug, in the middle of everybody's transaction."""
+    """Simulate a buggy operation that writes and then raises inside a shared transaction."""
     tx.write("set_meta", name="broken", value=1)
     raise ZeroDivisionError
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
-@pytest.mark.parametrize("pages", [40, 10_000], ids=["the log starts again", "the log is cut short"])
-@pytest.mark.parametrize("spot_sync_us", [10**9, -1], ids=["synced by the loop", "by its thread"])
-def test_the_loop(
+@pytest.mark.parametrize("pages", [40, 10_000], ids=["WAL restarted", "WAL truncated"])
+@pytest.mark.parametrize("spot_sync_us", [10**9, -1], ids=["synced by the loop", "synced by a thread"])
+def test_power_cut_with_event_loop(
     story: Story, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pages: int, spot_sync_us: int
 ) -> None:
-    """Callers of the event loop are answered in groups, checkpoints run beside them; the power goes; nothing
-    answered is missing.
-    """
+    """A power cut loses nothing acknowledged in group commits while checkpoints run concurrently."""
     monkeypatch.setattr("tessera.storage.sqlite.loop_engine.SPOT_SYNC_US_MAX", spot_sync_us)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.RESTART_PAGES", pages)
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_BYTES", 1 << 16)
@@ -169,8 +167,8 @@ def test_the_loop(
     cut_everywhere(story, tmp_path)
 
 
-def test_the_check_can_fail(story: Story, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """If the log were never synced, a cut would lose answers, and the check would say so."""
+def test_check_detects_missing_sync(story: Story, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The check itself works: it fails if the write-ahead log is never synced."""
     monkeypatch.setattr(wal, "fdatasync", lambda handle: None)
     live = tmp_path / "live"
     live.mkdir()

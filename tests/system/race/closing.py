@@ -1,7 +1,8 @@
-"""Close stores under threads that read and write in them. Ends with 0 if each thread heard that it was
-closed, and all that was answered before is there.
+"""Close stores while threads read from and write to them.
 
-    python closing.py FOLDER ROUNDS
+Exits with 0 if every thread got an `unavailable` error and every acknowledged write is present.
+
+    python closing.py DIRECTORY ROUNDS
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ STUCK_SECONDS = 60
 
 
 class Round:
-    """One store, used until it is closed."""
+    """One store that is closed while threads are using it."""
 
     def __init__(self, path: str) -> None:
         self._path = path
@@ -56,7 +57,7 @@ class Round:
 
 
 def main(folder: str, rounds: int) -> None:
-    """So many rounds."""
+    """Run the race `rounds` times, each on a new store."""
     for number in range(rounds):
         Round(str(Path(folder) / f"{number}.db")).run()
 

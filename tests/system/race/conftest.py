@@ -1,4 +1,4 @@
-"""Two handles on one file, one on each engine: to SQLite two processes, to a race more ways to collide."""
+"""Fixtures that open one SQLite file with both engines, so the two handles compete like two processes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ BACKOFF = dict(backoff_base_seconds=0, backoff_cap_seconds=0)
 
 @pytest.fixture
 def path(tmp_path: Path) -> str:
-    """A new store's file with a queue `q`; whatever happened to it, it must be whole in the end."""
+    """The path of a new store with a queue `q`."""
     path = str(tmp_path / "store.db")
     with tessera.open(path) as store:
         store.define_queue("q", max_attempts=20, **BACKOFF)
@@ -25,7 +25,7 @@ def path(tmp_path: Path) -> str:
 
 @pytest.fixture
 def handles(path: str) -> Iterator[list[tessera.Tessera]]:
-    """Two handles on that file, on the real clock."""
+    """Two handles on the store, on the real clock. The store must be consistent after the test."""
     pair = [tessera.open(path), open_on_loop(path)]
     yield pair
     for handle in pair:
@@ -35,7 +35,7 @@ def handles(path: str) -> Iterator[list[tessera.Tessera]]:
 
 @pytest.fixture
 def scripted(tmp_path: Path, world: World) -> Iterator[list[tessera.Tessera]]:
-    """Two handles on a file of their own, on the world's clock."""
+    """Two handles on a separate store, on the simulated clock."""
     path = str(tmp_path / "scripted.db")
     pair = [tessera.open(path, runtime=world.runtime()), open_on_loop(path, runtime=world.runtime())]
     pair[0].define_queue("q", heartbeat_seconds=10, miss_limit=1, max_attempts=20, **BACKOFF)

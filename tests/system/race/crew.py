@@ -1,4 +1,4 @@
-"""Threads and processes that start at the same moment, and what each was answered."""
+"""Helpers that start threads and processes at the same moment and collect their responses."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ from tessera.core.errors import TesseraError
 from tessera.queue.models import Event
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
-HOLDS_UP_SECONDS = 60  # a barrier or a process that takes longer is stuck
+HOLDS_UP_SECONDS = 60  # a barrier or process that takes longer is stuck
 WORKER = str(Path(__file__).parent / "worker.py")
 
 
 def rounds(short: int) -> range:
-    """How often a race is run: ten times as often in the long form."""
+    """Return the rounds of a race: `short`, or ten times as many with TESSERA_LONG=1."""
     return range(short * 10 if LONG else short)
 
 
 def together(acts: Sequence[Callable[[], Any]]) -> list[Any]:
-    """What each act answers when all start at once: its answer, or the code of its refusal."""
+    """Start all actions simultaneously and return each one's result or error code."""
     barrier = threading.Barrier(len(acts))
 
     def start(act: Callable[[], Any]) -> Any:
@@ -41,12 +41,12 @@ def together(acts: Sequence[Callable[[], Any]]) -> list[Any]:
 
 
 def at_once(number: int, act: Callable[[int], Any]) -> list[Any]:
-    """The same for so many threads that do the same, each knowing its number."""
+    """Call `action(n)` in `number` threads simultaneously and return each one's result or error code."""
     return together([partial(act, n) for n in range(number)])
 
 
 def outcome(act: Callable[[], Any]) -> Any:
-    """The answer, or the code of the refusal."""
+    """Return the action's result, or the error code if it raises `TesseraError`."""
     try:
         return act()
     except TesseraError as refusal:
@@ -54,7 +54,7 @@ def outcome(act: Callable[[], Any]) -> Any:
 
 
 class Process:
-    """A worker process: it opens the store, then does what it is told, one command at a time."""
+    """A worker process that opens the store and runs commands one at a time."""
 
     def __init__(self, store: str, answers: Path, name: str) -> None:
         self.name = name
@@ -69,34 +69,34 @@ class Process:
         )
 
     def tell(self, command: str, **how: Any) -> None:
-        """Begin something."""
+        """Send a command without waiting for it to finish."""
         assert self._process.stdin is not None
         self._process.stdin.write(json.dumps({"command": command, **how}) + "\n")
         self._process.stdin.flush()
 
     def line(self) -> str:
-        """What it says next; empty when it has ended."""
+        """Return the next line of output, or an empty string if the process has exited."""
         assert self._process.stdout is not None
         return self._process.stdout.readline().strip()
 
     def done(self) -> list[Any]:
-        """The answers of the command that was told last, once it has ended."""
+        """Wait for the last command to finish and return its responses."""
         assert self.line() == "done"
         return self.answers()
 
     def answers(self) -> list[Any]:
-        """What it has written down since the last look."""
+        """Return the responses recorded since the previous call."""
         lines = self._answers.read_text(encoding="utf-8").splitlines() if self._answers.exists() else []
         fresh, self._read = lines[self._read :], len(lines)
         return [json.loads(line) for line in fresh]
 
     def kill(self) -> None:
-        """As the kernel does it when memory is short."""
+        """Kill the process with SIGKILL, as the out-of-memory killer would."""
         self._process.kill()
         self._process.wait(HOLDS_UP_SECONDS)
 
     def close(self) -> None:
-        """Let it end."""
+        """Close the pipes and wait for the process to exit."""
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         self._process.stdin.close()
@@ -106,7 +106,7 @@ class Process:
 
 @contextmanager
 def processes(number: int, store: str, folder: Path) -> Iterator[list[Process]]:
-    """Worker processes, each with the store open."""
+    """Start `number` worker processes and yield them once each has opened the store."""
     crew = [Process(store, folder / f"answers-{n}", f"process-{n}") for n in range(number)]
     try:
         for process in crew:
@@ -118,7 +118,7 @@ def processes(number: int, store: str, folder: Path) -> Iterator[list[Process]]:
 
 
 def log(store: tessera.Tessera, *types: str) -> list[Event]:
-    """Every line of the log of these types."""
+    """Return all events of the given types."""
     lines: list[Event] = []
     while page := store.events(after=lines[-1].seq if lines else 0, limit=10_000):
         lines += page
@@ -126,6 +126,6 @@ def log(store: tessera.Tessera, *types: str) -> list[Event]:
 
 
 def fill(store: tessera.Tessera, queue: str, number: int) -> list[str]:
-    """So many tasks, by several threads, so that they share commits."""
+    """Enqueue `number` tasks from several threads, so that they share commits."""
     with ThreadPoolExecutor(16) as pool:
         return list(pool.map(lambda n: store.enqueue(queue=queue, kind="k", brief={"n": n}), range(number)))

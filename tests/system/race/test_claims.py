@@ -1,4 +1,4 @@
-"""Many hands, few tasks: nobody gets what another one has."""
+"""Concurrent claims never lease one task to two workers."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ TASKS = 1_000
 
 @pytest.mark.parametrize("used", [[0], [1], [0, 1]], ids=["direct", "loop", "both"])
 def test_eight_threads_share_a_thousand_tasks(handles: list[tessera.Tessera], used: list[int]) -> None:
-    """8 threads claim and hand in 1,000 tasks: each is leased once and done once."""
+    """Eight threads claim and submit 1,000 tasks. Each task is leased once and completed once."""
     ids = fill(handles[used[0]], "q", TASKS)
 
     def work(number: int) -> list[Lease]:
@@ -41,7 +41,7 @@ def test_eight_threads_share_a_thousand_tasks(handles: list[tessera.Tessera], us
 
 
 def test_eight_processes_share_a_thousand_tasks(path: str, tmp_path: Path) -> None:
-    """8 processes on one file claim 1,000 tasks: each is leased once, to the process that wrote it down."""
+    """Eight processes claim 1,000 tasks. Each task is leased once, to the process that recorded it."""
     with tessera.open(path) as store:
         ids = fill(store, "q", TASKS)
     with processes(8, path, tmp_path) as crew:
@@ -60,7 +60,7 @@ def test_eight_processes_share_a_thousand_tasks(path: str, tmp_path: Path) -> No
 
 
 def test_one_task_has_one_winner(path: str, handles: list[tessera.Tessera], tmp_path: Path) -> None:
-    """16 threads and 2 processes claim one task at once, again and again: each time one of them has it."""
+    """When 16 threads and 2 processes claim one task concurrently, exactly one gets it."""
     with processes(2, path, tmp_path) as crew:
         for number in rounds(25):
             task_id = handles[0].enqueue(queue="q", kind="k", brief={})
@@ -77,7 +77,7 @@ def test_one_task_has_one_winner(path: str, handles: list[tessera.Tessera], tmp_
 
 
 def test_a_released_task_has_one_winner_each_time(handles: list[tessera.Tessera]) -> None:
-    """16 threads race for a task that comes back each time: every lease has the next token."""
+    """When 16 threads race for a task that is repeatedly released, each lease gets the next token."""
     task_id = handles[0].enqueue(queue="q", kind="k", brief={})
     for number in rounds(25):
         answers = at_once(16, lambda n: handles[n % 2].claim("q", "w"))
@@ -88,7 +88,7 @@ def test_a_released_task_has_one_winner_each_time(handles: list[tessera.Tessera]
 
 
 def test_one_key_claims_one_lease(handles: list[tessera.Tessera]) -> None:
-    """16 threads that claim under one idempotency key hold one and the same lease."""
+    """Sixteen threads that claim with the same idempotency key get the same lease."""
 
     def race(number: int) -> None:
         fill(handles[0], "q", 3)
@@ -102,7 +102,7 @@ def test_one_key_claims_one_lease(handles: list[tessera.Tessera]) -> None:
 
 
 def test_one_key_submits_one_result(handles: list[tessera.Tessera]) -> None:
-    """16 threads that hand in under one key get one receipt, and all but one of them as a replay."""
+    """Sixteen threads that submit with the same idempotency key get one receipt, 15 of them as a replay."""
 
     def race(key: str) -> None:
         handles[0].enqueue(queue="q", kind="k", brief={})
@@ -117,17 +117,17 @@ def test_one_key_submits_one_result(handles: list[tessera.Tessera]) -> None:
 
 
 @pytest.mark.parametrize("handed_in", [1, 9, 30])
-def test_a_killed_process_takes_nothing_with_it(path: str, tmp_path: Path, handed_in: int) -> None:
-    """A process killed in the middle of its claims loses no answer that it had; what it held comes back."""
+def test_killed_process_loses_no_acknowledged_work(path: str, tmp_path: Path, submits: int) -> None:
+    """Killing a worker loses no acknowledged write, and its leased task becomes claimable again."""
     with tessera.open(path) as store:
         ids = fill(store, "q", 60)
     with processes(2, path, tmp_path) as (doomed, other):
         doomed.tell("work", queue="q")
-        for _ in range(handed_in):
-            assert doomed.line() == "handed in"
+        for _ in range(submits):
+            assert doomed.line() == "submitted"
         other.tell("work", queue="q")
         doomed.kill()
-        while other.line() == "handed in":
+        while other.line() == "submitted":
             pass
         answers = doomed.answers() + other.answers()
 

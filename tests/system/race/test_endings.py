@@ -1,4 +1,4 @@
-"""Two that would end the same thing differently: one of them does, and the other one is told."""
+"""Races between operations that end the same task or wait: one wins, and the other gets an error."""
 
 from __future__ import annotations
 
@@ -14,17 +14,19 @@ from tests.system.race.crew import at_once, fill, log, processes, rounds, togeth
 
 
 def test_cancel_or_submit(handles: list[tessera.Tessera]) -> None:
-    """A task that is cancelled while it is handed in is either done or cancelled, and one side hears it."""
+    """When a cancel races with a submit, the task is either done or cancelled, and the loser gets an
+    error.
+    """
     ends = Counter()
 
     def race(number: int) -> None:
         task_id = handles[0].enqueue(queue="q", kind="k", brief={})
         handles[0].claim("q", "w")
-        one, other = _hands(handles, number)
+        first, second = _hands(handles, number)
         cancelled, submitted = together(
             [
-                lambda: one.cancel(task_id, "no more").state,
-                lambda: other.submit(task_id, 1, {}, task_id).state,
+                lambda: first.cancel(task_id, "no more").state,
+                lambda: second.submit(task_id, 1, {}, task_id).state,
             ]
         )
         state = handles[1].task(task_id).state
@@ -42,15 +44,15 @@ def test_cancel_or_submit(handles: list[tessera.Tessera]) -> None:
 
 
 def test_cancel_or_split(handles: list[tessera.Tessera]) -> None:
-    """A task that is cancelled while it splits leaves no child behind."""
+    """When a cancel races with a split, no unfinished child remains."""
 
     def race(number: int) -> None:
         task_id = handles[0].enqueue(queue="q", kind="k", brief={})
         handles[0].claim("q", "w")
-        one, other = _hands(handles, number)
+        first, second = _hands(handles, number)
         children = [{"brief": {}}, {"brief": {}, "after": [0]}]
         cancelled, split = together(
-            [lambda: one.cancel(task_id, "no more").state, lambda: len(other.split(task_id, 1, children))]
+            [lambda: first.cancel(task_id, "no more").state, lambda: len(second.split(task_id, 1, children))]
         )
         assert (cancelled, split) in {("cancelled", 2), ("cancelled", "stale_lease")}
         counts = handles[1].counts().queues["q"]
@@ -60,8 +62,8 @@ def test_cancel_or_split(handles: list[tessera.Tessera]) -> None:
         race(number)
 
 
-def test_siblings_that_end_at_once_wake_their_parent_once(handles: list[tessera.Tessera]) -> None:
-    """Children that end in the same instant, each in its way, make their parent ready exactly once."""
+def test_siblings_ending_concurrently_wake_parent_once(handles: list[tessera.Tessera]) -> None:
+    """Children that are completed or cancelled concurrently make their parent ready exactly once."""
 
     def race(number: int) -> None:
         parent = handles[0].enqueue(queue="q", kind="k", brief={})
@@ -89,7 +91,7 @@ def test_siblings_that_end_at_once_wake_their_parent_once(handles: list[tessera.
 
 
 def test_one_of_many_resumes(handles: list[tessera.Tessera]) -> None:
-    """16 people answer one park: one answer counts, the others are told that it came too late."""
+    """Of 16 concurrent resumes of a parked task, one succeeds and the others get `invalid_state`."""
 
     def race(number: int) -> None:
         task_id = handles[0].enqueue(queue="q", kind="k", brief={})
@@ -99,7 +101,7 @@ def test_one_of_many_resumes(handles: list[tessera.Tessera]) -> None:
         (winner,) = [answer[0] for answer in answers if answer != "invalid_state"]
         assert len(log(handles[1], "resumed")) == number + 1
         lease = handles[1].claim("q", "w")
-        assert [(one.park, one.input) for one in lease.inputs] == [(1, winner)]
+        assert [(first.park, first.input) for first in lease.inputs] == [(1, winner)]
         handles[1].submit(task_id, lease.fencing_token, {}, task_id)
 
     for number in rounds(20):
@@ -107,19 +109,19 @@ def test_one_of_many_resumes(handles: list[tessera.Tessera]) -> None:
 
 
 def test_resume_or_time_out(scripted: list[tessera.Tessera], world: World) -> None:
-    """An answer that comes as its park's time runs out is the park's only answer, or none."""
+    """When a resume races with the park's timeout, exactly one of the two inputs is stored."""
 
     def race(number: int) -> None:
         task_id = scripted[0].enqueue(queue="q", kind="k", brief={})
         scripted[0].claim("q", "w")
         scripted[0].park(task_id, 1, "which?", 5)
         world.pass_seconds(4.999)
-        one, other = _hands(scripted, number)
+        first, second = _hands(scripted, number)
         acts = {
             "clock": lambda: world.pass_seconds(0.001),
-            "resume": lambda: one.resume(task_id, "an answer").state,
-            "reap": other.reap,
-            "claim": lambda: other.claim("q", "w"),
+            "resume": lambda: first.resume(task_id, "an answer").state,
+            "reap": second.reap,
+            "claim": lambda: second.claim("q", "w"),
         }
         order = list(acts)[number % 4 :] + list(acts)[: number % 4]
         answers = dict(zip(order, together([acts[name] for name in order]), strict=True))
@@ -130,7 +132,7 @@ def test_resume_or_time_out(scripted: list[tessera.Tessera], world: World) -> No
         scripted[0].release(task_id, 2)
         lease = scripted[0].claim("q", "w")
         expected = {"timed_out": True} if answers["resume"] == "invalid_state" else "an answer"
-        assert [(one.park, one.input) for one in lease.inputs] == [(1, expected)]
+        assert [(first.park, first.input) for first in lease.inputs] == [(1, expected)]
         scripted[0].submit(task_id, 3, {}, task_id)
 
     for number in rounds(60):
@@ -140,7 +142,7 @@ def test_resume_or_time_out(scripted: list[tessera.Tessera], world: World) -> No
 
 
 def test_two_reapers(scripted: list[tessera.Tessera], world: World) -> None:
-    """Reapers at work together settle each lapse and each park once; none is counted twice."""
+    """Concurrent reapers process each expired lease and each timed-out park exactly once."""
     for number in rounds(2):
         fill(scripted[0], "q", 250)
         for n in range(250):
@@ -157,7 +159,7 @@ def test_two_reapers(scripted: list[tessera.Tessera], world: World) -> None:
 
 
 def test_two_reaping_processes(tmp_path: Path) -> None:
-    """Two processes that reap one file at once settle each lapse once."""
+    """Two processes that reap one store concurrently expire each lease exactly once."""
     path = str(tmp_path / "store.db")
     an_hour_ago = World(now_us=time.time_ns() // 1_000 - 3_600 * SECOND_US)
     with tessera.open(path, runtime=an_hour_ago.runtime()) as store:
@@ -179,5 +181,5 @@ def test_two_reaping_processes(tmp_path: Path) -> None:
 
 
 def _hands(handles: list[tessera.Tessera], number: int) -> list[tessera.Tessera]:
-    """Two hands: in turn each with a handle of its own, and both with the same one."""
+    """Return two handles, alternating by round between both orders and the same handle twice."""
     return [handles, handles[::-1], handles[:1] * 2][number % 3]

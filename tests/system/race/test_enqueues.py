@@ -1,4 +1,4 @@
-"""Many that put the same thing on a queue, and what waits for things that are just ending."""
+"""Concurrent enqueues of one task id, and enqueues that race with the end of their dependencies."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tests.system.race.crew import at_once, log, rounds
 
 
 def test_one_id_is_one_task(handles: list[tessera.Tessera]) -> None:
-    """20 threads that enqueue one id make one task, and all are answered with it."""
+    """Twenty threads that enqueue the same id create one task, and all get its id."""
 
     def race(number: int) -> None:
         spec = dict(queue="q", kind="k", task_id=f"t{number}")
@@ -23,7 +23,7 @@ def test_one_id_is_one_task(handles: list[tessera.Tessera]) -> None:
 
 
 def test_one_id_belongs_to_one_queue(handles: list[tessera.Tessera]) -> None:
-    """Threads that want one id in two queues: one queue has it, and those who want the other are refused."""
+    """When threads enqueue one id in two queues, one queue gets it and enqueues to the other are rejected."""
     queues = ["q", "other"] * 5
     handles[0].define_queue("other")
 
@@ -38,8 +38,8 @@ def test_one_id_belongs_to_one_queue(handles: list[tessera.Tessera]) -> None:
         race(number)
 
 
-def test_dependents_of_what_is_just_ending(handles: list[tessera.Tessera]) -> None:
-    """A task enqueued while what it depends on ends becomes claimable once, and not before all have ended."""
+def test_enqueue_while_dependencies_end(handles: list[tessera.Tessera]) -> None:
+    """A task enqueued while its dependencies end becomes claimable once, after all of them have ended."""
 
     def race(number: int) -> None:
         names = [f"{number}.{n}" for n in range(4)]
@@ -49,12 +49,12 @@ def test_dependents_of_what_is_just_ending(handles: list[tessera.Tessera]) -> No
 
         def act(n: int) -> Any:
             store, which = handles[n % 2], n // 3
-            if n % 3 == 0:  # a dependency ends
+            if n % 3 == 0:  # end a dependency
                 ok = which < 3
                 return (
                     store.submit(names[which], 1, which, names[which]) if ok else store.cancel(names[3], "")
                 )
-            if n % 3 == 1:  # a dependent comes
+            if n % 3 == 1:  # enqueue a dependent
                 spec = dict(queue="q", kind="k", brief={}, task_id=f"{number}.after.{which}")
                 return store.enqueue(spec, depends_on=names)
             return store.claim("q", "early")

@@ -1,4 +1,4 @@
-"""Two services on one store race for the tasks of a workspace, each on one log."""
+"""Two services on one store race for a workspace's tasks through the same ordered log."""
 
 from __future__ import annotations
 
@@ -19,11 +19,13 @@ from tests.lite.workshop import assert_sound, claims, furnish, log_rows, put
 from tests.system.race.crew import LONG
 
 TASKS = 1_000 if LONG else 200
-AGENTS = 4  # of each service
+AGENTS = 4  # per service
 
 
 def drain(url: str, key: str, agent: str, won: list[Claimed]) -> None:
-    """Claim until nothing is left; a service that is busy with the other's transaction is asked again."""
+    """Claim until no tasks are left, retrying while the service is unavailable because the store is
+    locked.
+    """
     with tessera.open(url, key=key) as store:
         for number in range(10 * TASKS):
             answer: Any = None
@@ -38,7 +40,7 @@ def drain(url: str, key: str, agent: str, won: list[Claimed]) -> None:
 
 @pytest.fixture
 def path(tmp_path: Path) -> str:
-    """A store with a workspace, its agents and its tasks."""
+    """The path of a store with a workspace, agents and tasks."""
     path = str(tmp_path / "store.db")
     with tessera.open(path) as store:
         furnish(store, "ws_a", "drafts", *(f"agt_{side}{n}" for side in "ab" for n in range(AGENTS)))
@@ -48,7 +50,7 @@ def path(tmp_path: Path) -> str:
 
 
 def test_two_services_race(path: str) -> None:
-    """Every task has one winner, every proof is the log's own row, and who lost a task got another."""
+    """Every task has one winner, every proof matches its log row, and losers move on to other tasks."""
     won: list[Claimed] = []
     with tessera.open(path) as store:
         key = store.issue_key(scopes=["agent:runtime"], workspace_id="ws_a").key
@@ -61,7 +63,7 @@ def test_two_services_race(path: str) -> None:
             )
 
         assert len({answer.task_id for answer in won}) == len(won) == TASKS
-        (topic,) = {one.topic_id for one in claims(store)}
+        (topic,) = {first.topic_id for first in claims(store)}
         rows = log_rows(store, topic)
         assert chain_breaks(rows) == []
         decided = winners(rows, {row.payer_account_id for row in rows})
@@ -75,7 +77,7 @@ def test_two_services_race(path: str) -> None:
 
 
 def chain_breaks(rows: list[Any]) -> list[int]:
-    """The sequence numbers at which the running hash does not follow from the row before."""
+    """Return the sequence numbers whose running hash does not follow from the previous row."""
     broken, previous = [], GENESIS
     for number, row in enumerate(rows, 1):
         previous = running_hash(

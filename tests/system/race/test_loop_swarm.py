@@ -1,4 +1,4 @@
-"""Hundreds of callers on one event loop, some of whose verbs break, beside a second process that writes."""
+"""Hundreds of callers on one event loop, some with failing operations, while a second process writes."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ with tessera.open(sys.argv[1]) as store:
 
 
 class Caller:
-    """One agent: what it holds, what it was answered."""
+    """A simulated agent that tracks its leases, parked tasks and receipts."""
 
     def __init__(self, engine: LoopEngine, name: str, receipts: dict[str, str]) -> None:
         self.engine = engine
@@ -52,11 +52,11 @@ class Caller:
         self.parked: list[str] = []
 
     async def ask(self, verb: str, **fields: Any) -> Any:
-        """A verb through the event loop's engine."""
+        """Run an operation on the event loop engine."""
         return await self.engine.submit(VERBS[verb], OWNER, decode(strict_json(fields), SURFACE[verb].ask))
 
     async def live(self) -> None:
-        """Do one thing after the other; being told no is part of it."""
+        """Run random operations, ignoring `StaleLease` and `InvalidState`."""
         acts = (
             self.enqueue,
             self.claim,
@@ -150,13 +150,13 @@ class Caller:
 
 
 def breaks(tx: Any, runtime: Any) -> None:
-    """A verb with a bug: it writes, then fails, in the middle of everybody's transaction."""
+    """Simulate a buggy operation that writes and then raises inside a shared transaction."""
     tx.write("set_meta", name="broken", value=1)
     raise ZeroDivisionError
 
 
 async def play(path: str, receipts: dict[str, str]) -> None:
-    """Let all of them live at once, with a neighbour in another process."""
+    """Run all callers concurrently while another process uses the same store."""
     engine = LoopEngine(path, real_runtime(), asyncio.get_running_loop())
     ask = decode(b'{"name":"q","backoff_base_seconds":0,"max_attempts":2}', SURFACE["define_queue"].ask)
     await engine.submit(VERBS["define_queue"], OWNER, ask)
@@ -171,8 +171,8 @@ async def play(path: str, receipts: dict[str, str]) -> None:
     engine.close()
 
 
-def test_a_swarm_on_the_loop(tmp_path: Path) -> None:
-    """After all of it nothing answered is missing, nothing is doubled, and everything agrees."""
+def test_many_callers_on_one_loop(tmp_path: Path) -> None:
+    """No acknowledged result is lost or duplicated, and the store stays consistent."""
     path, receipts = str(tmp_path / "s.db"), {}
     asyncio.run(play(path, receipts))
 

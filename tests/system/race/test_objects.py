@@ -1,4 +1,4 @@
-"""Many that store the next version of one object, and many that store the same bytes."""
+"""Concurrent writes of one object's next version, and concurrent uploads of the same bytes."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MIB = 1 << 20
 
 @pytest.mark.parametrize("expected", [None, 1])
 def test_a_version_has_one_writer(handles: list[tessera.Tessera], expected: int | None) -> None:
-    """Of 12 threads that expect the same latest version one stores the next, 11 meet a conflict."""
+    """Of 12 threads that expect the same version, one writes the next version and 11 get a conflict."""
 
     def race(number: int) -> None:
         key = f"k{number}"
@@ -36,10 +36,8 @@ def test_a_version_has_one_writer(handles: list[tessera.Tessera], expected: int 
     assert (kits.objects, kits.bytes) == (len(metas), sum(meta.size for meta in metas))
 
 
-def test_versions_never_go_back(handles: list[tessera.Tessera]) -> None:
-    """Readers beside writers never miss an object that was there, see its versions rise, and always get the
-    bytes of the version that they were told of.
-    """
+def test_versions_never_decrease(handles: list[tessera.Tessera]) -> None:
+    """During writes, readers always find the object, its version never decreases, and its bytes match."""
     handles[0].put_object("kits", "k", b"1")
 
     def act(n: int) -> list[int]:
@@ -66,9 +64,7 @@ def test_versions_never_go_back(handles: list[tessera.Tessera]) -> None:
 
 
 def test_processes_share_an_object(path: str, tmp_path: Path) -> None:
-    """4 processes that store versions of one object leave a history without gap or double: each version is
-    the one whose writer was told so.
-    """
+    """Four processes write one object. Its history has no gaps or duplicates and matches their responses."""
     with tessera.open(path) as store, processes(4, path, tmp_path) as crew:
         for process in crew:
             process.tell("put", key="k", times=25)
@@ -81,8 +77,8 @@ def test_processes_share_an_object(path: str, tmp_path: Path) -> None:
         assert [meta.version for meta in history] == list(range(1, len(history) + 1))
 
 
-def test_the_same_bytes_at_once(handles: list[tessera.Tessera]) -> None:
-    """12 threads that store the same bytes at the same time, at once or through files, make one blob."""
+def test_concurrent_identical_uploads_create_one_blob(handles: list[tessera.Tessera]) -> None:
+    """Twelve threads that upload the same content, as bytes or as a stream, create one blob."""
 
     def race(number: int) -> None:
         data = bytes([number]) * (MIB + 7)
@@ -99,8 +95,8 @@ def test_the_same_bytes_at_once(handles: list[tessera.Tessera]) -> None:
     assert connection.execute("select count(*) from uploads").get == 0
 
 
-def test_sweeps_beside_puts(handles: list[tessera.Tessera]) -> None:
-    """Reaping without a pause takes nothing away from puts that are under way."""
+def test_reaping_does_not_disturb_uploads(handles: list[tessera.Tessera]) -> None:
+    """Continuous reaping does not remove the chunks of uploads in progress."""
 
     def act(n: int) -> list[str]:
         if n < 2:

@@ -1,4 +1,4 @@
-"""Opening and closing while others are at work."""
+"""Opening and closing a store while other threads or processes use it."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ for n in range(int(sys.argv[3])):
 """
 
 
-def test_eight_processes_make_one_store(tmp_path: Path) -> None:
-    """Processes that open a new file at once make one store of it, and all can use it."""
+def test_eight_processes_create_one_store(tmp_path: Path) -> None:
+    """Processes that open a new file concurrently create one store that all of them can use."""
     for number in rounds(2):
         path = str(tmp_path / f"{number}.db")
         with processes(8, path, tmp_path) as crew:
@@ -44,8 +44,8 @@ def test_eight_processes_make_one_store(tmp_path: Path) -> None:
         assert_whole(path)
 
 
-def test_processes_that_come_and_go(tmp_path: Path) -> None:
-    """Processes that open, write and close again and again lose nothing, though the last out cleans up."""
+def test_repeated_open_and_close_loses_nothing(tmp_path: Path) -> None:
+    """Processes that repeatedly open, write and close lose nothing, although the last to close cleans up."""
     path = str(tmp_path / "store.db")
     times = len(rounds(15))
     crew = [
@@ -57,8 +57,8 @@ def test_processes_that_come_and_go(tmp_path: Path) -> None:
     assert_whole(path)
 
 
-def test_threads_make_one_store(tmp_path: Path) -> None:
-    """Threads that open a new file at once, each for itself, make one store of it, and none is refused."""
+def test_threads_create_one_store(tmp_path: Path) -> None:
+    """Threads that each open the same new file concurrently create one store, without errors."""
 
     def race(path: str) -> None:
         stores = at_once(8, lambda _: tessera.open(path))
@@ -71,16 +71,17 @@ def test_threads_make_one_store(tmp_path: Path) -> None:
         race(str(tmp_path / f"{number}.db"))
 
 
-def test_closing_leaves_nobody_waiting(tmp_path: Path) -> None:
-    """A store that is closed under threads that read and write in it answers each, or says that it is closed:
-    nobody waits for ever, nothing answered is lost, and the process lives on.
+def test_close_does_not_block_callers(tmp_path: Path) -> None:
+    """When a store is closed while in use, each call completes or fails with `unavailable`.
+
+    No thread hangs, no acknowledged write is lost, and the process does not crash.
     """
     command = [sys.executable, closing.__file__, str(tmp_path), str(len(rounds(10)))]
     assert subprocess.run(command, timeout=HOLDS_UP_SECONDS * 10, check=False).returncode == 0
 
 
-def test_a_closed_engine_says_so_on_its_loop(path: str) -> None:
-    """On an event loop, too, verbs and looks that come after the close are told that the store is closed."""
+def test_closed_loop_engine_rejects_calls(path: str) -> None:
+    """A closed event loop engine raises `Unavailable` for both reads and writes."""
 
     async def come_late() -> None:
         engine = LoopEngine(path, real_runtime(), asyncio.get_running_loop())

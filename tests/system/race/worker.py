@@ -1,6 +1,8 @@
-"""A process of the races. Commands come in by lines of JSON, answers go to a file, `done` comes back.
+"""A worker process for race tests.
 
-python worker.py STORE ANSWERS NAME
+Reads commands as JSON lines from stdin, appends responses to a file, and prints `done` after each command.
+
+python worker.py STORE RESPONSES NAME
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from tessera.core.errors import TesseraError
 
 
 class Worker:
-    """The store, and where answers are written down."""
+    """Runs commands against a store and records the responses."""
 
     def __init__(self, store: tessera.Tessera, answers: Path, name: str) -> None:
         self._store = store
@@ -26,7 +28,7 @@ class Worker:
         self._name = name
 
     def claim(self, queue: str) -> None:
-        """Once."""
+        """Claim once."""
         self._write(self._ask(lambda: self._store.claim(queue, self._name)))
 
     def drain(self, queue: str) -> None:
@@ -35,19 +37,19 @@ class Worker:
             self._write(lease)
 
     def work(self, queue: str) -> None:
-        """Claim and hand in until nothing is ready."""
+        """Claim and submit until nothing is ready."""
         while lease := self._ask(lambda: self._store.claim(queue, self._name)):
             self._write(lease)
             held, key = (lease["task_id"], lease["fencing_token"]), f"{lease['task_id']}-{self._name}"
             self._write(self._ask(lambda held=held, key=key: self._store.submit(*held, {}, key)))
-            _say("handed in")
+            _say("submitted")
 
     def reap(self) -> None:
-        """Once."""
+        """Reap once."""
         self._write(self._ask(self._store.reap))
 
     def put(self, key: str, times: int) -> None:
-        """Store a next version of an object again and again, whoever else does."""
+        """Try `times` times to write an object's next version, in competition with other writers."""
         seen = None
         for n in range(times):
             body = f"{self._name} {n}".encode()
@@ -56,7 +58,9 @@ class Worker:
             seen = self._store.object_meta("kits", key).version
 
     def _ask(self, act: Callable[[], Any]) -> Any:
-        """The answer. A store that is busy with others has certainly done nothing, so it is asked again."""
+        """Return the action's result or error code. Retry `unavailable` errors that definitely had no
+        effect.
+        """
         while True:
             try:
                 return msgspec.to_builtins(act())
@@ -75,7 +79,7 @@ def _say(word: str) -> None:
 
 
 def main(path: str, answers: str, name: str) -> None:
-    """Do what is told until the input ends."""
+    """Run commands until stdin is closed."""
     with tessera.open(path) as store:
         worker = Worker(store, Path(answers), name)
         _say("ready")
