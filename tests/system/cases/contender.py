@@ -14,6 +14,6 @@ if __name__ == "__main__":
         store.counts()
         for line in sys.stdin:
             lease = store.claim("q", f"process {sys.argv[2]} {line.strip()}")
-            answer = "nothing" if lease is None else f"{lease.task_id} {lease.fencing_token}"
-            sys.stdout.write(answer + "\n")
+            response = "nothing" if lease is None else f"{lease.task_id} {lease.fencing_token}"
+            sys.stdout.write(response + "\n")
             sys.stdout.flush()

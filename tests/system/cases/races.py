@@ -18,21 +18,21 @@ def rounds(short: int, long: int) -> range:
     return range(long if LONG else short)
 
 
-def attempt(act: Callable[[], Any]) -> Any:
+def attempt(action: Callable[[], Any]) -> Any:
     """Return the action's result, or the error code if it raises `TesseraError`."""
     try:
-        return act()
-    except TesseraError as refusal:
-        return refusal.code
+        return action()
+    except TesseraError as error:
+        return error.code
 
 
-def together(acts: Sequence[Callable[[], Any]]) -> list[Any]:
+def run_concurrently(actions: Sequence[Callable[[], Any]]) -> list[Any]:
     """Start each action in its own thread simultaneously, and return the results or error codes in order."""
-    start = Barrier(len(acts))
+    start = Barrier(len(actions))
 
-    def run(act: Callable[[], Any]) -> Any:
+    def run(action: Callable[[], Any]) -> Any:
         start.wait(timeout=30)
-        return attempt(act)
+        return attempt(action)
 
-    with ThreadPoolExecutor(len(acts)) as pool:
-        return list(pool.map(run, acts))
+    with ThreadPoolExecutor(len(actions)) as pool:
+        return list(pool.map(run, actions))

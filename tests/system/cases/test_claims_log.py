@@ -41,16 +41,18 @@ def on_hedera(
 @pytest.mark.parametrize(
     "faults", [["lost after"], ["lost before"], ["late"], ["lost after", "BUSY", "lost before"]]
 )
-def test_c03_uncertain_submission_is_not_duplicated(on_hedera: Tessera, network: Network, faults: list[str]) -> None:
+def test_c03_uncertain_submission_is_not_duplicated(
+    on_hedera: Tessera, network: Network, faults: list[str]
+) -> None:
     """C03: a submission with an unknown outcome is looked up before a resend, so one message wins once."""
     put(on_hedera)
     network.faults[:] = faults
-    answer = won(on_hedera)
+    response = won(on_hedera)
     (row,) = network.rows(topic_of(on_hedera))
     (claim,) = claims(on_hedera)
 
-    assert (claim.state, claim.claim_id) == ("claimed", answer.claim_id)
-    assert answer.proof.sequence_number == row["sequence_number"] == 1
+    assert (claim.state, claim.claim_id) == ("claimed", response.claim_id)
+    assert response.proof.sequence_number == row["sequence_number"] == 1
     assert on_hedera.claim_next("drafts", "agt_bob", fresh()).status == "no_tasks"
 
 
@@ -84,11 +86,11 @@ def test_c06_message_size_limits(store: Tessera) -> None:
     workspace_id, agent, queue = "ws_" + "w" * 64, "agt_" + "a" * 64, "q" * 64
     furnish(store, workspace_id, queue, agent)
     put(store, workspace_id, queue, task_id="t" * 128)
-    answer = store.claim_next(queue, agent, "k" * 255, lease_seconds=3_600)
+    response = store.claim_next(queue, agent, "k" * 255, lease_seconds=3_600)
     (row,) = store.topic_messages(ROLE).messages
     longest = message(claim_id="clm_" + "f" * 40, fencing_token=INTEGER_MAX, lease_seconds=INTEGER_MAX)
 
-    assert answer.status == "claimed"
+    assert response.status == "claimed"
     assert len(row.message) < len(longest) < TOPIC_MESSAGE_BYTES_MAX
     (whole,) = rows([longest])
     assert len(winners([whole], {whole.payer_account_id})) == 1
@@ -111,15 +113,18 @@ def test_c08_mirror_returns_404_for_existing_row(on_hedera: Tessera, network: Ne
     assert rival.status != "claimed"
 
     network.mirror_status = 200
-    answer = on_hedera.claim_next("drafts", "agt_ann", "once")
+    response = on_hedera.claim_next("drafts", "agt_ann", "once")
     for _ in range(100):  # each poll advances the store's clock
-        if answer.status == "claimed":
+        if response.status == "claimed":
             break
         on_hedera.recover_claims()
-        answer = on_hedera.claim_next("drafts", "agt_ann", "once")
+        response = on_hedera.claim_next("drafts", "agt_ann", "once")
     row = network.rows(topic_of(on_hedera))[0]
-    assert (answer.status, answer.task_id) == ("claimed", task_id)
-    assert (answer.proof.sequence_number, answer.proof.consensus_timestamp) == (1, row["consensus_timestamp"])
+    assert (response.status, response.task_id) == ("claimed", task_id)
+    assert (response.proof.sequence_number, response.proof.consensus_timestamp) == (
+        1,
+        row["consensus_timestamp"],
+    )
     assert len(row["consensus_timestamp"].rpartition(".")[2]) == 9
 
 

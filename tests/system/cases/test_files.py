@@ -14,8 +14,8 @@ import pytest
 
 from tests.support.harness import StoreHarness
 from tests.support.refusals import dump, refused
-from tests.system.cases.mortal import Mortal
-from tests.system.crash.files import assert_files_whole
+from tests.system.cases.crashable_store import CrashableStore
+from tests.system.crash.files import assert_files_consistent
 
 MIB = 1 << 20
 TEN = b"0123456789"
@@ -29,21 +29,21 @@ def read_range(harness: StoreHarness, header: str | None) -> tuple[bytes, bool, 
     sha256 = harness.store.put_blob(TEN)
     if not harness.store.list_objects("nouns").objects:
         harness.store.put_object("nouns", "k", TEN)
-    answers = []
-    for verb, fields in (
+    responses = []
+    for operation, fields in (
         ("get_blob", {"sha256": sha256}),
         ("get_object", {"bucket": "nouns", "key": "k"}),
         ("get_object", {"bucket": "nouns", "key": "k", "version": 1}),
     ):
         try:
-            content = harness.raw(verb, json.dumps({**fields, "range": header}).encode())
-        except Exception as refusal:
-            answers.append(refusal.code)
+            content = harness.raw(operation, json.dumps({**fields, "range": header}).encode())
+        except Exception as error:
+            responses.append(error.code)
         else:
             assert content.size == 10
-            answers.append((b"".join(content.pieces), content.partial, content.first))
-    assert answers == [answers[0]] * 3
-    return answers[0]
+            responses.append((b"".join(content.pieces), content.partial, content.first))
+    assert responses == [responses[0]] * 3
+    return responses[0]
 
 
 def test_b03_expensive_range_headers(harness: StoreHarness) -> None:
@@ -103,11 +103,11 @@ def put(harness: StoreHarness, data: bytes) -> Any:
 def test_b14_put_is_atomic_under_crashes(harness: StoreHarness) -> None:
     """B14: a put that crashes is stored completely or not at all, is cleaned up, and can be retried."""
     data = hashlib.shake_256(b"b14").digest(2 * MIB + 5)
-    mortal, nth = Mortal(harness), 1
+    crashable, nth = CrashableStore(harness), 1
     outcomes = set()
-    while mortal.dies_in(lambda: put(harness, data), nth):
+    while crashable.crash_during(lambda: put(harness, data), nth):
         with closing(apsw.Connection(str(harness.path))) as file:
-            assert_files_whole(file)
+            assert_files_consistent(file)
         stored = bool(harness.store.list_objects("nouns").objects)
         outcomes.add(stored)
         if stored:

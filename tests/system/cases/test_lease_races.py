@@ -12,8 +12,8 @@ import tessera
 from tessera.queue.models import Lease
 from tests.support.harness import StoreHarness
 from tests.support.refusals import dump
-from tests.system.cases.mortal import remains
-from tests.system.cases.races import attempt, rounds, together
+from tests.system.cases.crashable_store import crash_snapshot
+from tests.system.cases.races import attempt, rounds, run_concurrently
 
 HERE = Path(__file__).parent
 STATEMENTS_MAX = 30  # more than a claim runs, even if it also expires a lease
@@ -40,22 +40,24 @@ def test_q09_one_of_many_claims_wins(harness: StoreHarness) -> None:
             assert process.stdout is not None
             process.stdin.write("claim\n")
             process.stdin.flush()
-            answer = process.stdout.readline().strip()
-            return None if answer == "nothing" else answer
+            response = process.stdout.readline().strip()
+            return None if response == "nothing" else response
 
         for _ in rounds(20, 200):
             task_id = store.enqueue(queue="q", kind="k", brief={})
             threads = [partial(store.claim, "q", f"thread {number}") for number in range(16)]
-            answers = together([*threads, *(partial(claim_in_process, process) for process in processes)])
-            won = [one for one in answers if one is not None]
-            assert len(won) == 1, answers
+            responses = run_concurrently(
+                [*threads, *(partial(claim_in_process, process) for process in processes)]
+            )
+            won = [response for response in responses if response is not None]
+            assert len(won) == 1, responses
             assert won[0] == f"{task_id} 1" or won[0].task_id == task_id
             task = store.task(task_id)
             assert (task.state, task.attempts, task.fencing_token) == ("leased", 1, 1)
         for process in processes:
             process.communicate()
             assert process.returncode == 0
-        claimed = Counter(line.task_id for line in store.events(limit=10_000) if line.type == "claimed")
+        claimed = Counter(event.task_id for event in store.events(limit=10_000) if event.type == "claimed")
         assert set(claimed.values()) == {1}
         assert store.counts(recount=True).agree
     harness.reopened()
@@ -70,27 +72,30 @@ def test_q10_claim_is_atomic(harness: StoreHarness) -> None:
         task_id = harness.leased().task_id if lapse else harness.enqueue()
         harness.world.pass_seconds(10 * lapse)
         token = harness.store.task(task_id).fencing_token
-        copies = [remains(harness.path) for _ in range(STATEMENTS_MAX)]
+        copies = [crash_snapshot(harness.path) for _ in range(STATEMENTS_MAX)]
         arguments = ["claim", '{"queue":"q","worker":"w"}', str(harness.world.now_us), *map(str, copies)]
         ran = subprocess.run(
-            [sys.executable, str(HERE / "killed.py"), *arguments], stdout=subprocess.PIPE, check=True, text=True
+            [sys.executable, str(HERE / "kill_before_statement.py"), *arguments],
+            stdout=subprocess.PIPE,
+            check=True,
+            text=True,
         )
         exit_codes = [int(line) for line in ran.stdout.split()]
         died = exit_codes.index(0)
         assert died > 5, "a claim has more statements than this"
         assert exit_codes == [-9] * died + [0] * (STATEMENTS_MAX - died)
-        found = [after_death(harness, copy, task_id, token) for copy in copies]
+        found = [state_after_crash(harness, copy, task_id, token) for copy in copies]
         assert found[died:] == ["leased"] * (STATEMENTS_MAX - died)
         assert set(found[:died]) <= {"untouched", "settled"}
         assert found[:died] == sorted(found[:died], key=["untouched", "settled"].index)
         harness.store.cancel(task_id, "for the next")
 
 
-def after_death(harness: StoreHarness, copy: Path, task_id: str, token: int) -> str:
+def state_after_crash(harness: StoreHarness, copy: Path, task_id: str, token: int) -> str:
     """Assert that a killed claim left one of three consistent states, and return its name."""
     with tessera.open(str(copy), runtime=harness.world.runtime()) as store:
         task = store.task(task_id)
-        events = [line.type for line in store.events(limit=10_000) if line.task_id == task_id]
+        events = [event.type for event in store.events(limit=10_000) if event.task_id == task_id]
         assert store.counts(recount=True).agree
     leases = dump(copy)["leases"]
     if task.state == "leased" and task.fencing_token > token:
@@ -117,8 +122,8 @@ def test_q15_racing_expiries_dead_letter_once(harness: StoreHarness) -> None:
         harness.world.pass_seconds(10)
         other = harness.enqueue(kind="other")
         claims = [partial(harness.store.claim, "q", f"w{number}") for number in range(8)]
-        answers = together([*claims, harness.store.reap])
-        leases = [one for one in answers[:8] if one is not None]
+        responses = run_concurrently([*claims, harness.store.reap])
+        leases = [response for response in responses[:8] if response is not None]
         assert [lease.task_id for lease in leases] == [other]
         assert harness.story(lapsed).count("dead_lettered") == 1
         versions = [row for row in dump(harness.path)["records"] if row[1] == lapsed]
@@ -136,7 +141,7 @@ def test_q16_concurrent_enqueues_of_one_id(harness: StoreHarness) -> None:
     for number in rounds(4, 50):
         for end in ("done", "dead", "cancelled"):
             task_id = f"k{number}-{end}"
-            act = partial(harness.enqueue, task_id=task_id)
+            action = partial(harness.enqueue, task_id=task_id)
 
             def work(task_id: str = task_id, end: str = end) -> str:
                 if end == "cancelled":
@@ -148,8 +153,8 @@ def test_q16_concurrent_enqueues_of_one_id(harness: StoreHarness) -> None:
                 harness.ok(lease) if end == "done" else harness.fail(lease)
                 return task_id
 
-            assert together([*[act] * 19, work]) == [task_id] * 20
-            assert together([act] * 20) == [task_id] * 20
+            assert run_concurrently([*[action] * 19, work]) == [task_id] * 20
+            assert run_concurrently([action] * 20) == [task_id] * 20
             assert harness.state(task_id) == end
             assert harness.story(task_id).count("enqueued") == 1
             assert attempt(partial(harness.enqueue, "other", task_id=task_id)) == "idempotency_conflict"
@@ -163,16 +168,16 @@ def test_q25_heartbeat_races_with_lease_end(harness: StoreHarness) -> None:
         end = ("submit", "park", "cancel")[number % 3]
         lease = harness.leased(kind=end)
         at = lease.task_id, lease.fencing_token
-        acts = {
+        actions = {
             "submit": partial(harness.store.submit, *at, number, f"i{number}"),
             "park": partial(harness.store.park, *at, "r"),
             "cancel": partial(harness.store.cancel, lease.task_id, "r"),
         }
-        beat, ended = together([partial(harness.store.heartbeat, *at), acts[end]])
+        beat, ended = run_concurrently([partial(harness.store.heartbeat, *at), actions[end]])
         assert beat == "stale_lease" or isinstance(beat, Lease)
         assert ended.state == {"submit": "done", "park": "waiting", "cancel": "cancelled"}[end]
-        story = harness.story(lease.task_id)
-        assert story.count("heartbeat") == isinstance(beat, Lease)
-        assert story[-1] == {"submit": "submitted", "park": "parked", "cancel": "cancelled"}[end]
+        event_types = harness.story(lease.task_id)
+        assert event_types.count("heartbeat") == isinstance(beat, Lease)
+        assert event_types[-1] == {"submit": "submitted", "park": "parked", "cancel": "cancelled"}[end]
         assert attempt(partial(harness.store.heartbeat, *at)) == "stale_lease"
         assert dump(harness.path)["leases"] == []

@@ -120,7 +120,9 @@ def test_q17_only_current_holder_can_submit(harness: StoreHarness) -> None:
                 harness.store.submit(task_id, 2, "two", harness.name())
             else:
                 refused(harness, "stale_lease", harness.store.submit, task_id, 1, "one", harness.name())
-        assert [(one.output, one.fencing_token) for one in harness.store.results(task_id)] == [("two", 2)]
+        assert [(result.output, result.fencing_token) for result in harness.store.results(task_id)] == [
+            ("two", 2)
+        ]
 
 
 def test_q19_cancel_ends_lease_immediately(harness: StoreHarness) -> None:
@@ -164,7 +166,7 @@ def test_q23_one_task_per_slot(harness: StoreHarness) -> None:
             assert unchanged(harness, other.enqueue, queue="q", kind="k", brief={}, task_id=slot) == slot
             assert harness.store.claim("q", "w") is None
     assert [task.task_id for task in harness.store.tasks().tasks] == slots
-    assert [line.task_id for line in harness.log() if line.type == "enqueued"] == slots
+    assert [event.task_id for event in harness.log() if event.type == "enqueued"] == slots
 
 
 def test_q24_delayed_work_is_not_leased_while_it_waits(harness: StoreHarness) -> None:

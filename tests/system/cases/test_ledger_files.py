@@ -69,7 +69,7 @@ def test_l01_concurrent_senders(mail: Mail, catalog: Path, bob: Sent, one_sender
     known: set[str] = set()
     with messages.open(catalog) as reader:
         while any(process.poll() is None for process in processes):
-            listed = {one.filename for one in reader.sent(senders[0]).messages}
+            listed = {sent.filename for sent in reader.sent(senders[0]).messages}
             assert known <= listed
             known = listed
     sent_names = told_by(processes)
@@ -95,9 +95,9 @@ def test_l03_directory_in_place_of_lock_file(mail: Mail, alice: Sent) -> None:
     (alice.path / ".lock").unlink()
     (alice.path / ".lock").mkdir()
 
-    for act in (lambda: mail.sent(ALICE), lambda: mail.send(ALICE, BOB, "x")):
+    for action in (lambda: mail.sent(ALICE), lambda: mail.send(ALICE, BOB, "x")):
         with pytest.raises((LedgerDamaged, Unavailable)):
-            act()
+            action()
 
 
 def test_l05_names_after_a_restored_copy(mail: Mail, alice: Sent, bob: Sent, world: World) -> None:
@@ -186,7 +186,7 @@ def test_l08_truncated_ledger_is_detected(mail: Mail, alice: Sent, gone: str) ->
 @pytest.mark.parametrize("order", list(itertools.permutations(["read", "send", "verify"])), ids="-".join)
 def test_l09_readers_and_recovery_agree(mail: Mail, world: World, order: tuple[str, ...]) -> None:
     """L09: after a crash, and a second during recovery, no order of read, send and verify finds damage."""
-    acts: dict[str, Callable[[], object]] = {
+    actions: dict[str, Callable[[], object]] = {
         "read": lambda: mail.sent(ALICE).coverage,
         "send": lambda: mail.send(ALICE, BOB, "next"),
         "verify": lambda: [report.ok for report in mail.verify()],
@@ -194,9 +194,9 @@ def test_l09_readers_and_recovery_agree(mail: Mail, world: World, order: tuple[s
     for point, second in zip(POINTS, [*POINTS[3:], *POINTS[:3]], strict=True):
         send_and_crash(mail, world, point)
         send_and_crash(mail, world, second)
-        for act in order:
-            answer = acts[act]()
-            assert answer == [True] * 3 if act == "verify" else answer != NoLedger()
+        for action in order:
+            response = actions[action]()
+            assert response == [True] * 3 if action == "verify" else response != NoLedger()
         assert isinstance(mail.sent(ALICE).coverage, Since)
 
 
@@ -223,7 +223,7 @@ def test_l12_idempotency_key_scope(mail: Mail, alice: Sent, world: World) -> Non
     """
     send_and_crash(mail, world, "message.head", "k")
     assert alice.names("keys") == []
-    (first,) = [one.filename for one in mail.sent(ALICE).messages]
+    (first,) = [sent.filename for sent in mail.sent(ALICE).messages]
     mail.move_agent(BOB, "h.moved")
 
     assert mail.send(ALICE, "h.moved", "hello", idempotency_key="k") == first
@@ -246,8 +246,8 @@ def test_l13_sent_list_reports_its_coverage(mail: Mail, alice: Sent, world: Worl
     def count() -> int | str:
         try:
             return certain_count(mail.sent(ALICE))
-        except TesseraError as refusal:
-            return refusal.code
+        except TesseraError as error:
+            return error.code
 
     assert (mail.sent(ALICE).coverage, count()) == (NoLedger(), IncompleteCoverage.code)
     send_and_crash(mail, world, "message.coverage")
@@ -257,7 +257,7 @@ def test_l13_sent_list_reports_its_coverage(mail: Mail, alice: Sent, world: Worl
     assert (mail.sent(ALICE).coverage, count()) == (Partial(since, 1), IncompleteCoverage.code)
     name = mail.send(ALICE, BOB, "hello")
     ts = load(row(alice, 0))["ts"]
-    assert [one.filename for one in mail.sent(ALICE, since=ts - 1).messages] == [name]
+    assert [sent.filename for sent in mail.sent(ALICE, since=ts - 1).messages] == [name]
     assert mail.sent(ALICE, since=ts).messages == []
     edited(alice.folder("commits") / f"{alice.chain()[0][0]}.json", ordinal=2)
     assert count() == LedgerDamaged.code

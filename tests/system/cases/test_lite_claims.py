@@ -66,10 +66,10 @@ def test_c07_agent_with_many_roles(store: Tessera, world: World) -> None:
     left.die()
     world.pass_seconds(61)
     store.recover_claims()
-    found = {won(store).task_id for _ in range(11)} | {one.task_id for one in claims(store)}
+    found = {won(store).task_id for _ in range(11)} | {claim.task_id for claim in claims(store)}
     assert found == tasks
-    assert len({one.topic_id for one in claims(store)}) == 12
-    assert not [one for one in claims(store) if one.state == "reserved"]
+    assert len({claim.topic_id for claim in claims(store)}) == 12
+    assert not [claim for claim in claims(store) if claim.state == "reserved"]
 
 
 def test_c11_two_readers_one_winner(tmp_path: Path, world: World) -> None:
@@ -93,11 +93,11 @@ def test_c11_two_readers_one_winner(tmp_path: Path, world: World) -> None:
     for name in ("s.db", "copy.db"):
         with tessera.open(str(tmp_path / name), runtime=world.runtime()) as store:
             store.recover_claims()
-            (topic,) = {one.topic_id for one in claims(store)}
+            (topic,) = {claim.topic_id for claim in claims(store)}
             rows = log_rows(store, topic)
             decided = winners(rows, {row.payer_account_id for row in rows}).values()
             winner_ids.append([found.claim.claim_id for found in decided])
-            assert [one.claim_id for one in claims(store) if one.state == "claimed"] == winner_ids[-1]
+            assert [claim.claim_id for claim in claims(store) if claim.state == "claimed"] == winner_ids[-1]
             assert store.task(task_id).worker == "agt_ann"
             assert_sound(store)
     assert winner_ids[0] == winner_ids[1]

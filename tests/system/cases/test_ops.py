@@ -24,11 +24,11 @@ from tessera.storage.sqlite.migrate import migrations
 from tessera.surface import SURFACE
 from tessera.testing import World, die_at
 from tests.support.harness import StoreHarness
-from tests.system.cases.crews import DRAIN, ended_well, started
+from tests.system.cases.processes import DRAIN, run_to_success, start_python
 from tests.system.cases.races import rounds
 from tests.system.crash import upgrade
 
-VERBS = {name: row.run() for name, row in SURFACE.items()}
+OPERATIONS = {name: row.run() for name, row in SURFACE.items()}
 
 
 def test_o01_no_lock_errors_under_contention(harness: StoreHarness) -> None:
@@ -36,23 +36,23 @@ def test_o01_no_lock_errors_under_contention(harness: StoreHarness) -> None:
     events.
     """
     tasks = [harness.enqueue() for _ in rounds(160, 4_000)]
-    processes = [started(DRAIN, str(harness.path), f"p{n}") for n in range(8)]
+    processes = [start_python(DRAIN, str(harness.path), f"p{n}") for n in range(8)]
     stop, failed = threading.Event(), []
 
     def page() -> None:
         after = 0
         while not stop.is_set():
             try:
-                lines = harness.store.events(after, 50)
-            except TesseraError as refusal:
-                failed.append(refusal)
+                events = harness.store.events(after, 50)
+            except TesseraError as error:
+                failed.append(error)
                 return
-            after = lines[-1].seq if lines else 0
+            after = events[-1].seq if events else 0
 
     readers = [threading.Thread(target=page) for _ in range(2)]
     for reader in readers:
         reader.start()
-    ended_well(processes)
+    run_to_success(processes)
     stop.set()
     for reader in readers:
         reader.join()
@@ -86,7 +86,7 @@ def test_o02_store_is_created_once(tmp_path: Path, number: int) -> None:
     """O02: six processes that start concurrently in an empty directory create one store, in WAL mode."""
     path = str(tmp_path / "s.db")
     code = "import sys, tessera; sys.stdin.readline(); tessera.open(sys.argv[1]).close()"
-    ended_well([started(code, path) for _ in range(6)])
+    run_to_success([start_python(code, path) for _ in range(6)])
 
     connection = apsw.Connection(path)
     assert connection.execute("pragma journal_mode").get == "wal"
@@ -101,18 +101,18 @@ def test_o03_migration_is_applied_once(tmp_path: Path) -> None:
 
     The data is intact, and the older version rejects the upgraded store with a clear error.
     """
-    path, folder = str(tmp_path / "s.db"), tmp_path / "migrations"
+    path, directory = str(tmp_path / "s.db"), tmp_path / "migrations"
     with tessera.open(path) as store:
         store.define_queue("q")
         store.enqueue(queue="q", kind="k", brief={"kept": True}, task_id="t")
-    folder.mkdir()
+    directory.mkdir()
     for version, name, text in [
         *migrations(),
         (len(migrations()) + 1, "colour", "alter table queues add column colour text;"),
         (len(migrations()) + 2, "shapes", "create table shapes (name text) strict;"),
     ]:
-        (folder / f"{version:04d}_{name}.sql").write_text(text, encoding="utf-8")
-    command = [sys.executable, upgrade.__file__, path, str(folder)]
+        (directory / f"{version:04d}_{name}.sql").write_text(text, encoding="utf-8")
+    command = [sys.executable, upgrade.__file__, path, str(directory)]
     die_at("migrate.written:2", command)
     processes = [subprocess.Popen(command) for _ in range(6)]
 
@@ -133,12 +133,12 @@ def test_o04_backup_includes_write_ahead_log(harness: StoreHarness, tmp_path: Pa
     """
     harness.store._door._engine._writer.connection.execute("pragma wal_autocheckpoint = 0")
     tasks = {harness.enqueue() for _ in range(100)}
-    processes = [started(DRAIN, str(harness.path), f"p{n}") for n in range(2)]
+    processes = [start_python(DRAIN, str(harness.path), f"p{n}") for n in range(2)]
     for process in processes:
         process.stdin.write("go\n")
         process.stdin.flush()
     file = harness.store.backup(tmp_path / "copy.db").file
-    ended_well(processes)
+    run_to_success(processes)
 
     with tessera.open(file, runtime=World().runtime()) as copy:
         assert {task.task_id for task in copy.tasks(limit=1_000).tasks} == tasks
@@ -190,29 +190,29 @@ def test_o08_cancelled_calls_are_atomic(tmp_path: Path) -> None:
     """O08: calls cancelled at random moments take effect completely or not at all, and block no other
     call.
     """
-    chance = random.Random(20261130)
+    rng = random.Random(20261130)
 
     async def run_callers() -> Any:
         engine = LoopEngine(str(tmp_path / "s.db"), real_runtime(), asyncio.get_running_loop())
         try:
-            await engine.submit(VERBS["define_queue"], OWNER, DefineQueue(name="q"))
+            await engine.submit(OPERATIONS["define_queue"], OWNER, DefineQueue(name="q"))
 
             async def work(number: int) -> None:
                 spec = TaskSpec(queue="q", kind="k", brief=Raw(b"{}"))
-                await engine.submit(VERBS["enqueue"], OWNER, spec)
-                lease = await engine.submit(VERBS["claim"], OWNER, Claim(queue="q", worker="w"))
+                await engine.submit(OPERATIONS["enqueue"], OWNER, spec)
+                lease = await engine.submit(OPERATIONS["claim"], OWNER, Claim(queue="q", worker="w"))
                 if hasattr(lease, "task_id"):
                     held = {"task_id": lease.task_id, "fencing_token": lease.fencing_token}
-                    ask = Submit(**held, output=Raw(b"1"), idempotency_key=f"k{number}")
-                    await engine.submit(VERBS["submit"], OWNER, ask)
+                    request = Submit(**held, output=Raw(b"1"), idempotency_key=f"k{number}")
+                    await engine.submit(OPERATIONS["submit"], OWNER, request)
 
             for number in rounds(150, 1_000):
                 caller = asyncio.ensure_future(work(number))
-                for _ in range(chance.randrange(12)):
+                for _ in range(rng.randrange(12)):
                     await asyncio.sleep(0)
                 caller.cancel()
                 await asyncio.gather(caller, return_exceptions=True)
-            return await engine.read(VERBS["counts"], OWNER, AskCounts(recount=True))
+            return await engine.read(OPERATIONS["counts"], OWNER, AskCounts(recount=True))
         finally:
             engine.close()
 

@@ -27,20 +27,20 @@ from tessera.testing import Service, serving
 from tessera.worker import Worker
 
 HANG_UPS = 1_000 if os.environ.get("TESSERA_LONG") else 100
-PATIENCE_SECONDS = 30
+TIMEOUT_SECONDS = 30
 HOLDER = """
 import sys, tessera
 with tessera.open(sys.argv[1]) as store:
     lease = store.claim("q", "holder")
     print(lease.task_id, lease.fencing_token, flush=True)
     sys.stdin.readline()
-    for act in (lambda: store.heartbeat(lease.task_id, lease.fencing_token),
+    for action in (lambda: store.heartbeat(lease.task_id, lease.fencing_token),
                 lambda: store.submit(lease.task_id, lease.fencing_token, "late", "late")):
         try:
-            act()
+            action()
             print("done", flush=True)
-        except tessera.TesseraError as refusal:
-            print(refusal.code, flush=True)
+        except tessera.TesseraError as error:
+            print(error.code, flush=True)
 """
 
 
@@ -55,23 +55,23 @@ def served_store(tmp_path: Path) -> Iterator[tuple[Tessera, Service, str]]:
     assert "Traceback" not in (tmp_path / "log").read_text()
 
 
-def request(service: Service, key: str, verb: str, body: dict[str, Any], **headers: str) -> bytes:
+def request(service: Service, key: str, operation: str, body: dict[str, Any], **headers: str) -> bytes:
     """Return the raw bytes of an HTTP request."""
     content = json.dumps(body).encode()
     named = "".join(f"{name.replace('_', '-')}: {value}\r\n" for name, value in headers.items())
     head = (
-        f"POST /v1/tasks/{verb} HTTP/1.1\r\nHost: {urlsplit(service.url).netloc}\r\n"
+        f"POST /v1/tasks/{operation} HTTP/1.1\r\nHost: {urlsplit(service.url).netloc}\r\n"
         f"Authorization: Bearer {key}\r\nContent-Type: application/json\r\n"
         f"Content-Length: {len(content)}\r\n{named}\r\n"
     )
     return head.encode() + content
 
 
-def hang_up(service: Service, data: bytes, chance: random.Random) -> None:
+def hang_up(service: Service, data: bytes, rng: random.Random) -> None:
     """Send all or part of a request, then disconnect without reading the response."""
     parts = urlsplit(service.url)
-    with socket.create_connection((parts.hostname, parts.port), PATIENCE_SECONDS) as connection:
-        connection.sendall(data[: chance.choice([len(data), chance.randrange(len(data))])])
+    with socket.create_connection((parts.hostname, parts.port), TIMEOUT_SECONDS) as connection:
+        connection.sendall(data[: rng.choice([len(data), rng.randrange(len(data))])])
 
 
 def test_o08_clients_that_disconnect(served_store) -> None:
@@ -80,7 +80,7 @@ def test_o08_clients_that_disconnect(served_store) -> None:
     The disconnect blocks no other client and leaks no connection.
     """
     owner, service, key = served_store
-    chance, slowest = random.Random(8), 0.0
+    rng, slowest = random.Random(8), 0.0
     owner.define_queue("q", heartbeat_seconds=600, miss_limit=10, lease_seconds=3_600)
     before = len(os.listdir(f"/proc/{service.process.pid}/fd"))
     with tessera.Client(service.url, key) as client:
@@ -90,11 +90,13 @@ def test_o08_clients_that_disconnect(served_store) -> None:
             handle = {"task_id": lease.task_id, "fencing_token": lease.fencing_token}
             idempotency_key = f"once-{number}"
             if number % 2:
-                data = request(service, key, "submit", {**handle, "output": number}, Idempotency_Key=idempotency_key)
+                data = request(
+                    service, key, "submit", {**handle, "output": number}, Idempotency_Key=idempotency_key
+                )
             else:
                 children = [{"brief": {}, "queue": "q", "kind": "child"} for _ in range(3)]
                 data = request(service, key, "split", {**handle, "children": children})
-            hang_up(service, data, chance)
+            hang_up(service, data, rng)
             start = time.monotonic()
             _finish(client, handle, idempotency_key, number)
             slowest = max(slowest, time.monotonic() - start)
@@ -103,7 +105,7 @@ def test_o08_clients_that_disconnect(served_store) -> None:
             assert len(results) == (task.state == "done")
             assert len(task.children) in (0, 3)
         assert slowest < 5
-    end = time.monotonic() + PATIENCE_SECONDS
+    end = time.monotonic() + TIMEOUT_SECONDS
     while len(os.listdir(f"/proc/{service.process.pid}/fd")) > before + 2:
         assert time.monotonic() < end, "the service leaked connections"
         time.sleep(0.05)
@@ -158,10 +160,10 @@ def test_o12_frozen_worker(served_store) -> None:
         owner.define_queue("q", heartbeat_seconds=600)
         client.heartbeat(lease.task_id, lease.fencing_token)
         process.send_signal(signal.SIGCONT)
-        said, _ = process.communicate("go on\n", timeout=PATIENCE_SECONDS)
+        output, _ = process.communicate("go on\n", timeout=TIMEOUT_SECONDS)
         receipt = client.submit(lease.task_id, lease.fencing_token, "mine", "mine")
 
-    assert said.split() == ["stale_lease", "stale_lease"]
+    assert output.split() == ["stale_lease", "stale_lease"]
     assert (lease.task_id, lease.fencing_token, receipt.state) == (task_id, 2, "done")
     assert [result.output for result in owner.results(task_id)] == ["mine"]
 

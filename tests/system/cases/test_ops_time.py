@@ -22,7 +22,7 @@ from tessera.core.limits import NESTING_LEVELS_MAX
 from tessera.storage.sqlite.migrate import APPLICATION_ID, migrate, migrations
 from tessera.testing import World
 from tests.support.harness import StoreHarness
-from tests.system.cases.crews import DRAIN, started
+from tests.system.cases.processes import DRAIN, start_python
 from tests.system.cases.races import attempt, rounds
 
 HOLD = """
@@ -31,14 +31,14 @@ with tessera.open(sys.argv[1]) as store:
     lease = store.claim("q", "stopped")
     print(lease.task_id, lease.fencing_token, flush=True)
     sys.stdin.readline()
-    for act in (
+    for action in (
         lambda: store.heartbeat(lease.task_id, lease.fencing_token),
         lambda: store.submit(lease.task_id, lease.fencing_token, 1, "late"),
     ):
         try:
-            act()
-        except tessera.TesseraError as refusal:
-            print(refusal.code, flush=True)
+            action()
+        except tessera.TesseraError as error:
+            print(error.code, flush=True)
 """
 CLOCK = """
 import json, sys, tessera
@@ -92,7 +92,7 @@ def test_o12_frozen_holder_is_rejected(tmp_path: Path) -> None:
     with tessera.open(path) as store:
         store.define_queue("q", heartbeat_seconds=1, miss_limit=1, backoff_base_seconds=0)
         store.enqueue(queue="q", kind="k", brief={})
-        worker = started(HOLD, path)
+        worker = start_python(HOLD, path)
         task_id, token = worker.stdout.readline().split()
         worker.send_signal(signal.SIGSTOP)
         lease = None
@@ -100,12 +100,12 @@ def test_o12_frozen_holder_is_rejected(tmp_path: Path) -> None:
             lease = store.claim("q", "other")
         receipt = store.submit(task_id, lease.fencing_token, 2, "other")
         worker.send_signal(signal.SIGCONT)
-        said, _ = worker.communicate("go\n", timeout=60)
+        output, _ = worker.communicate("go\n", timeout=60)
         results = store.results(task_id)
 
     assert lease.fencing_token > int(token)
-    assert said.split() == ["stale_lease", "stale_lease"]
-    assert [one.sha256 for one in results] == [receipt.sha256]
+    assert output.split() == ["stale_lease", "stale_lease"]
+    assert [result.sha256 for result in results] == [receipt.sha256]
 
 
 def test_o12_idle_store_uses_current_time(harness: StoreHarness) -> None:
@@ -130,24 +130,36 @@ def test_o12_idle_store_uses_current_time(harness: StoreHarness) -> None:
     assert harness.store.verify().findings == []
 
 
-ACTS = ("enqueue", "claim", "claim", "submit", "fail", "split", "park", "resume", "cancel", "queue", "time")
+ACTIONS = (
+    "enqueue",
+    "claim",
+    "claim",
+    "submit",
+    "fail",
+    "split",
+    "park",
+    "resume",
+    "cancel",
+    "queue",
+    "time",
+)
 
 
 def test_o14_counts_never_drift(harness: StoreHarness) -> None:
     """O14: counts match a recount after any sequence of operations, and a new queue starts with six zeros."""
-    chance, store = random.Random(20261130), harness.store
+    rng, store = random.Random(20261130), harness.store
     store.define_queue("new")
     new = store.counts().queues["new"]
     assert {getattr(new, name) for name in new.__struct_fields__} == {0}
     held: list[Any] = []
     for number in rounds(400, 20_000):
-        act = chance.choice(ACTS)
+        action = rng.choice(ACTIONS)
         lease = (
-            held.pop(chance.randrange(len(held)))
-            if held and act in {"submit", "fail", "split", "park"}
+            held.pop(rng.randrange(len(held)))
+            if held and action in {"submit", "fail", "split", "park"}
             else None
         )
-        outcome = attempt(partial(step, harness, act, number, lease, held, chance))
+        outcome = attempt(partial(step, harness, action, number, lease, held, rng))
         assert outcome in {None, "stale_lease", "invalid_state"}
         if number % 50 == 0:
             assert store.counts(recount=True).agree
@@ -155,46 +167,48 @@ def test_o14_counts_never_drift(harness: StoreHarness) -> None:
 
 
 def step(
-    harness: StoreHarness, act: str, number: int, lease: Any, held: list[Any], chance: random.Random
+    harness: StoreHarness, action: str, number: int, lease: Any, held: list[Any], rng: random.Random
 ) -> None:
     """Run one operation of the random sequence."""
     store = harness.store
     mine = (lease.task_id, lease.fencing_token) if lease else ("none", 1)
-    if act == "enqueue":
+    if action == "enqueue":
         harness.enqueue()
-    elif act == "claim" and (found := store.claim("q", "w")):
+    elif action == "claim" and (found := store.claim("q", "w")):
         held.append(found)
-    elif lease and act in {"submit", "fail"}:
-        store.submit(*mine, {}, f"key-{number}", ok=act == "submit", error=None if act == "submit" else "no")
-    elif lease and act == "split" and lease.depth < NESTING_LEVELS_MAX:
+    elif lease and action in {"submit", "fail"}:
+        store.submit(
+            *mine, {}, f"key-{number}", ok=action == "submit", error=None if action == "submit" else "no"
+        )
+    elif lease and action == "split" and lease.depth < NESTING_LEVELS_MAX:
         store.split(*mine, [{"brief": {}}, {"brief": {}, "after": [0]}])
-    elif lease and act == "park":
+    elif lease and action == "park":
         store.park(*mine, "r", 30)
-    elif act in {"resume", "cancel"}:
-        tasks = store.tasks(state="waiting" if act == "resume" else None, limit=1_000).tasks
+    elif action in {"resume", "cancel"}:
+        tasks = store.tasks(state="waiting" if action == "resume" else None, limit=1_000).tasks
         if tasks:
-            task_id = chance.choice(tasks).task_id
-            store.resume(task_id, 1) if act == "resume" else store.cancel(task_id, "r")
-    elif act == "queue":
-        harness.queue("q", max_attempts=chance.randrange(1, 4))
-    elif act == "time":
-        harness.world.pass_seconds(chance.randrange(12))
+            task_id = rng.choice(tasks).task_id
+            store.resume(task_id, 1) if action == "resume" else store.cancel(task_id, "r")
+    elif action == "queue":
+        harness.queue("q", max_attempts=rng.randrange(1, 4))
+    elif action == "time":
+        harness.world.pass_seconds(rng.randrange(12))
 
 
 def test_o14_recount_reads_one_snapshot(harness: StoreHarness) -> None:
     """O14: a recount always matches the stored counts while another process claims and submits."""
     for _ in range(60):
         harness.enqueue()
-    process = started(DRAIN, str(harness.path), "p")
+    process = start_python(DRAIN, str(harness.path), "p")
     process.stdin.write("go\n")
     process.stdin.flush()
     recounts = 0
     while process.poll() is None or recounts == 0:
         assert harness.store.counts(recount=True).agree
         recounts += 1
-    _, said = process.communicate()
+    _, output = process.communicate()
 
-    assert (process.returncode, said) == (0, "")
+    assert (process.returncode, output) == (0, "")
     assert recounts > 1
 
 
@@ -203,14 +217,14 @@ def test_o15_first_version_store_is_upgraded(tmp_path: Path, world: World) -> No
     path = str(tmp_path / "s.db")
     connection = apsw.Connection(path)
     connection.execute(f"pragma application_id = {APPLICATION_ID}")
-    folder = tmp_path / "migrations"
-    folder.mkdir()
+    directory = tmp_path / "migrations"
+    directory.mkdir()
     first, name, text = migrations()[0]
-    (folder / f"{first:04d}_{name}.sql").write_text(text, encoding="utf-8")
+    (directory / f"{first:04d}_{name}.sql").write_text(text, encoding="utf-8")
     connection.execute(text)
     connection.execute("insert into migrations values (1, 'queue', 0)")
     connection.execute("insert into meta (name, value) values ('store_id', 'st_1')")
-    migrate(connection, world.runtime(), folder)
+    migrate(connection, world.runtime(), directory)
     for statement in FIRST:
         connection.execute(statement)
     connection.close()

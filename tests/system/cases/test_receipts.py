@@ -59,10 +59,10 @@ def stored(harness: StoreHarness) -> list[str]:
 def submit_raw(harness: StoreHarness, output: bytes) -> tuple[str, str]:
     """Submit raw JSON as an output, and return the stored text and the receipt hash."""
     lease = harness.leased()
-    ask = {"task_id": lease.task_id, "fencing_token": 1, "idempotency_key": harness.name("i")}
-    body = json.dumps(ask)[:-1].encode() + b',"output":' + output + b"}"
+    request = {"task_id": lease.task_id, "fencing_token": 1, "idempotency_key": harness.name("i")}
+    body = json.dumps(request)[:-1].encode() + b',"output":' + output + b"}"
     receipt = harness.raw("submit", body)
-    (row,) = [row for row in dump(harness.path)["results"] if row[1] == ask["idempotency_key"]]
+    (row,) = [row for row in dump(harness.path)["results"] if row[1] == request["idempotency_key"]]
     return row[6], receipt.sha256
 
 
@@ -77,15 +77,19 @@ def test_i03_replay_returns_first_receipt(harness: StoreHarness) -> None:
     first = key.submit("t", 1, {"first": 1}, "k", ok=False, error="e")
     assert (first.replayed, first.state) == (False, "ready")
     assert harness.claim(worker="second").fencing_token == 2
-    for ask in (("t", 1, {"first": 1}, "k", False, "e"), ("t", 1, "other", "k"), ("t", 2, None, "k", True)):
-        replay = unchanged(harness, key.submit, *ask)
+    for request in (
+        ("t", 1, {"first": 1}, "k", False, "e"),
+        ("t", 1, "other", "k"),
+        ("t", 2, None, "k", True),
+    ):
+        replay = unchanged(harness, key.submit, *request)
         assert (replay.replayed, replay.sha256) == (True, first.sha256)
         assert (replay.ok, replay.state) == (False, "ready")
         assert (replay.fencing_token, replay.submitted_at) == (1, first.submitted_at)
-        refused(harness, "forbidden", stranger.submit, *ask)
+        refused(harness, "forbidden", stranger.submit, *request)
     assert harness.store.submit("t", 2, "done", "k2").state == "done"
     assert unchanged(harness, key.submit, "t", 1, {"first": 1}, "k", ok=False, error="e").state == "ready"
-    assert [one.idempotency_key for one in harness.store.results("t")] == ["k", "k2"]
+    assert [result.idempotency_key for result in harness.store.results("t")] == ["k", "k2"]
 
 
 def test_i04_one_key_for_two_tasks(harness: StoreHarness) -> None:
@@ -96,11 +100,11 @@ def test_i04_one_key_for_two_tasks(harness: StoreHarness) -> None:
     """
     first, second = harness.leased(task_id="first-task"), harness.leased(task_id="second-task")
     harness.store.submit(first.task_id, 1, {"same": "output"}, "shared")
-    refusal = refused(
+    error = refused(
         harness, "idempotency_conflict", harness.store.submit, second.task_id, 1, {"same": "output"}, "shared"
     )
     for word in ("first-task", "same", "shared"):
-        assert word not in refusal.detail
+        assert word not in error.detail
     assert harness.store.heartbeat(second.task_id, 1).fencing_token == 1
     assert harness.store.submit(second.task_id, 1, {"same": "output"}, "fresh").state == "done"
 
@@ -148,9 +152,11 @@ def test_i07_integers_that_javascript_would_round(harness: StoreHarness) -> None
         "-" + "9" * 5_000,
         "9" * 400,
     ):
-        ask = f'{{"task_id":"{lease.task_id}","fencing_token":1,"idempotency_key":"k","output":[{literal}]}}'
-        refusal = refused(harness, "invalid_request", harness.raw, "submit", ask.encode())
-        assert refusal.detail.startswith("output[0]")
+        request = (
+            f'{{"task_id":"{lease.task_id}","fencing_token":1,"idempotency_key":"k","output":[{literal}]}}'
+        )
+        error = refused(harness, "invalid_request", harness.raw, "submit", request.encode())
+        assert error.detail.startswith("output[0]")
     for value in (2**53, -(2**53), 10**20, 1e20, 10**4_999, 10**10_000):
         refused(harness, "invalid_request", harness.store.submit, lease.task_id, 1, {"n": value}, "k")
     texts = {submit_raw(harness, literal)[0] for literal in (b"9007199254740991", b"9007199254740990")}
@@ -190,8 +196,11 @@ def test_i09_the_published_vectors(harness: StoreHarness) -> None:
     assert len(VECTORS["refused"]) >= 40
     for vector in VECTORS["refused"]:
         document = bytes.fromhex(vector.get("document_hex", "")) or vector.get("document", "").encode()
-        ask = b'{"task_id":"%s","fencing_token":1,"idempotency_key":"k","output":%s}' % (task_id, document)
-        refused(harness, "invalid_request", harness.raw, "submit", ask)
+        request = b'{"task_id":"%s","fencing_token":1,"idempotency_key":"k","output":%s}' % (
+            task_id,
+            document,
+        )
+        refused(harness, "invalid_request", harness.raw, "submit", request)
 
 
 @pytest.mark.parametrize(
@@ -222,7 +231,7 @@ def test_i12_non_finite_numbers_are_rejected(harness: StoreHarness) -> None:
     lease = harness.leased()
     at = f'"task_id":"{lease.task_id}","fencing_token":1'
     for literal in ("NaN", "Infinity", "-Infinity", "1e400", "-1e400", "1" + "0" * 400 + ".5"):
-        for verb, body in (
+        for operation, body in (
             ("submit", f'{{{at},"idempotency_key":"k","output":{literal}}}'),
             ("submit", f'{{{at},"idempotency_key":"k","output":{{"a":[{literal}]}}}}'),
             ("enqueue", f'{{"queue":"q","kind":"k","brief":{{"a":{literal}}}}}'),
@@ -233,7 +242,7 @@ def test_i12_non_finite_numbers_are_rejected(harness: StoreHarness) -> None:
             ("release", f'{{{at},"delay_seconds":{literal}}}'),
             ("heartbeat", f'{{"task_id":"{lease.task_id}","fencing_token":{literal}}}'),
         ):
-            refused(harness, "invalid_request", harness.raw, verb, body.encode())
+            refused(harness, "invalid_request", harness.raw, operation, body.encode())
 
 
 def test_i13_request_bodies_are_unambiguous(harness: StoreHarness) -> None:
@@ -272,11 +281,11 @@ def test_i15_the_limit_counts_canonical_bytes(harness: StoreHarness, character: 
     width = len("€".encode()) if character == "\\u20ac" else len(character.encode())
     full = character * ((MIB - 2) // width) + "x" * ((MIB - 2) % width)
     lease = harness.leased()
-    for verb, fields in (
+    for operation, fields in (
         ("submit", f'"task_id":"{lease.task_id}","fencing_token":1,"idempotency_key":"k","output"'),
         ("resume", f'"task_id":"{harness.parked().task_id}","input"'),
     ):
-        refused(harness, "invalid_request", harness.raw, verb, f'{{{fields}:"{full}x"}}'.encode())
-        harness.raw(verb, f'{{{fields}:"{full}"}}'.encode())
+        refused(harness, "invalid_request", harness.raw, operation, f'{{{fields}:"{full}x"}}'.encode())
+        harness.raw(operation, f'{{{fields}:"{full}"}}'.encode())
     assert len(stored(harness)[0].encode()) == MIB
     assert len(dump(harness.path)["task_inputs"][0][2].encode()) == MIB

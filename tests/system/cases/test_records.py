@@ -11,7 +11,7 @@ import pytest
 from tessera.core.errors import VersionConflict
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
-from tests.system.cases.races import attempt, rounds, together
+from tests.system.cases.races import attempt, rounds, run_concurrently
 
 # Keys that a router, a shell or a file system might interpret.
 PATHS = (
@@ -42,16 +42,16 @@ def test_b09_prefix_is_literal(harness: StoreHarness) -> None:
         "a%": [],
     }
     for prefix, found in expected.items():
-        assert [one.key for one in harness.store.list_records("s", prefix).records] == found
-        assert [one.key for one in harness.store.list_objects("nouns", prefix).objects] == found
+        assert [record.key for record in harness.store.list_records("s", prefix).records] == found
+        assert [meta.key for meta in harness.store.list_objects("nouns", prefix).objects] == found
         for limit in range(1, 6):
             page = harness.store.list_records("s", prefix, limit)
-            assert [one.key for one in page.records] == found[:limit]
+            assert [record.key for record in page.records] == found[:limit]
             assert page.next == (found[limit - 1] if limit < len(found) else None)
 
 
 def test_b09_search_query_has_no_wildcards(harness: StoreHarness) -> None:
-    """B09: `_`, `%` and `*` are not wildcards in a search, and a query without words finds nothing."""
+    """B09: search does not treat `_`, `%` or `*` as wildcards, and a query without words finds nothing."""
     for key in ("a_b", "axb", "A_c", "a.d"):
         harness.store.put_record("s", key, {})
         harness.store.put_object("nouns", key, b"")
@@ -69,18 +69,18 @@ def test_b10_one_writer_per_version(harness: StoreHarness) -> None:
     for number in rounds(6, 200):
         key = f"k{number}"
         for expected in (None, 1):
-            acts = [
+            actions = [
                 lambda n=n, key=key, expected=expected: (
                     harness.store.put_record("s", key, n, expected).version
                 )
                 for n in range(16)
             ]
             after = 1 if expected is None else 2
-            assert sorted(map(str, together(acts))) == [str(after), *["version_conflict"] * 15]
+            assert sorted(map(str, run_concurrently(actions))) == [str(after), *["version_conflict"] * 15]
             with pytest.raises(VersionConflict) as lost:
                 harness.store.put_record("s", key, 0, expected)
             assert lost.value.extra == {"current_version": after}
-        assert [one.version for one in harness.store.record_history("s", key).versions] == [1, 2]
+        assert [record.version for record in harness.store.record_history("s", key).versions] == [1, 2]
 
 
 @pytest.mark.parametrize("version", ["0", "-1", "1.0", "1.5", '"1"', "true", "[]", "1e999", "9" * 400, "NaN"])
@@ -89,8 +89,8 @@ def test_b10_invalid_expected_version(harness: StoreHarness, version: str) -> No
     coerced.
     """
     harness.store.put_record("s", "k", "first")
-    ask = f'{{"store":"s","key":"k","value":2,"expected_version":{version}}}'
-    refused(harness, "invalid_request", harness.raw, "put_record", ask.encode())
+    request = f'{{"store":"s","key":"k","value":2,"expected_version":{version}}}'
+    refused(harness, "invalid_request", harness.raw, "put_record", request.encode())
 
 
 def test_b11_versions_never_decrease(harness: StoreHarness) -> None:
@@ -119,7 +119,7 @@ def test_b11_versions_never_decrease(harness: StoreHarness) -> None:
             finished.set()
         for reader in readers:
             assert all(before <= after for before, after in pairwise(reader.result()))
-    assert [one.value for one in harness.store.record_history("s", "k", limit=last).versions] == [
+    assert [record.value for record in harness.store.record_history("s", "k", limit=last).versions] == [
         {"n": n + 1} for n in range(last)
     ]
 
@@ -142,8 +142,8 @@ def test_b12_batch_is_atomic(harness: StoreHarness) -> None:
         with_bad = [fresh[0], fresh[1], bad, fresh[2]]
         assert attempt(lambda batch=with_bad: harness.store.put_records(batch)) == code
         assert harness.log() == before
-    refusal = refused(harness, "version_conflict", harness.store.put_records, [fresh[0], fresh[1], first])
-    assert (refusal.detail[:9], refusal.extra) == ("writes[2]", {"current_version": 2})
+    error = refused(harness, "version_conflict", harness.store.put_records, [fresh[0], fresh[1], first])
+    assert (error.detail[:9], error.extra) == ("writes[2]", {"current_version": 2})
     refused(harness, "invalid_request", harness.store.put_records, [])
     many = [dict(store="s", key=f"many-{n}", value=n) for n in range(10_000)]
     refused(harness, "invalid_request", harness.store.put_records, many)
@@ -159,11 +159,11 @@ def test_b12_batches_in_opposite_order(harness: StoreHarness) -> None:
             harness.store.put_records([dict(store="s", key=key, value=name) for key in order])
             return name
 
-        answers = together(
+        responses = run_concurrently(
             [lambda k=keys: write("forth", k), lambda k=keys: write("back", list(reversed(k)))]
         )
-        (won,) = set(answers) - {"version_conflict"}
-        assert answers.count("version_conflict") == 1
+        (won,) = set(responses) - {"version_conflict"}
+        assert responses.count("version_conflict") == 1
         assert {record.value for record in harness.store.list_records("s", f"{number}-").records} == {won}
 
 
@@ -175,7 +175,7 @@ def test_b16_path_like_keys_are_rejected(harness: StoreHarness, key: str) -> Non
     for known in ("a", "k:k", "b"):
         harness.store.put_record("s", known, known)
         harness.store.put_object("nouns", known, known.encode())
-    beside = {path.name for path in harness.path.parent.iterdir()}
+    files_before = {path.name for path in harness.path.parent.iterdir()}
     refused(harness, "invalid_request", harness.store.put_record, "s", key, 1)
     refused(harness, "invalid_request", harness.store.get_record, "s", key)
     refused(harness, "invalid_request", harness.store.record_history, "s", key)
@@ -184,7 +184,7 @@ def test_b16_path_like_keys_are_rejected(harness: StoreHarness, key: str) -> Non
     refused(harness, "invalid_request", harness.store.put_record, key, "k", 1)
     refused(harness, "invalid_request", harness.store.publish_feed, key, 1)
     assert harness.store.get_record("s", "k:k").value == "k:k"
-    assert {path.name for path in harness.path.parent.iterdir()} == beside
+    assert {path.name for path in harness.path.parent.iterdir()} == files_before
 
 
 def test_b17_names_are_ascii(harness: StoreHarness) -> None:
@@ -214,7 +214,7 @@ def test_b17_text_is_not_normalized(harness: StoreHarness) -> None:
     assert harness.store.get_record("s", "k").value == both
     assert harness.store.poll_feed("f").items[0].payload == both
     assert workers == [COMPOSED, DECOMPOSED]
-    assert [line.worker for line in harness.log() if line.type == "claimed"] == workers
+    assert [event.worker for event in harness.log() if event.type == "claimed"] == workers
 
 
 def test_b19_paging_through_event_burst(harness: StoreHarness) -> None:
@@ -227,11 +227,11 @@ def test_b19_paging_through_event_burst(harness: StoreHarness) -> None:
     for _ in range(25):
         harness.store.enqueue_batch([spec] * 1_000)
     seqs, after, pages = [], start, 0
-    while lines := harness.store.events(after, 10_000):
-        seqs += [line.seq for line in lines]
+    while events := harness.store.events(after, 10_000):
+        seqs += [event.seq for event in events]
         after, pages = seqs[-1], pages + 1
     assert (seqs, pages) == (list(range(start + 1, start + 25_001)), 3)
-    assert [line.seq for line in harness.store.events(start, 1)] == [start + 1]
+    assert [event.seq for event in harness.store.events(start, 1)] == [start + 1]
     for limit in (10_001, 0, -1):
         refused(harness, "invalid_request", harness.store.events, 0, limit)
         refused(harness, "invalid_request", harness.store.poll_feed, "f", limit=limit)
@@ -257,8 +257,8 @@ def test_b19_following_a_feed(harness: StoreHarness) -> None:
             assert page.next == (page.items[-1].cursor if page.items else after)
             seen += [item.cursor for item in page.items]
             after = page.next
-        for one in work:
-            one.result()
+        for future in work:
+            future.result()
     assert seen == list(range(1, publishers * each + 1))
     assert (harness.store.poll_feed("f", after).items, harness.store.poll_feed("f", after).next) == (
         [],

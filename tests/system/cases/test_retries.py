@@ -11,8 +11,8 @@ import pytest
 from tessera.queue.retry_delay import delay_seconds
 from tests.support.harness import StoreHarness
 from tests.support.refusals import dump, refused
-from tests.system.cases.mortal import Mortal
-from tests.system.cases.races import rounds, together
+from tests.system.cases.crashable_store import CrashableStore
+from tests.system.cases.races import rounds, run_concurrently
 
 
 def test_r02_no_backoff_overflows(harness: StoreHarness) -> None:
@@ -25,8 +25,8 @@ def test_r02_no_backoff_overflows(harness: StoreHarness) -> None:
                 assert least == most / 2
     for name in ("backoff_base_seconds", "backoff_cap_seconds"):
         for number in ("1e400", "NaN", "Infinity", "-1", "1e308", "2592001"):
-            ask = f'{{"name":"q","{name}":{number}}}'.encode()
-            refused(harness, "invalid_request", harness.raw, "define_queue", ask)
+            request = f'{{"name":"q","{name}":{number}}}'.encode()
+            refused(harness, "invalid_request", harness.raw, "define_queue", request)
     harness.queue("q", max_attempts=20, backoff_base_seconds=2_592_000, backoff_cap_seconds=2_592_000)
     harness.enqueue()
     for _ in range(19):
@@ -43,8 +43,12 @@ def test_r03_poison_task_is_dead_lettered(harness: StoreHarness) -> None:
         harness.world.pass_seconds(10)
         assert harness.store.reap() == 1
         assert harness.store.task(task_id).failures == lapses
-    story = harness.story(task_id)
-    assert (harness.state(task_id), story.count("lease_lapsed"), story.count("dead_lettered")) == (
+    event_types = harness.story(task_id)
+    assert (
+        harness.state(task_id),
+        event_types.count("lease_lapsed"),
+        event_types.count("dead_lettered"),
+    ) == (
         "dead",
         3,
         1,
@@ -56,12 +60,12 @@ def test_r03_poison_task_is_dead_lettered(harness: StoreHarness) -> None:
 
 def test_r05_reaper_may_crash_anywhere(harness: StoreHarness) -> None:
     """R05: a crashed reaper leaves no lock or partial work, and the next one expires each lease once."""
-    mortal = Mortal(harness)
+    crashable = CrashableStore(harness)
     crashes = 0
     for nth in range(1, 20):
         lapsed = [harness.leased().task_id for _ in range(3)]
         harness.world.pass_seconds(10)
-        if not mortal.dies_in(lambda: harness.store.reap(), nth):
+        if not crashable.crash_during(lambda: harness.store.reap(), nth):
             break
         crashes += 1
         assert harness.store.reap() in {0, 3}
@@ -79,7 +83,7 @@ def test_r05_concurrent_reapers(harness: StoreHarness) -> None:
         for _ in rounds(5, 50):
             lapsed = [harness.leased().task_id for _ in range(20)]
             harness.world.pass_seconds(10)
-            assert sum(together([harness.store.reap, other.reap])) == 20
+            assert sum(run_concurrently([harness.store.reap, other.reap])) == 20
             for task_id in lapsed:
                 assert harness.story(task_id).count("lease_lapsed") == 1
                 harness.store.cancel(task_id, "done with")
@@ -101,7 +105,7 @@ def test_r07_retry_does_not_release_dependents(harness: StoreHarness) -> None:
             harness.ok(lease) if end == "done" else harness.fail(lease)
         assert harness.state(first) == end
         assert harness.story(second) == ["enqueued", "dependencies_met"]
-        assert [one.state for one in harness.claim(kinds=["second"]).dependencies] == [end]
+        assert [dependency.state for dependency in harness.claim(kinds=["second"]).dependencies] == [end]
 
 
 def test_r08_retry_races_with_duplicate_enqueue(harness: StoreHarness) -> None:
@@ -110,7 +114,7 @@ def test_r08_retry_races_with_duplicate_enqueue(harness: StoreHarness) -> None:
     for number in rounds(20, 200):
         lease = harness.leased(task_id=f"t{number}")
         at = lease.task_id, 1, None, f"i{number}"
-        failed, *enqueued = together(
+        failed, *enqueued = run_concurrently(
             [
                 partial(harness.store.submit, *at, ok=False),
                 *[partial(harness.enqueue, task_id=lease.task_id)] * 3,
@@ -147,16 +151,16 @@ def test_r09_dead_letter_and_tombstone_are_atomic(
     stray.execute("insert into records values ('negative.knowledge', ?, 1, '{}', 0)", (lease.task_id,))
     if way == "lapse":
         harness.world.pass_seconds(10)
-    act = {
+    action = {
         "submit": partial(harness.store.submit, lease.task_id, 1, None, "i", ok=False),
         "lapse": harness.store.reap,
     }[way]
     with caplog.at_level(logging.CRITICAL, "tessera"):
-        refused(harness, "internal", act)
+        refused(harness, "internal", action)
     assert harness.state(lease.task_id) == "leased"
     stray.execute("delete from records")
     stray.close()
-    act()
+    action()
     assert harness.state(lease.task_id) == "dead"
     assert harness.story(lease.task_id).count("dead_lettered") == 1
     assert len(dump(harness.path)["records"]) == 1
@@ -171,7 +175,9 @@ def test_r10_corrupt_task_does_not_block_queue(harness: StoreHarness) -> None:
         bad = harness.enqueue(priority=9)
         good = [harness.enqueue() for _ in range(5)]
         file = apsw.Connection(str(harness.path))
-        file.execute(f"update briefs set brief = {corrupt_brief} where serial = (select max(serial) from briefs) - 5")
+        file.execute(
+            f"update briefs set brief = {corrupt_brief} where serial = (select max(serial) from briefs) - 5"
+        )
         file.close()
         assert harness.store.task(bad).brief is None
         assert harness.store.health().queues["q"].ready == 6

@@ -46,7 +46,7 @@ def test_d01_parent_counts_each_child_once(harness: StoreHarness) -> None:
     harness.store.cancel(children[2], "r")
     assert (harness.state("p"), harness.store.task("p").pending_children) == ("ready", 0)
     assert harness.story("p").count("parent_ready") == 1
-    assert [(one.state, one.output) for one in harness.claim().children] == [
+    assert [(child.state, child.output) for child in harness.claim().children] == [
         ("done", "of a"),
         ("dead", None),
         ("cancelled", None),
@@ -59,7 +59,7 @@ def test_d04_a_waiting_parent_is_never_leased(harness: StoreHarness) -> None:
     harness.store.split("p", 1, [{**CHILD, "priority": -n, "after": [n - 1] if n else []} for n in range(4)])
     for _ in range(4):
         claims = [harness.store.claim("q", f"w{number}") for number in range(8)]
-        (lease,) = [one for one in claims if one is not None]
+        (lease,) = [lease for lease in claims if lease is not None]
         assert lease.kind == "c"
         assert harness.store.claim("q", "w", kinds=["p"]) is None
         harness.ok(lease)
@@ -75,8 +75,13 @@ def test_d05_the_reaper_releases_dependents(harness: StoreHarness) -> None:
     assert harness.store.reap() == 1
     assert (harness.state(first), harness.state(second)) == ("dead", "ready")
     assert harness.story(second) == ["enqueued", "dependencies_met"]
-    (dependency,) = harness.claim().dependencies
-    assert (dependency.task_id, dependency.state, dependency.output, dependency.result_id) == (first, "dead", None, None)
+    (dep,) = harness.claim().dependencies
+    assert (dep.task_id, dep.state, dep.output, dep.result_id) == (
+        first,
+        "dead",
+        None,
+        None,
+    )
 
 
 def test_d09_a_dependency_must_exist(harness: StoreHarness) -> None:
@@ -94,8 +99,8 @@ def test_d09_a_dependency_must_exist(harness: StoreHarness) -> None:
         refused(harness, "not_found", key.enqueue, queue="q", kind="k", brief={}, depends_on=depends_on)
     for depends_on in (["h"], ["a", "h"], ["nope", "h"]):
         task = dict(queue="q", kind="k", brief={}, depends_on=depends_on)
-        refusal = refused(harness, "forbidden", key.enqueue, task)
-        assert "hidden" not in refusal.detail
+        error = refused(harness, "forbidden", key.enqueue, task)
+        assert "hidden" not in error.detail
     assert harness.store.task(harness.enqueue(depends_on=["a", "a"])).pending_deps == 1
     assert harness.store.task(harness.enqueue(depends_on=[])).state == "ready"
 
@@ -134,9 +139,9 @@ def test_d11_already_ended_dependency(harness: StoreHarness, end: str) -> None:
     assert (free.state, free.pending_deps) == ("ready", 0)
     assert (mixed.state, mixed.pending_deps, mixed.depends_on) == ("waiting", 1, [first, unfinished])
     output = f"out of {first}" if end == "done" else None
-    assert [(one.state, one.output) for one in harness.claim(kinds=["k"]).dependencies] == [(end, output)]
+    assert [(dep.state, dep.output) for dep in harness.claim(kinds=["k"]).dependencies] == [(end, output)]
     harness.ok(harness.claim(kinds=["open"]), "late")
-    assert [(one.state, one.output) for one in harness.claim().dependencies] == [
+    assert [(dep.state, dep.output) for dep in harness.claim().dependencies] == [
         (end, output),
         ("done", "late"),
     ]
@@ -150,7 +155,7 @@ def test_d12_all_children_cancelled(harness: StoreHarness) -> None:
         assert harness.state("p") == "waiting"
         harness.store.cancel(child, "r")
         assert harness.store.task("p").pending_children == left
-    assert [one.state for one in harness.claim(kinds=["p"]).children] == ["cancelled"] * 3
+    assert [child.state for child in harness.claim(kinds=["p"]).children] == ["cancelled"] * 3
 
 
 def test_d13_resume_applies_only_to_named_park(harness: StoreHarness) -> None:
@@ -163,7 +168,7 @@ def test_d13_resume_applies_only_to_named_park(harness: StoreHarness) -> None:
     harness.store.resume(task_id, "second", 2)
     for park in (1, 2, 3, None):
         refused(harness, "invalid_state", harness.store.resume, task_id, "stray", park)
-    assert [(one.park, one.input) for one in harness.claim().inputs] == [(1, "first"), (2, "second")]
+    assert [(entry.park, entry.input) for entry in harness.claim().inputs] == [(1, "first"), (2, "second")]
 
 
 def test_d15_parks_survive_restart(harness: StoreHarness) -> None:
@@ -171,7 +176,7 @@ def test_d15_parks_survive_restart(harness: StoreHarness) -> None:
     timed = harness.parked(resume_within=60).task_id
     first, second = harness.parked().task_id, harness.parked(input_schema={"type": "string"}).task_id
     harness.reopened()
-    assert {harness.store.task(one).wait_reason for one in (timed, first, second)} == {"input"}
+    assert {harness.store.task(id_).wait_reason for id_ in (timed, first, second)} == {"input"}
     assert harness.store.task(timed).resume_at == harness.after(60)
     harness.world.pass_seconds(60)
     harness.store.resume(first, {"n": 1})
@@ -179,13 +184,14 @@ def test_d15_parks_survive_restart(harness: StoreHarness) -> None:
     refused(harness, "invalid_request", harness.store.resume, second, 5)
     harness.store.resume(second, "text")
     got = {
-        lease.task_id: [one.input for one in lease.inputs] for lease in [harness.claim() for _ in range(3)]
+        lease.task_id: [entry.input for entry in lease.inputs]
+        for lease in [harness.claim() for _ in range(3)]
     }
     assert got == {timed: [{"timed_out": True}], first: [{"n": 1}], second: ["text"]}
     harness.store.park(first, 2, "again")
     harness.reopened()
     harness.store.resume(first, {"n": 2})
-    assert [one.input for one in harness.claim().inputs] == [{"n": 1}, {"n": 2}]
+    assert [entry.input for entry in harness.claim().inputs] == [{"n": 1}, {"n": 2}]
 
 
 def test_d17_permissions_are_checked_per_request(harness: StoreHarness) -> None:

@@ -7,7 +7,7 @@ from functools import partial
 from tessera.queue.models import Receipt, TaskView
 from tests.support.harness import StoreHarness
 from tests.support.refusals import dump, refused
-from tests.system.cases.races import rounds, together
+from tests.system.cases.races import rounds, run_concurrently
 
 
 def test_d06_a_dependent_enqueued_while_its_dependencies_end(harness: StoreHarness) -> None:
@@ -17,13 +17,13 @@ def test_d06_a_dependent_enqueued_while_its_dependencies_end(harness: StoreHarne
     for number in rounds(15, 500):
         leases = [harness.leased(task_id=f"a{number}-{n}", kind="a") for n in range(5)]
         ids = [lease.task_id for lease in leases]
-        acts = [partial(harness.ok, lease, lease.task_id) for lease in leases]
-        *_, task_id = together([*acts, partial(harness.enqueue, depends_on=ids)])
+        actions = [partial(harness.ok, lease, lease.task_id) for lease in leases]
+        *_, task_id = run_concurrently([*actions, partial(harness.enqueue, depends_on=ids)])
         task = harness.store.task(task_id)
         assert (task.state, task.pending_deps, task.wait_reason) == ("ready", 0, None)
         assert harness.story(task_id).count("dependencies_met") <= 1
         lease = harness.claim()
-        assert [(one.task_id, one.output) for one in lease.dependencies] == [(one, one) for one in ids]
+        assert [(dep.task_id, dep.output) for dep in lease.dependencies] == [(id_, id_) for id_ in ids]
         harness.ok(lease)
 
 
@@ -37,8 +37,10 @@ def test_d07_cancel_races_with_dependency_submit(harness: StoreHarness) -> None:
         dependent = harness.enqueue(depends_on=[lease.task_id])
         submit = partial(harness.store.submit, lease.task_id, 1, "out", f"i{number}")
         cancel = partial(harness.store.cancel, lease.task_id, "r")
-        acts = [submit, cancel] if number % 2 else [cancel, submit]
-        submitted, cancelled = together(acts) if number % 2 else reversed(together(acts))
+        actions = [submit, cancel] if number % 2 else [cancel, submit]
+        submitted, cancelled = (
+            run_concurrently(actions) if number % 2 else reversed(run_concurrently(actions))
+        )
         state = harness.state(lease.task_id)
         won.add(state)
         if state == "done":
@@ -48,8 +50,8 @@ def test_d07_cancel_races_with_dependency_submit(harness: StoreHarness) -> None:
             assert isinstance(cancelled, TaskView)
             assert submitted == "stale_lease"
         assert harness.story(dependent) == ["enqueued", "dependencies_met"]
-        (dependency,) = harness.claim(kinds=["k"]).dependencies
-        assert (dependency.state, dependency.output) == (state, "out" if state == "done" else None)
+        (dep,) = harness.claim(kinds=["k"]).dependencies
+        assert (dep.state, dep.output) == (state, "out" if state == "done" else None)
     assert won <= {"done", "cancelled"}
 
 
@@ -58,11 +60,11 @@ def test_d16_sixteen_resumes_of_one_park(harness: StoreHarness) -> None:
     keys = harness.key(), harness.key()
     for _ in rounds(8, 200):
         task_id = harness.parked().task_id
-        answers = together([partial(keys[n % 2].resume, task_id, {"n": n}) for n in range(16)])
-        (winner,) = [n for n, answer in enumerate(answers) if isinstance(answer, TaskView)]
-        assert answers.count("invalid_state") == 15
+        responses = run_concurrently([partial(keys[n % 2].resume, task_id, {"n": n}) for n in range(16)])
+        (winner,) = [n for n, response in enumerate(responses) if isinstance(response, TaskView)]
+        assert responses.count("invalid_state") == 15
         lease = harness.claim()
-        assert [one.input for one in lease.inputs] == [{"n": winner}]
+        assert [entry.input for entry in lease.inputs] == [{"n": winner}]
         assert harness.story(task_id).count("resumed") == 1
         harness.ok(lease)
 
@@ -73,10 +75,10 @@ def test_d16_resume_races_with_park_timeout(harness: StoreHarness) -> None:
         for number in rounds(12, 200):
             task_id = harness.parked(resume_within=5).task_id
             harness.world.pass_seconds(5 if number % 3 else 4.999999)
-            answers = together([partial(harness.store.resume, task_id, "human"), reaper.reap])
+            responses = run_concurrently([partial(harness.store.resume, task_id, "human"), reaper.reap])
             inputs = [row[2] for row in dump(harness.path)["task_inputs"] if row[0] == number + 1]
             assert inputs == (['{"timed_out":true}'] if number % 3 else ['"human"'])
-            assert (answers[0] == "invalid_state") is bool(number % 3)
+            assert (responses[0] == "invalid_state") is bool(number % 3)
             harness.store.cancel(task_id, "done with")
 
 
@@ -87,7 +89,7 @@ def test_d19_cancel_reports_its_outcome(harness: StoreHarness) -> None:
     for number in rounds(30, 1_000):
         lease = harness.leased()
         ok = bool(number % 2)
-        submitted, cancelled = together(
+        submitted, cancelled = run_concurrently(
             [
                 partial(harness.store.submit, lease.task_id, 1, None, f"i{number}", ok=ok),
                 partial(harness.store.cancel, lease.task_id, "r"),

@@ -77,19 +77,19 @@ def test_w16_one_daemon_of_many(daemon: Daemon) -> None:
     """
     services = [daemon.popen() for _ in range(10)]
     try:
-        until(lambda: sum(one.poll() is None for one in services) == 1, "nine to give up")
-        losers = [one for one in services if one.poll() is not None]
-        assert [one.returncode for one in losers] == [1] * 9
-        assert all("another wake service holds" in one.stderr.read() for one in losers)
+        until(lambda: sum(process.poll() is None for process in services) == 1, "nine to give up")
+        losers = [process for process in services if process.poll() is not None]
+        assert [process.returncode for process in losers] == [1] * 9
+        assert all("another wake service holds" in process.stderr.read() for process in losers)
         until(daemon.socket.exists, "the winner's socket")
-        assert daemon.client.ping()["pid"] in [one.pid for one in services]
+        assert daemon.client.ping()["pid"] in [process.pid for process in services]
     finally:
-        for one in services:
-            one.kill()
-            one.communicate()
+        for process in services:
+            process.kill()
+            process.communicate()
 
 
-@pytest.mark.parametrize("kind", ["file", "folder", "link", "long"])
+@pytest.mark.parametrize("kind", ["file", "directory", "link", "long"])
 def test_w16_unusable_socket_path(daemon: Daemon, kind: str) -> None:
     """W16: the service exits if its socket path is too long or is a file, directory or link, which it
     keeps.
@@ -101,13 +101,13 @@ def test_w16_unusable_socket_path(daemon: Daemon, kind: str) -> None:
         run.mkdir(mode=0o700)
         {
             "file": lambda: daemon.socket.write_text("mine"),
-            "folder": daemon.socket.mkdir,
+            "directory": daemon.socket.mkdir,
             "link": lambda: daemon.socket.symlink_to("elsewhere"),
         }[kind]()
     process = daemon.popen()
-    _, said = process.communicate(timeout=20)
+    _, output = process.communicate(timeout=20)
     assert process.returncode == 1
-    assert ("longer than" if kind == "long" else "is not a socket") in said
+    assert ("longer than" if kind == "long" else "is not a socket") in output
     if kind != "long":
         assert os.path.lexists(daemon.socket)
 
@@ -167,4 +167,4 @@ def test_w17_flood_at_a_blocked_endpoint(room: Room, seconds: int) -> None:
         room.pass_seconds(2)
     assert [text[14:32] for text in seat.submitted[1:]] == sent
     receipts = [room.message(message_id) for message_id in sent]
-    assert {(one["state"], one["total_attempts"]) for one in receipts} == {("injected", 1)}
+    assert {(receipt["state"], receipt["total_attempts"]) for receipt in receipts} == {("injected", 1)}

@@ -71,7 +71,7 @@ def test_w05_ignored_enter_is_repeated(daemon: Daemon, tmux: Tmux) -> None:
     attach(daemon, tmux, pane, "--bracketed", "--ack-mode", "injected")
     sent = daemon.send("k")
     message = daemon.until_state(sent["message_id"], "injected")
-    assert [one["reason"] for one in message["attempts"]] == [None]
+    assert [attempt["reason"] for attempt in message["attempts"]] == [None]
     assert [line["event"] for line in log.lines()] == ["start", "paste", "ignored", "submit"]
 
 
@@ -88,7 +88,7 @@ def test_w07_key_names_are_text(daemon: Daemon, tmux: Tmux) -> None:
 
 
 @pytest.mark.parametrize("options", [[], ["--placeholder"], ["--chunks", "7"]], ids=str)
-def test_w08_eight_kibibytes(daemon: Daemon, tmux: Tmux, options: list[str]) -> None:
+def test_w08_maximum_size_body(daemon: Daemon, tmux: Tmux, options: list[str]) -> None:
     """W08: a maximum-size body is submitted once, whether the composer shows it, its end or a placeholder.
 
     The body has 200 lines with tabs, CRLF, control bytes, and wide and combining characters.

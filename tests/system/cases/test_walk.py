@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.harness import StoreHarness
 from tests.system.cases.races import rounds
-from tests.system.cases.walk import Walk, must_hold
+from tests.system.cases.random_walk import RandomWalk, assert_invariants
 
 
 @pytest.mark.parametrize("seed", rounds(3, 20))
@@ -15,8 +15,8 @@ def test_q20_state_and_lease_always_agree(harness: StoreHarness, seed: int) -> N
 
     The store's other invariants hold too.
     """
-    walk = Walk(harness, seed)
+    walk = RandomWalk(harness, seed)
     for _ in rounds(150, 1_000):
         walk.step()
-        must_hold(harness.path)
-    assert {line.type for line in harness.log()} >= {"claimed", "submitted", "cancelled", "lease_lapsed"}
+        assert_invariants(harness.path)
+    assert {event.type for event in harness.log()} >= {"claimed", "submitted", "cancelled", "lease_lapsed"}

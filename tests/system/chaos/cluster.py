@@ -20,7 +20,12 @@ from tessera.testing_postgres import Server, on_database
 
 DATABASE = "tessera"
 EXIT_TIMEOUT_SECONDS = 30
-SETTINGS = {**DEFAULT_SETTINGS, "max_wal_senders": "4", "wal_keep_size": "256MB", "log_min_messages": "warning"}
+SETTINGS = {
+    **DEFAULT_SETTINGS,
+    "max_wal_senders": "4",
+    "wal_keep_size": "256MB",
+    "log_min_messages": "warning",
+}
 
 
 class Cluster(Server):
@@ -74,7 +79,7 @@ def pair() -> Iterator[tuple[Cluster, Cluster, str]]:
         stack.callback(standby.throw_away)
         stack.enter_context(primary)
         primary.ask(f"create database {DATABASE}")
-        stand_by(standby, primary)
+        attach_standby(standby, primary)
         hosts = f"{primary.folder},{standby.folder}"
         yield (
             primary,
@@ -83,7 +88,7 @@ def pair() -> Iterator[tuple[Cluster, Cluster, str]]:
         )
 
 
-def stand_by(standby: Cluster, primary: Cluster) -> None:
+def attach_standby(standby: Cluster, primary: Cluster) -> None:
     """Attach a synchronous standby, so that the primary acknowledges only commits that both have on disk."""
     standby.follow(primary)
     primary.ask("alter system set synchronous_standby_names = 'standby'")

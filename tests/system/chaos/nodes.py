@@ -25,9 +25,9 @@ def free_port() -> int:
 class Node:
     """A `tessera serve` process."""
 
-    def __init__(self, name: str, store: str, folder: Path) -> None:
+    def __init__(self, name: str, store: str, directory: Path) -> None:
         self.name = name
-        self.log = folder / f"{name}.log"
+        self.log = directory / f"{name}.log"
         self._store = store
         self._port = free_port()
         self._process: subprocess.Popen[str] | None = None
@@ -91,12 +91,12 @@ class Node:
 class Worker:
     """A worker process that uses any available node and records its responses in a journal."""
 
-    def __init__(self, name: str, nodes: list[Node], folder: Path) -> None:
-        self.said: list[dict[str, Any]] = []
-        self._diary = folder / f"{name}.diary"
-        self._diary.touch()
+    def __init__(self, name: str, nodes: list[Node], directory: Path) -> None:
+        self.entries: list[dict[str, Any]] = []
+        self._journal = directory / f"{name}.journal"
+        self._journal.touch()
         self._read = 0
-        self._log = folder / f"{name}.log"
+        self._log = directory / f"{name}.log"
         with self._log.open("a") as log:
             self._process = subprocess.Popen(
                 [
@@ -104,23 +104,23 @@ class Worker:
                     "-m",
                     "tests.system.chaos.worker",
                     name,
-                    str(self._diary),
+                    str(self._journal),
                     *(node.url for node in nodes),
                 ],
                 stdin=subprocess.PIPE,
                 stderr=log,
                 cwd=Path(__file__).parents[3],
-                env={**os.environ, "TESSERA_KEY": (folder / "key").read_text()},
+                env={**os.environ, "TESSERA_KEY": (directory / "key").read_text()},
             )
 
-    def look(self) -> None:
+    def read_journal(self) -> None:
         """Load new journal entries, leaving an incomplete last line for the next call."""
-        with self._diary.open("rb") as file:
+        with self._journal.open("rb") as file:
             file.seek(self._read)
             complete_lines = file.read().rpartition(b"\n")[0]
         if complete_lines:
             self._read += len(complete_lines) + 1
-            self.said += [json.loads(line) for line in complete_lines.splitlines()]
+            self.entries += [json.loads(line) for line in complete_lines.splitlines()]
 
     def signal(self, number: signal.Signals) -> None:
         """Send a signal, such as SIGSTOP or SIGCONT."""
@@ -133,15 +133,15 @@ class Worker:
     def kill(self) -> None:
         """Kill the worker with SIGKILL, as the out-of-memory killer would."""
         self._process.kill()
-        self._leave()
+        self._wait_for_exit()
 
     def stop(self) -> None:
         """Let the worker finish its current task, and assert that it exits with 0."""
         assert self._process.stdin is not None
         self._process.stdin.close()
-        assert self._leave() == 0, self._log.read_text()
+        assert self._wait_for_exit() == 0, self._log.read_text()
 
-    def _leave(self) -> int:
+    def _wait_for_exit(self) -> int:
         assert self._process.stdin is not None
         code = self._process.wait(90)
         self._process.stdin.close()

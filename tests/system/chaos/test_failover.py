@@ -5,22 +5,22 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from tests.system.chaos.checks import assert_whole
-from tests.system.chaos.cluster import Cluster, pair, stand_by
-from tests.system.chaos.storm import AFTER
-from tests.system.chaos.town import Town, town
+from tests.system.chaos.checks import assert_consistent
+from tests.system.chaos.cluster import Cluster, attach_standby, pair
+from tests.system.chaos.deployment import Deployment, running_deployment
+from tests.system.chaos.faults import SUBMITS_PER_STEP
 
 ROUNDS = 10 if os.environ.get("TESSERA_LONG") == "1" else 1
 
 
-def fail_over(there: Town, primary: Cluster, standby: Cluster) -> None:
+def fail_over(deployment: Deployment, primary: Cluster, standby: Cluster) -> None:
     """Kill the primary and promote the standby, turning off synchronous replication as it has no standby."""
-    there.progress(AFTER)
+    deployment.wait_for_submits(SUBMITS_PER_STEP)
     primary.kill()
     standby.promote()
     standby.ask("alter system reset synchronous_standby_names")
     standby.ask("select pg_reload_conf()")
-    there.progress(4 * AFTER)
+    deployment.wait_for_submits(4 * SUBMITS_PER_STEP)
 
 
 def test_n02_postgres_failover_loses_nothing(tmp_path: Path) -> None:
@@ -28,14 +28,17 @@ def test_n02_postgres_failover_loses_nothing(tmp_path: Path) -> None:
 
     Every acknowledged submit is stored once, and every receipt can be recomputed.
     """
-    with pair() as (primary, standby, dsn), town(dsn, tmp_path, nodes=2, workers=3) as there:
-        pids = [node.pid for node in there.nodes]
+    with (
+        pair() as (primary, standby, dsn),
+        running_deployment(dsn, tmp_path, nodes=2, workers=3) as deployment,
+    ):
+        pids = [node.pid for node in deployment.nodes]
         for _ in range(ROUNDS - 1):
-            fail_over(there, primary, standby)
+            fail_over(deployment, primary, standby)
             primary, standby = standby, primary
-            stand_by(standby, primary)
-        fail_over(there, primary, standby)
-        there.finish()
-        assert_whole(there)
-        assert [node.pid for node in there.nodes] == pids
-        assert all(node.is_up() for node in there.nodes)
+            attach_standby(standby, primary)
+        fail_over(deployment, primary, standby)
+        deployment.finish()
+        assert_consistent(deployment)
+        assert [node.pid for node in deployment.nodes] == pids
+        assert all(node.is_up() for node in deployment.nodes)

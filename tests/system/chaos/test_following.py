@@ -14,10 +14,10 @@ from tessera.library import Tessera
 from tessera.queue.models import Event
 
 NODES, EVENTS = (8, 110_000) if os.environ.get("TESSERA_LONG") == "1" else (4, 2_000)
-PATIENCE_SECONDS = 900
+TIMEOUT_SECONDS = 900
 
 
-def read_on(store: Tessera, read: list[Event], limit: int) -> bool:
+def read_next_page(store: Tessera, read: list[Event], limit: int) -> bool:
     """Append the next page of events to `read`. Return True if the page was not empty."""
     page = store.events(after=read[-1].seq if read else 0, limit=limit)
     read += page
@@ -37,11 +37,11 @@ def test_n03_postgres_a_follower_misses_nothing(dsn: str) -> None:
             for n in range(NODES)
         ]
         followed: list[list[Event]] = [[], []]
-        end = time.monotonic() + PATIENCE_SECONDS
+        end = time.monotonic() + TIMEOUT_SECONDS
         try:
             while any(writer.poll() is None for writer in writers):
                 assert time.monotonic() < end
-                found = [read_on(store, followed[0], 7), read_on(other, followed[1], 10_000)]
+                found = [read_next_page(store, followed[0], 7), read_next_page(other, followed[1], 10_000)]
                 if not any(found):
                     time.sleep(0.001)
             assert [writer.returncode for writer in writers] == [0] * NODES
@@ -49,12 +49,12 @@ def test_n03_postgres_a_follower_misses_nothing(dsn: str) -> None:
             for writer in writers:
                 writer.kill()
                 writer.wait()
-        whole: list[Event] = []
-        for read in (*followed, whole):
-            while read_on(store, read, 10_000):
+        all_events: list[Event] = []
+        for read in (*followed, all_events):
+            while read_next_page(store, read, 10_000):
                 pass
 
-    assert len(whole) > EVENTS
-    assert followed[0] == whole
-    assert followed[1] == whole
-    assert all(earlier.seq < later.seq and earlier.at <= later.at for earlier, later in pairwise(whole))
+    assert len(all_events) > EVENTS
+    assert followed[0] == all_events
+    assert followed[1] == all_events
+    assert all(earlier.seq < later.seq and earlier.at <= later.at for earlier, later in pairwise(all_events))

@@ -42,16 +42,16 @@ def test_postgres_guide_commands_succeed(tmp_path: Path) -> None:
             start_new_session=True,
         )
         try:
-            said, _ = shell.communicate(timeout=120)
+            output, _ = shell.communicate(timeout=120)
         finally:
             if shell.poll() is None:
                 os.killpg(shell.pid, signal.SIGKILL)
-    assert shell.returncode == 0, said
-    assert '"claimed_at"' in said
-    assert '"replayed":false' in said
-    assert "Earlier tokens are rejected" in said
-    assert said.count("The store passed all checks.") == 2
-    assert "FAILED verification" not in said
+    assert shell.returncode == 0, output
+    assert '"claimed_at"' in output
+    assert '"replayed":false' in output
+    assert "Earlier tokens are rejected" in output
+    assert output.count("The store passed all checks.") == 2
+    assert "FAILED verification" not in output
 
 
 def test_postgres_deployment_uses_known_settings() -> None:

@@ -18,9 +18,9 @@ from tessera.queue.models import Lease, Receipt
 from tessera.storage.postgres.connection import ENGINE
 from tessera.testing_postgres import database
 from tests.service.running import Aside
+from tests.system.chaos.faults import TERMINATE_BACKENDS
 from tests.system.chaos.nodes import Node
-from tests.system.chaos.storm import BACKENDS
-from tests.system.race.crew import at_once, together
+from tests.system.race.concurrency import run_concurrently, run_in_threads
 
 LONG_LEASE = {"lease_seconds": 3_600, "heartbeat_seconds": 600}
 SOON_SECONDS = 2.0  # a node that relied on polling would take longer (see LISTEN_SECONDS)
@@ -36,10 +36,10 @@ def shared(postgres: str) -> Iterator[str]:
 @pytest.fixture(scope="module")
 def nodes(shared: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Tessera]]:
     """Admin clients of two services on the shared database, with retries disabled."""
-    folder = tmp_path_factory.mktemp("nodes")
+    directory = tmp_path_factory.mktemp("nodes")
     with tessera.open(shared) as store:
         key = store.issue_key(scopes=["admin", "store"]).key
-    running = [Node(f"node-{n}", shared, folder) for n in range(2)]
+    running = [Node(f"node-{n}", shared, directory) for n in range(2)]
     with ExitStack() as stack:
         for node in running:
             stack.callback(node.kill)
@@ -61,12 +61,12 @@ def test_n05_postgres_revoked_key_is_rejected_by_all_nodes(nodes: list[Tessera])
 
 def test_n06_postgres_waiting_claims_are_notified(nodes: list[Tessera]) -> None:
     """N06: a claim waiting at one node gets a task enqueued at the other before its next poll."""
-    nodes[0].define_queue("told", **LONG_LEASE)
+    nodes[0].define_queue("notified", **LONG_LEASE)
     for _ in range(3):
-        waiting = Aside(nodes[1].claim, "told", "w", wait_seconds=20)
+        waiting = Aside(nodes[1].claim, "notified", "w", wait_seconds=20)
         nodes[1].counts()  # give the waiting claim time to arrive
         start = monotonic()
-        task_id = nodes[0].enqueue(queue="told", kind="k", brief={})
+        task_id = nodes[0].enqueue(queue="notified", kind="k", brief={})
         lease = waiting.result()
         assert lease.task_id == task_id
         assert monotonic() - start < SOON_SECONDS
@@ -93,11 +93,11 @@ def test_n07_postgres_concurrent_duplicates_apply_once(nodes: list[Tessera]) -> 
     for number in range(10):
         task_id, key = f"twice-{number}", f"twice:{number}"
         spec = {"queue": "twice", "kind": "k", "brief": {}, "task_id": task_id}
-        assert at_once(4, lambda n, spec=spec: nodes[n % 2].enqueue(spec)) == [task_id] * 4
+        assert run_in_threads(4, lambda n, spec=spec: nodes[n % 2].enqueue(spec)) == [task_id] * 4
         nodes[0].enqueue(queue="twice", kind="k", brief={}, priority=-1)  # must stay unclaimed
-        leases = at_once(4, lambda n, key=key: nodes[n % 2].claim("twice", "w", idempotency_key=key))
+        leases = run_in_threads(4, lambda n, key=key: nodes[n % 2].claim("twice", "w", idempotency_key=key))
         assert {(lease.task_id, lease.fencing_token) for lease in leases} == {(task_id, 1)}
-        receipts = at_once(
+        receipts = run_in_threads(
             4, lambda n, task_id=task_id, key=key: nodes[n % 2].submit(task_id, 1, {"by": n}, key)
         )
         assert len({receipt.sha256 for receipt in receipts}) == 1
@@ -146,8 +146,8 @@ def test_n09_postgres_concurrent_reapers_expire_a_lease_once(shared: str) -> Non
         stores[0].define_queue("lapse", **{**quick, **LONG_LEASE})
         reaps = [store.reap for store in stores]
         claims = [lambda store=store: store.claim_batch("lapse", "heir", 40) for store in stores]
-        answers = together([*reaps, *claims])
-        reclaimed = [lease.task_id for leases in answers[4:] for lease in leases]
+        responses = run_concurrently([*reaps, *claims])
+        reclaimed = [lease.task_id for leases in responses[4:] for lease in leases]
         reclaimed += [lease.task_id for lease in stores[0].claim_batch("lapse", "heir", 40)]
 
         assert sorted(reclaimed) == sorted(ids)
@@ -163,7 +163,7 @@ def test_n10_postgres_terminated_connections_cause_no_errors(nodes: list[Tessera
             waiting = Aside(nodes[1].claim, "ended", "w", wait_seconds=20)
             for node in nodes:
                 node.counts()
-            ended = connection.execute(f"{BACKENDS} and datname = current_database()").fetchone()
+            ended = connection.execute(f"{TERMINATE_BACKENDS} and datname = current_database()").fetchone()
             assert ended is not None
             assert ended[0] > 0
             for node in nodes:
@@ -175,14 +175,14 @@ def test_n10_postgres_terminated_connections_cause_no_errors(nodes: list[Tessera
             nodes[1].submit(task_id, lease.fencing_token, {}, f"ended:{task_id}")
 
 
-def patiently(act: Callable[[], Receipt]) -> Receipt:
+def retry_while_unavailable(action: Callable[[], Receipt]) -> Receipt:
     """Retry an action for up to 30 seconds while it fails with a definite `Unavailable`."""
     end = monotonic() + 30
     while True:
         try:
-            return act()
-        except Unavailable as refusal:
-            if not refusal.definite or monotonic() > end:
+            return action()
+        except Unavailable as error:
+            if not error.definite or monotonic() > end:
                 raise
 
 
@@ -224,7 +224,7 @@ def test_n12_postgres_a_silent_node_loses_its_locks(nodes: list[Tessera], shared
             silent.pgconn.send_query_params(statement.encode(), None)
         silent.pgconn.send_flush_request()
         silent.pgconn.flush()
-        receipt = patiently(lambda: nodes[1].submit(task_id, 1, {}, "silent-submit"))
+        receipt = retry_while_unavailable(lambda: nodes[1].submit(task_id, 1, {}, "silent-submit"))
         silent.pgconn.finish()
     assert (receipt.ok, receipt.replayed) == (True, False)
     assert nodes[1].task(task_id).priority == 0

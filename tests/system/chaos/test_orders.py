@@ -15,7 +15,7 @@ import tessera
 from tessera.library import Tessera
 from tessera.queue.models import Receipt
 from tessera.records.models import RecordVersion
-from tests.system.race.crew import together
+from tests.system.race.concurrency import run_concurrently
 
 ROUNDS = 200 if os.environ.get("TESSERA_LONG") == "1" else 15
 KEYS = [f"key-{n}" for n in range(6)]
@@ -44,7 +44,7 @@ def test_n04_postgres_records_in_opposite_order(nodes: list[Tessera]) -> None:
     versions: dict[str, int | None] = dict.fromkeys(KEYS)
     for number in range(1, ROUNDS + 1):
         orders = [KEYS, KEYS[::-1], KEYS[3:] + KEYS[:3], KEYS[::-1]]
-        outcomes = together(
+        outcomes = run_concurrently(
             [partial(put, node, order, versions) for node, order in zip(nodes, orders, strict=True)]
         )
         done = [outcome for outcome in outcomes if isinstance(outcome, list)]
@@ -55,7 +55,7 @@ def test_n04_postgres_records_in_opposite_order(nodes: list[Tessera]) -> None:
     assert all(nodes[0].get_record("s", key).version == ROUNDS for key in KEYS)
 
 
-def hand_in(node: Tessera, leases: list[Any], names: Iterator[int]) -> list[Receipt]:
+def submit_all(node: Tessera, leases: list[Any], names: Iterator[int]) -> list[Receipt]:
     """Submit the leases in one batch, in the given order."""
     outcomes = node.submit_batch(
         [
@@ -90,9 +90,11 @@ def test_n04_postgres_children_in_opposite_order(nodes: list[Tessera]) -> None:
             [children[parent][place] for parent in (parents if place % 2 else parents[::-1])]
             for place in range(len(nodes))
         ]
-        together([partial(hand_in, node, batch, names) for node, batch in zip(nodes, batches, strict=True)])
+        run_concurrently(
+            [partial(submit_all, node, batch, names) for node, batch in zip(nodes, batches, strict=True)]
+        )
         assert {nodes[0].task(parent).state for parent in parents} == {"ready"}
-        hand_in(nodes[0], nodes[0].claim_batch("q", "w", TREES), names)
+        submit_all(nodes[0], nodes[0].claim_batch("q", "w", TREES), names)
 
     counts = nodes[0].counts(recount=True)
     assert counts.agree

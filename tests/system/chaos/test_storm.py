@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.chaos import storm
-from tests.system.chaos.checks import assert_whole
+from tests.system.chaos import faults
+from tests.system.chaos.checks import assert_consistent
 from tests.system.chaos.cluster import cluster
-from tests.system.chaos.town import town
+from tests.system.chaos.deployment import running_deployment
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
 SEEDS = [int(os.environ.get("TESSERA_CHAOS_SEED", 7))]
@@ -27,10 +27,10 @@ def test_n01_store_one_node_on_a_file(tmp_path: Path, seed: int) -> None:
     Counts match a recount, every receipt can be recomputed, and a reader of the event log sees no gaps.
     """
     workers, rounds = (16, 20) if LONG else (3, 1)
-    with town(str(tmp_path / "store.db"), tmp_path, nodes=1, workers=workers) as there:
-        storm.blow(there, storm.ON_ONE_FILE, rounds, seed)
-        there.finish()
-        assert_whole(there)
+    with running_deployment(str(tmp_path / "store.db"), tmp_path, nodes=1, workers=workers) as deployment:
+        faults.inject(deployment, faults.SQLITE_FAULTS, rounds, seed)
+        deployment.finish()
+        assert_consistent(deployment)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -40,7 +40,7 @@ def test_n01_postgres_nodes_on_one_database(tmp_path: Path, seed: int) -> None:
     Connections are also terminated, and the database is restarted after a shutdown or a crash.
     """
     nodes, workers, rounds = (3, 16, 10) if LONG else (2, 4, 1)
-    with cluster() as (server, dsn), town(dsn, tmp_path, nodes, workers, server) as there:
-        storm.blow(there, storm.ON_A_DATABASE, rounds, seed)
-        there.finish()
-        assert_whole(there)
+    with cluster() as (server, dsn), running_deployment(dsn, tmp_path, nodes, workers, server) as deployment:
+        faults.inject(deployment, faults.POSTGRES_FAULTS, rounds, seed)
+        deployment.finish()
+        assert_consistent(deployment)

@@ -17,9 +17,9 @@ THREADS = 4
 
 def write(store: tessera.Tessera, name: str, events: int) -> None:
     """Generate at least `events` events by enqueuing, claiming and submitting tasks."""
-    chance, written = random.Random(zlib.crc32(name.encode())), 0
+    rng, written = random.Random(zlib.crc32(name.encode())), 0
     while written < events:
-        size = chance.choice((1, 1, 3, 10))
+        size = rng.choice((1, 1, 3, 10))
         store.enqueue_batch([{"queue": "log", "kind": "k", "brief": {}}] * size)
         leases = store.claim_batch("log", name, size)
         for lease in leases:

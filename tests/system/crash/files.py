@@ -8,7 +8,7 @@ from collections import defaultdict
 from tests.support.raw_sql import Raw
 
 
-def assert_files_whole(connection: Raw) -> None:
+def assert_files_consistent(connection: Raw) -> None:
     """Assert that blobs, chunks, objects and buckets agree with each other.
 
     Every blob has its bytes, every chunk belongs to a blob or a staged upload, object versions have no gaps,

@@ -17,13 +17,13 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tessera.testing import DEATH
-from tests.system.crash.story import Story
+from tests.system.crash.scenario import Scenario
 
 TIMEOUT_SECONDS = 60
 
 
 @contextmanager
-def crashing_stories() -> Iterator[Callable[..., None]]:
+def crashing_scenarios() -> Iterator[Callable[..., None]]:
     """Yield a function that runs `Scenario(*arguments)` in a new process until it crashes at a given
     point.
     """
@@ -46,16 +46,16 @@ def crashing_stories() -> Iterator[Callable[..., None]]:
 def _serve() -> None:
     # One full run loads the modules that are imported lazily.
     with tempfile.TemporaryDirectory() as directory:
-        story = Story(f"{directory}/store.db", f"{directory}/answers")
-        story.tell()
-        story.store.close()
+        scenario = Scenario(f"{directory}/store.db", f"{directory}/responses")
+        scenario.run()
+        scenario.store.close()
     gc.freeze()  # otherwise the collector makes each fork copy every page
     for line in sys.stdin:
         point, *arguments = json.loads(line)
         if (child := os.fork()) == 0:
             signal.alarm(TIMEOUT_SECONDS)
             os.environ["TESSERA_CRASH_AT"] = point
-            Story(*arguments).tell()
+            Scenario(*arguments).run()
             os._exit(0)
         _, status = os.waitpid(child, 0)
         sys.stdout.write(f"{os.waitstatus_to_exitcode(status)}\n")

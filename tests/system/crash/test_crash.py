@@ -23,10 +23,10 @@ from tessera.core.errors import Unauthorized
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.testing import World
 from tests.system.crash import points
-from tests.system.crash.fork_server import crashing_stories
-from tests.system.crash.script import BEGIN_US
-from tests.system.crash.story import Story
-from tests.system.crash.wholeness import assert_whole
+from tests.system.crash.fork_server import crashing_scenarios
+from tests.system.crash.invariants import assert_consistent
+from tests.system.crash.resumable_script import BEGIN_US
+from tests.system.crash.scenario import Scenario
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
 MEMORY = Path("/dev/shm")
@@ -34,19 +34,21 @@ DAMAGED = ("f",)  # tasks whose brief the scenario corrupts on purpose
 
 
 @cache
-def rehearsed(engine: str) -> tuple[Counter[str], dict[str, Any]]:
+def baseline_run(engine: str) -> tuple[Counter[str], dict[str, Any]]:
     """Run the scenario without a crash. Return the hit count of each crash point and the final state."""
     passed: Counter[str] = Counter()
-    with tempfile.TemporaryDirectory() as folder:
-        path = f"{folder}/store.db"
-        story = Story(path, f"{folder}/answers", engine, reach=lambda point: passed.update([point]))
-        story.tell()
-        story.store.close()
-        assert_whole(path, damaged=DAMAGED)
-        return passed, ending(path)
+    with tempfile.TemporaryDirectory() as directory:
+        path = f"{directory}/store.db"
+        scenario = Scenario(
+            path, f"{directory}/responses", engine, reach=lambda point: passed.update([point])
+        )
+        scenario.run()
+        scenario.store.close()
+        assert_consistent(path, damaged=DAMAGED)
+        return passed, final_state(path)
 
 
-def ending(path: str) -> dict[str, Any]:
+def final_state(path: str) -> dict[str, Any]:
     """Return the parts of the store's final state that do not depend on which steps were retried."""
     with tessera.open(path, runtime=World(now_us=BEGIN_US).runtime()) as store:
         tasks, keys = store.tasks(limit=1_000).tasks, store.keys()
@@ -75,41 +77,48 @@ def ending(path: str) -> dict[str, Any]:
             "jobs": [(job.job_id, job.status, job.usage, job.cost_usd) for job in store.jobs().jobs],
             "records": [
                 [
-                    (one.store, one.key, one.version, one.value)
+                    (version.store, version.key, version.version, version.value)
                     for record in store.list_records(name).records
-                    for one in store.record_history(name, record.key).versions
+                    for version in store.record_history(name, record.key).versions
                 ]
                 for name in store.stores()
                 if name != "negative.knowledge"
             ],
-            "nouns": [(one.ref, one.version) for one in store.search_nouns("k", limit=100)],
+            "nouns": [(noun.ref, noun.version) for noun in store.search_nouns("k", limit=100)],
             "feeds": [(item.cursor, item.payload) for item in store.poll_feed("f").items],
             "buckets": store.buckets(),
             "objects": [
                 [
-                    (one.bucket, one.key, one.version, one.sha256, one.size)
-                    for one in store.object_history("b", meta.key).versions
+                    (version.bucket, version.key, version.version, version.sha256, version.size)
+                    for version in store.object_history("b", meta.key).versions
                 ]
                 for meta in store.list_objects("b").objects
             ],
             "results": [
-                (one.idempotency_key, one.task_id, one.fencing_token, one.ok, one.output, one.error)
+                (
+                    result.idempotency_key,
+                    result.task_id,
+                    result.fencing_token,
+                    result.ok,
+                    result.output,
+                    result.error,
+                )
                 for t in tasks
-                for one in store.results(t.task_id)
+                for result in store.results(t.task_id)
             ],
         }
 
 
-def walk() -> list[tuple[str, str]]:
+def crash_cases() -> list[tuple[str, str]]:
     """Return the (crash point, engine) pairs to test.
 
     By default each point is tested once: at its first hit if it precedes a write, otherwise at its last hit.
     Commit points are tested four times. The event loop engine differs only in when it commits and syncs, so
     it gets only the commit points. With TESSERA_LONG=1, every hit of every point is tested.
     """
-    stops = []
+    crash_points = []
     for engine in ("direct", "loop"):
-        for point, times in sorted(rehearsed(engine)[0].items()):
+        for point, times in sorted(baseline_run(engine)[0].items()):
             if LONG:
                 chosen = set(range(times))
             elif point.startswith("commit."):
@@ -118,102 +127,107 @@ def walk() -> list[tuple[str, str]]:
                 chosen = {0 if point.endswith(".read") else times - 1}
             else:
                 continue
-            stops += [(f"{point}:{nth + 1}", engine) for nth in sorted(chosen)]
-    return stops
+            crash_points += [(f"{point}:{nth + 1}", engine) for nth in sorted(chosen)]
+    return crash_points
 
 
 def test_scenario_reaches_every_crash_point() -> None:
     """The scenario reaches every crash point, except those of backup, restore and move (tested elsewhere)."""
-    beside = {point for point in points.named_in() if point.startswith(("backup.", "restore.", "move."))}
-    assert points.named_in() - beside == set(rehearsed("direct")[0])
+    tested_elsewhere = {
+        point for point in points.named_in() if point.startswith(("backup.", "restore.", "move."))
+    }
+    assert points.named_in() - tested_elsewhere == set(baseline_run("direct")[0])
 
 
 @pytest.fixture
-def place() -> Iterator[Path]:
+def scratch_directory() -> Iterator[Path]:
     """A temporary directory, in memory if possible, since these tests crash processes and not disks."""
-    with tempfile.TemporaryDirectory(dir=MEMORY if MEMORY.is_dir() else None) as folder:
-        yield Path(folder)
+    with tempfile.TemporaryDirectory(dir=MEMORY if MEMORY.is_dir() else None) as directory:
+        yield Path(directory)
 
 
 @pytest.fixture(scope="module")
 def die_at() -> Iterator[Callable[..., None]]:
     """A function that runs the scenario in a process that crashes at a given point."""
-    with crashing_stories() as die_at:
+    with crashing_scenarios() as die_at:
         yield die_at
 
 
-@pytest.mark.parametrize(("stop", "engine"), walk())
-def test_crash(die_at: Callable[..., None], place: Path, stop: str, engine: str) -> None:
+@pytest.mark.parametrize(("crash_point", "engine"), crash_cases())
+def test_crash(die_at: Callable[..., None], scratch_directory: Path, crash_point: str, engine: str) -> None:
     """A crash at this point loses no acknowledged write and leaves no partial or duplicate write."""
-    folder = place / "now"
-    folder.mkdir()
-    store, answers = str(folder / "store.db"), str(folder / "answers")
-    die_at(stop, store, answers, engine)
-    later = shutil.copytree(folder, place / "later")
+    directory = scratch_directory / "now"
+    directory.mkdir()
+    store, responses = str(directory / "store.db"), str(directory / "responses")
+    die_at(crash_point, store, responses, engine)
+    later = shutil.copytree(directory, scratch_directory / "later")
 
     with tessera.open(store, runtime=World(now_us=BEGIN_US).runtime()):
-        assert_whole(store, damaged=DAMAGED)
-    story = Story(store, answers)
-    assert_nothing_answered_is_lost(story)
-    story.tell()
-    story.store.close()
-    assert_whole(store, damaged=DAMAGED)
-    assert ending(store) == rehearsed("direct")[1]
+        assert_consistent(store, damaged=DAMAGED)
+    scenario = Scenario(store, responses)
+    assert_no_acknowledged_write_lost(scenario)
+    scenario.run()
+    scenario.store.close()
+    assert_consistent(store, damaged=DAMAGED)
+    assert final_state(store) == baseline_run("direct")[1]
 
-    store, answers = str(later / "store.db"), str(later / "answers")
-    others = Story(store, answers, later_us=DAY_SECONDS * SECOND_US)
-    finish_as_strangers(others)
-    assert_nothing_answered_is_lost(others)
+    store, responses = str(later / "store.db"), str(later / "responses")
+    others = Scenario(store, responses, later_us=DAY_SECONDS * SECOND_US)
+    drain_store(others)
+    assert_no_acknowledged_write_lost(others)
     others.store.close()
-    assert_whole(store, damaged=DAMAGED)
+    assert_consistent(store, damaged=DAMAGED)
 
 
-def assert_nothing_answered_is_lost(story: Story) -> None:
+def assert_no_acknowledged_write_lost(scenario: Scenario) -> None:
     """Assert that every event, result, record, object and key acknowledged before the crash is present."""
-    log = [_plain(event) for event in story.store.events(limit=10_000)]
-    assert log[: len(story.log)] == story.log
-    tasks = {task.task_id for task in story.store.tasks(limit=1_000).tasks}
-    keys = {key.key_id: key for key in _keys(story)}
-    for name, answer in story.answers.items():
-        verb, _, rest = name.partition(" ")
-        if verb in ("enqueue", "requeue"):
-            assert tasks >= (set(answer) if isinstance(answer, list) else {answer})
-        elif verb == "split" and answer:
-            assert set(answer) <= tasks
-        elif isinstance(answer, dict) and "content_type" in answer:
-            meta = story.store.object_meta(answer["bucket"], answer["key"], answer["version"])
-            assert _plain(meta) == answer
-        elif isinstance(answer, dict) and "idempotency_key" in answer:
-            kept = {one.idempotency_key: one.sha256 for one in story.store.results(answer["task_id"])}
-            assert kept[answer["idempotency_key"]] == answer["sha256"]
-        elif verb == "write" and answer:
-            for one in answer if isinstance(answer, list) else [answer]:
-                kept = story.store.get_record(one["store"], one["key"], one["version"])
-                assert _plain(kept) == one
-        elif verb == "publish":
-            assert story.store.poll_feed("f", answer - 1).items[0].payload == {"item": answer}
-        elif verb == "store":
-            assert hashlib.sha256(story.store.get_blob(answer)).hexdigest() == answer
-        elif verb == "issue":
-            assert keys[answer["grant"]["key_id"]].name == rest
-            assert_opens(story, answer["key"], not keys[answer["grant"]["key_id"]].revoked_at)
-        elif verb == "revoke":
-            assert keys[answer["key_id"]].revoked_at
+    log = [_plain(event) for event in scenario.store.events(limit=10_000)]
+    assert log[: len(scenario.log)] == scenario.log
+    tasks = {task.task_id for task in scenario.store.tasks(limit=1_000).tasks}
+    keys = {key.key_id: key for key in _keys(scenario)}
+    for name, response in scenario.responses.items():
+        operation, _, rest = name.partition(" ")
+        if operation in ("enqueue", "requeue"):
+            assert tasks >= (set(response) if isinstance(response, list) else {response})
+        elif operation == "split" and response:
+            assert set(response) <= tasks
+        elif isinstance(response, dict) and "content_type" in response:
+            meta = scenario.store.object_meta(response["bucket"], response["key"], response["version"])
+            assert _plain(meta) == response
+        elif isinstance(response, dict) and "idempotency_key" in response:
+            stored = {
+                result.idempotency_key: result.sha256
+                for result in scenario.store.results(response["task_id"])
+            }
+            assert stored[response["idempotency_key"]] == response["sha256"]
+        elif operation == "write" and response:
+            for record in response if isinstance(response, list) else [response]:
+                stored = scenario.store.get_record(record["store"], record["key"], record["version"])
+                assert _plain(stored) == record
+        elif operation == "publish":
+            assert scenario.store.poll_feed("f", response - 1).items[0].payload == {"item": response}
+        elif operation == "store":
+            assert hashlib.sha256(scenario.store.get_blob(response)).hexdigest() == response
+        elif operation == "issue":
+            assert keys[response["grant"]["key_id"]].name == rest
+            assert_key_validity(scenario, response["key"], not keys[response["grant"]["key_id"]].revoked_at)
+        elif operation == "revoke":
+            assert keys[response["key_id"]].revoked_at
 
 
-def assert_opens(story: Story, secret: str, good: bool) -> None:
+def assert_key_validity(scenario: Scenario, secret: str, valid: bool) -> None:
     """Assert that an issued API key is accepted, unless it was revoked."""
     try:
-        story.store.as_key(secret).queues()
+        scenario.store.as_key(secret).queues()
     except Unauthorized:
-        assert not good
+        assert not valid
     else:
-        assert good
+        assert valid
 
 
-def finish_as_strangers(story: Story) -> None:
+def drain_store(scenario: Scenario) -> None:
     """Reap, resume, claim and submit until all tasks have ended, without using the recorded responses."""
-    store = story.store
+    store = scenario.store
     store.reap()
     assert all(count.leased == 0 for count in store.counts().queues.values())
     for config in store.queues():
@@ -229,12 +243,12 @@ def finish_as_strangers(story: Story) -> None:
                 )
         if all(count.ready == count.leased == count.waiting == 0 for count in store.counts().queues.values()):
             return
-        story.now_us += 60 * SECOND_US
+        scenario.now_us += 60 * SECOND_US
     raise AssertionError("some tasks never finished")
 
 
-def _keys(story: Story) -> list[Any]:
-    return story.store.keys()
+def _keys(scenario: Scenario) -> list[Any]:
+    return scenario.store.keys()
 
 
 def _plain(event: Any) -> dict[str, Any]:

@@ -13,21 +13,32 @@ from pathlib import Path
 import pytest
 
 from tessera.testing import die_at
-from tests.system.crash.story import Story
-from tests.system.crash.test_crash import DAMAGED, assert_nothing_answered_is_lost, ending, rehearsed
-from tests.system.crash.wholeness import assert_whole
+from tests.system.crash.invariants import assert_consistent
+from tests.system.crash.scenario import Scenario
+from tests.system.crash.test_crash import (
+    DAMAGED,
+    assert_no_acknowledged_write_lost,
+    baseline_run,
+    final_state,
+)
 
-STORY = str(Path(__file__).parent / "story.py")
+SCENARIO = str(Path(__file__).parent / "scenario.py")
 LONG = os.environ.get("TESSERA_LONG") == "1"
-SOME = ("claim.written:1", "submit.written:2", "settle.written:1", "commit.before:60", "commit.written:80")
+DEFAULT_POINTS = (
+    "claim.written:1",
+    "submit.written:2",
+    "settle.written:1",
+    "commit.before:60",
+    "commit.written:80",
+)
 
 
-def stops() -> list[str]:
+def crash_points() -> list[str]:
     """Return a few crash points or, with TESSERA_LONG=1, the first hit of each point and twenty commits."""
     if not LONG:
-        return list(SOME)
+        return list(DEFAULT_POINTS)
     points = [
-        f"{point}:1" for point in sorted(rehearsed("direct")[0]) if not point.startswith("commit.synced")
+        f"{point}:1" for point in sorted(baseline_run("direct")[0]) if not point.startswith("commit.synced")
     ]
     return points + [
         f"{point}:{nth}" for point in ("commit.before", "commit.written") for nth in range(5, 105, 10)
@@ -37,26 +48,26 @@ def stops() -> list[str]:
 def test_postgres_scenario_ends_as_on_sqlite(dsn: str, tmp_path: Path) -> None:
     """The scenario reaches the same crash points and the same final state on both databases."""
     passed: Counter[str] = Counter()
-    story = Story(dsn, str(tmp_path / "answers"), reach=lambda point: passed.update([point]))
-    story.tell()
-    story.store.close()
+    scenario = Scenario(dsn, str(tmp_path / "responses"), reach=lambda point: passed.update([point]))
+    scenario.run()
+    scenario.store.close()
 
-    assert_whole(dsn, damaged=DAMAGED)
-    assert ending(dsn) == rehearsed("direct")[1]
-    only_files = {point for point in rehearsed("direct")[0] if point.startswith("commit.")}
-    assert passed.keys() - only_files == rehearsed("direct")[0].keys() - only_files
+    assert_consistent(dsn, damaged=DAMAGED)
+    assert final_state(dsn) == baseline_run("direct")[1]
+    only_files = {point for point in baseline_run("direct")[0] if point.startswith("commit.")}
+    assert passed.keys() - only_files == baseline_run("direct")[0].keys() - only_files
 
 
-@pytest.mark.parametrize("stop", stops())
-def test_postgres_crash(dsn: str, tmp_path: Path, stop: str) -> None:
+@pytest.mark.parametrize("crash_point", crash_points())
+def test_postgres_crash(dsn: str, tmp_path: Path, crash_point: str) -> None:
     """A crash at this point loses no acknowledged write and leaves no partial or duplicate write."""
-    answers = str(tmp_path / "answers")
-    die_at(stop, [sys.executable, STORY, dsn, answers])
+    responses = str(tmp_path / "responses")
+    die_at(crash_point, [sys.executable, SCENARIO, dsn, responses])
 
-    assert_whole(dsn, damaged=DAMAGED)
-    story = Story(dsn, answers)
-    assert_nothing_answered_is_lost(story)
-    story.tell()
-    story.store.close()
-    assert_whole(dsn, damaged=DAMAGED)
-    assert ending(dsn) == rehearsed("direct")[1]
+    assert_consistent(dsn, damaged=DAMAGED)
+    scenario = Scenario(dsn, responses)
+    assert_no_acknowledged_write_lost(scenario)
+    scenario.run()
+    scenario.store.close()
+    assert_consistent(dsn, damaged=DAMAGED)
+    assert final_state(dsn) == baseline_run("direct")[1]

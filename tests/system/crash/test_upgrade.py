@@ -20,19 +20,19 @@ NEXT = ("alter table queues add column colour text;", "create table shapes (name
 @pytest.mark.parametrize("nth", range(1, len(NEXT) + 2))
 def test_crash_during_upgrade(tmp_path: Path, nth: int) -> None:
     """An interrupted upgrade resumes, applies each migration once and loses no data."""
-    path, folder = str(tmp_path / "store.db"), tmp_path / "migrations"
+    path, directory = str(tmp_path / "store.db"), tmp_path / "migrations"
     with tessera.open(path) as store:
         store.define_queue("q")
         task_id = store.enqueue(queue="q", kind="k", brief={"kept": True})
     known = len(migrations())
-    shutil.copytree(MIGRATIONS, folder)
+    shutil.copytree(MIGRATIONS, directory)
     for number, text in enumerate(NEXT, known + 1):
-        (folder / f"{number:04d}_later.sql").write_text(text, encoding="utf-8")
+        (directory / f"{number:04d}_later.sql").write_text(text, encoding="utf-8")
 
-    die_at(f"migrate.written:{nth}", [sys.executable, upgrade.__file__, path, str(folder)])
+    die_at(f"migrate.written:{nth}", [sys.executable, upgrade.__file__, path, str(directory)])
     assert _versions(path) == list(range(1, known + nth))
-    upgrade.run(path, str(folder))
-    upgrade.run(path, str(folder))
+    upgrade.run(path, str(directory))
+    upgrade.run(path, str(directory))
 
     assert _versions(path) == list(range(1, known + len(NEXT) + 1))
     connection = apsw.Connection(path)

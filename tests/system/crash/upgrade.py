@@ -13,11 +13,11 @@ from tessera.storage.sqlite.migrate import migrate
 from tessera.storage.sqlite.writer import connect
 
 
-def run(path: str, folder: str) -> None:
+def run(path: str, directory: str) -> None:
     """Apply the pending migrations."""
     connection = connect(path)
     try:
-        migrate(connection, real_runtime(), Path(folder))
+        migrate(connection, real_runtime(), Path(directory))
     finally:
         connection.close()
 

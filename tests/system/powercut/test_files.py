@@ -12,28 +12,28 @@ from typing import Any
 import apsw
 
 import tessera
-from tests.system.crash.files import assert_files_whole
-from tests.system.powercut.disk import Story
-from tests.system.powercut.test_power_cut import story
+from tests.system.crash.files import assert_files_consistent
+from tests.system.powercut.disk import DiskTrace
+from tests.system.powercut.test_power_cut import trace
 
-__all__ = ["story"]
+__all__ = ["trace"]
 CUTS = 60
 
 
-def check(path: str, answered: list[Any]) -> None:
+def check(path: str, acknowledged: list[Any]) -> None:
     """Assert that blobs, objects and totals are consistent and that acknowledged objects are readable."""
     connection = apsw.Connection(path)
     assert connection.execute("pragma integrity_check").get == "ok"
-    assert_files_whole(connection)
+    assert_files_consistent(connection)
     connection.close()
     with tessera.open(path) as store:
-        for meta in answered:
+        for meta in acknowledged:
             assert store.object_meta(meta.bucket, meta.key, meta.version) == meta
             data = store.get_object(meta.bucket, meta.key, meta.version)
             assert hashlib.sha256(data).hexdigest() == meta.sha256
 
 
-def test_power_cut_during_upload(story: Story, tmp_path: Path) -> None:
+def test_power_cut_during_upload(trace: DiskTrace, tmp_path: Path) -> None:
     """An acknowledged object version has all its bytes, wherever the power is cut.
 
     Chunk writes return before they are synced, but the object is acknowledged only after all of them are.
@@ -45,7 +45,7 @@ def test_power_cut_during_upload(story: Story, tmp_path: Path) -> None:
         def work(name: str) -> None:
             for number in range(3):
                 body = io.BytesIO(hashlib.shake_256(f"{name} {number}".encode()).digest(1_200_000))
-                story.answered(store.put_object("kits", name, body, number or None))
+                trace.acknowledge(store.put_object("kits", name, body, number or None))
 
         workers = [threading.Thread(target=work, args=(name,)) for name in ("a", "b")]
         for worker in workers:
@@ -53,18 +53,18 @@ def test_power_cut_during_upload(story: Story, tmp_path: Path) -> None:
         for worker in workers:
             worker.join()
     apsw.set_default_vfs("unix")
-    chance = random.Random(7)
-    syncs = [place for at in story.syncs() for place in (at, at + 1)]
-    places = set(chance.sample(syncs, min(len(syncs), CUTS // 2)))
-    places |= {chance.randrange(1, len(story.entries)) for _ in range(CUTS // 2)}
-    told = 0
-    for number, cut in enumerate(sorted(places)):
-        left = tmp_path / f"cut-{number}"
-        left.mkdir()
-        story.leave(cut, left, chance)
-        if answered := story.answers(cut):
-            check(str(left / "s.db"), answered)
-            told += 1
-        for file in left.iterdir():
+    rng = random.Random(7)
+    syncs = [position for at in trace.syncs() for position in (at, at + 1)]
+    positions = set(rng.sample(syncs, min(len(syncs), CUTS // 2)))
+    positions |= {rng.randrange(1, len(trace.entries)) for _ in range(CUTS // 2)}
+    checked = 0
+    for number, cut in enumerate(sorted(positions)):
+        cut_directory = tmp_path / f"cut-{number}"
+        cut_directory.mkdir()
+        trace.write_files_at_cut(cut, cut_directory, rng)
+        if acknowledged := trace.acknowledged(cut):
+            check(str(cut_directory / "s.db"), acknowledged)
+            checked += 1
+        for file in cut_directory.iterdir():
             file.unlink()
-    assert told > len(places) // 4, "too few cuts followed an acknowledgement"
+    assert checked > len(positions) // 4, "too few cuts followed an acknowledgement"

@@ -22,42 +22,42 @@ from tessera.queue.models import Claim, DefineQueue, Lease, Submit, TaskSpec
 from tessera.storage.sqlite import wal
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.surface import SURFACE
-from tests.system.powercut.disk import NotedDisk, Story
+from tests.system.powercut.disk import DiskTrace, RecordingVFS
 
 LONG = "TESSERA_LONG" in os.environ
 CUTS = 2_000 if LONG else 60
-VERBS = {name: row.run() for name, row in SURFACE.items()}
+OPERATIONS = {name: row.run() for name, row in SURFACE.items()}
 
 
 @pytest.fixture
-def story(monkeypatch: pytest.MonkeyPatch) -> Iterator[Story]:
+def trace(monkeypatch: pytest.MonkeyPatch) -> Iterator[DiskTrace]:
     """A trace of the disk activity, recorded until the test restores the default VFS."""
-    story = Story()
-    disk = NotedDisk(story)
+    trace = DiskTrace()
+    disk = RecordingVFS(trace)
     monkeypatch.setattr(wal, "fdatasync", disk.fdatasync)
-    yield story
+    yield trace
     disk.unregister()
 
 
-def cut_everywhere(story: Story, folder: Path) -> None:
+def cut_everywhere(trace: DiskTrace, directory: Path) -> None:
     """Simulate power cuts around syncs and at random points, and check the store after each."""
-    chance = random.Random(20261130)
-    syncs = [place for at in story.syncs() for place in (at, at + 1)]
-    places = {chance.randrange(1, len(story.entries)) for _ in range(CUTS // 2)}
-    places |= set(chance.sample(syncs, min(len(syncs), CUTS // 2)))
-    told = 0
-    for number, cut in enumerate(sorted(places)):
-        left = folder / f"cut-{number}"
-        left.mkdir()
-        story.leave(cut, left, chance)
-        answered = story.answers(cut)
-        if answered:
-            check(str(left / "s.db"), answered)
-            told += 1
-    assert told > len(places) // 3, "too few cuts followed an acknowledgement"
+    rng = random.Random(20261130)
+    syncs = [position for at in trace.syncs() for position in (at, at + 1)]
+    positions = {rng.randrange(1, len(trace.entries)) for _ in range(CUTS // 2)}
+    positions |= set(rng.sample(syncs, min(len(syncs), CUTS // 2)))
+    checked = 0
+    for number, cut in enumerate(sorted(positions)):
+        cut_directory = directory / f"cut-{number}"
+        cut_directory.mkdir()
+        trace.write_files_at_cut(cut, cut_directory, rng)
+        acknowledged = trace.acknowledged(cut)
+        if acknowledged:
+            check(str(cut_directory / "s.db"), acknowledged)
+            checked += 1
+    assert checked > len(positions) // 3, "too few cuts followed an acknowledgement"
 
 
-def check(path: str, answered: list[tuple[str, Any]]) -> None:
+def check(path: str, acknowledged: list[tuple[str, Any]]) -> None:
     """Assert that the store opens, is consistent and contains every acknowledged write."""
     connection = apsw.Connection(path)
     assert connection.execute("pragma integrity_check").get == "ok"
@@ -72,33 +72,33 @@ def check(path: str, answered: list[tuple[str, Any]]) -> None:
     assert (events.get(1, 0), events.get(4, 0)) == (tasks, results)
     with tessera.open(path) as store:
         assert store.counts(recount=True).agree
-        for verb, answer in answered:
-            if verb == "define_queue":
-                assert answer.name in store.counts().queues
-            elif verb == "enqueue":
-                store.task(answer.task_id)
-            elif verb == "claim":
-                assert store.task(answer.task_id).fencing_token >= answer.fencing_token
-            elif verb == "submit":
-                stored = {one.idempotency_key: one.sha256 for one in store.results(answer.task_id)}
-                assert stored[answer.idempotency_key] == answer.sha256
+        for operation, response in acknowledged:
+            if operation == "define_queue":
+                assert response.name in store.counts().queues
+            elif operation == "enqueue":
+                store.task(response.task_id)
+            elif operation == "claim":
+                assert store.task(response.task_id).fencing_token >= response.fencing_token
+            elif operation == "submit":
+                stored = {result.idempotency_key: result.sha256 for result in store.results(response.task_id)}
+                assert stored[response.idempotency_key] == response.sha256
 
 
-def test_power_cut_with_threads(story: Story, tmp_path: Path) -> None:
+def test_power_cut_with_threads(trace: DiskTrace, tmp_path: Path) -> None:
     """A power cut loses nothing that was acknowledged to eight threads using the library."""
     live = tmp_path / "live"
     live.mkdir()
     with tessera.open(str(live / "s.db")) as store:
-        story.answered(("define_queue", store.define_queue("q")))
+        trace.acknowledge(("define_queue", store.define_queue("q")))
 
         def work(name: str) -> None:
             for number in range(6):
                 task_id = store.enqueue(queue="q", kind="k", brief={"n": number, "x": "y" * 700})
-                story.answered(("enqueue", store.task(task_id)))
+                trace.acknowledge(("enqueue", store.task(task_id)))
                 if (lease := store.claim("q", name)) is not None:
-                    story.answered(("claim", lease))
+                    trace.acknowledge(("claim", lease))
                     key = f"{lease.task_id}:{lease.fencing_token}"
-                    story.answered(("submit", store.submit(lease.task_id, lease.fencing_token, {}, key)))
+                    trace.acknowledge(("submit", store.submit(lease.task_id, lease.fencing_token, {}, key)))
 
         workers = [threading.Thread(target=work, args=(f"w{n}",)) for n in range(8)]
         for worker in workers:
@@ -106,25 +106,25 @@ def test_power_cut_with_threads(story: Story, tmp_path: Path) -> None:
         for worker in workers:
             worker.join()
     apsw.set_default_vfs("unix")
-    cut_everywhere(story, tmp_path)
+    cut_everywhere(trace, tmp_path)
 
 
-async def swarm(path: str, story: Story) -> None:
+async def run_callers(path: str, trace: DiskTrace) -> None:
     """Run forty callers on an event loop, including operations that fail with an exception."""
     engine = LoopEngine(path, real_runtime(), asyncio.get_running_loop())
 
-    async def ask(verb: str, model: Any) -> Any:
-        answer = await engine.submit(VERBS[verb], OWNER, model)
-        story.answered((verb, answer))
-        return answer
+    async def run_operation(operation: str, model: Any) -> Any:
+        response = await engine.submit(OPERATIONS[operation], OWNER, model)
+        trace.acknowledge((operation, response))
+        return response
 
     async def call(name: str) -> None:
         for number in range(5):
             brief = Raw(b'{"x":"' + b"y" * 700 + b'"}')
-            await ask("enqueue", TaskSpec(queue="q", kind="k", brief=brief, priority=number))
-            lease = await engine.submit(VERBS["claim"], OWNER, Claim(queue="q", worker=name))
+            await run_operation("enqueue", TaskSpec(queue="q", kind="k", brief=brief, priority=number))
+            lease = await engine.submit(OPERATIONS["claim"], OWNER, Claim(queue="q", worker=name))
             if isinstance(lease, Lease):
-                story.answered(("claim", lease))
+                trace.acknowledge(("claim", lease))
                 key = f"{lease.task_id}:{lease.fencing_token}"
                 done = Submit(
                     task_id=lease.task_id,
@@ -132,17 +132,17 @@ async def swarm(path: str, story: Story) -> None:
                     idempotency_key=key,
                     ok=number != 3,
                 )
-                await ask("submit", done)
+                await run_operation("submit", done)
             if number == 2:
                 with pytest.raises(TesseraError):
-                    await engine.submit(breaks)
+                    await engine.submit(buggy_operation)
 
-    await ask("define_queue", DefineQueue(name="q", backoff_base_seconds=0))
+    await run_operation("define_queue", DefineQueue(name="q", backoff_base_seconds=0))
     await asyncio.gather(*(call(f"w{n}") for n in range(40)))
     engine.close()
 
 
-def breaks(tx: Any, runtime: Any) -> None:
+def buggy_operation(tx: Any, runtime: Any) -> None:
     """Simulate a buggy operation that writes and then raises inside a shared transaction."""
     tx.write("set_meta", name="broken", value=1)
     raise ZeroDivisionError
@@ -152,7 +152,7 @@ def breaks(tx: Any, runtime: Any) -> None:
 @pytest.mark.parametrize("pages", [40, 10_000], ids=["WAL restarted", "WAL truncated"])
 @pytest.mark.parametrize("spot_sync_us", [10**9, -1], ids=["synced by the loop", "synced by a thread"])
 def test_power_cut_with_event_loop(
-    story: Story, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pages: int, spot_sync_us: int
+    trace: DiskTrace, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pages: int, spot_sync_us: int
 ) -> None:
     """A power cut loses nothing acknowledged in group commits while checkpoints run concurrently."""
     monkeypatch.setattr("tessera.storage.sqlite.loop_engine.SPOT_SYNC_US_MAX", spot_sync_us)
@@ -162,21 +162,23 @@ def test_power_cut_with_event_loop(
     monkeypatch.setattr("tessera.storage.sqlite.checkpoints.WAL_BYTES_LARGE", 1 << 18)
     live = tmp_path / "live"
     live.mkdir()
-    asyncio.run(swarm(str(live / "s.db"), story))
+    asyncio.run(run_callers(str(live / "s.db"), trace))
     apsw.set_default_vfs("unix")
-    cut_everywhere(story, tmp_path)
+    cut_everywhere(trace, tmp_path)
 
 
-def test_check_detects_missing_sync(story: Story, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_check_detects_missing_sync(
+    trace: DiskTrace, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The check itself works: it fails if the write-ahead log is never synced."""
     monkeypatch.setattr(wal, "fdatasync", lambda handle: None)
     live = tmp_path / "live"
     live.mkdir()
     with tessera.open(str(live / "s.db")) as store:
-        story.answered(("define_queue", store.define_queue("q")))
+        trace.acknowledge(("define_queue", store.define_queue("q")))
         for _ in range(20):
-            story.answered(("enqueue", store.task(store.enqueue(queue="q", kind="k", brief={}))))
+            trace.acknowledge(("enqueue", store.task(store.enqueue(queue="q", kind="k", brief={}))))
     apsw.set_default_vfs("unix")
 
     with pytest.raises((AssertionError, TesseraError, apsw.Error)):
-        cut_everywhere(story, tmp_path)
+        cut_everywhere(trace, tmp_path)

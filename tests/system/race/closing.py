@@ -25,8 +25,8 @@ class Round:
         self._path = path
         self._store = tessera.open(path)
         self._barrier = threading.Barrier(THREADS + 1)
-        self._answered: list[str] = []
-        self._heard: list[str] = []
+        self._acknowledged: list[str] = []
+        self._error_codes: list[str] = []
 
     def run(self) -> None:
         self._store.define_queue("q")
@@ -39,9 +39,9 @@ class Round:
         self._store.close()
         for thread in threads:
             thread.join(STUCK_SECONDS)
-        assert self._heard == ["unavailable"] * THREADS
+        assert self._error_codes == ["unavailable"] * THREADS
         with tessera.open(self._path) as store:
-            for task_id in self._answered:
+            for task_id in self._acknowledged:
                 assert store.task(task_id).state == "ready"
 
     def _use(self, number: int) -> None:
@@ -51,15 +51,15 @@ class Round:
                 if number % 2:
                     self._store.counts()
                 else:
-                    self._answered.append(self._store.enqueue(queue="q", kind="k", brief={}))
-        except TesseraError as refusal:
-            self._heard.append(refusal.code)
+                    self._acknowledged.append(self._store.enqueue(queue="q", kind="k", brief={}))
+        except TesseraError as error:
+            self._error_codes.append(error.code)
 
 
-def main(folder: str, rounds: int) -> None:
+def main(directory: str, rounds: int) -> None:
     """Run the race `rounds` times, each on a new store."""
     for number in range(rounds):
-        Round(str(Path(folder) / f"{number}.db")).run()
+        Round(str(Path(directory) / f"{number}.db")).run()
 
 
 if __name__ == "__main__":

@@ -9,7 +9,7 @@ import pytest
 
 import tessera
 from tessera.testing import World, open_on_loop
-from tests.system.crash.wholeness import assert_whole
+from tests.system.crash.invariants import assert_consistent
 
 BACKOFF = dict(backoff_base_seconds=0, backoff_cap_seconds=0)
 
@@ -30,7 +30,7 @@ def handles(path: str) -> Iterator[list[tessera.Tessera]]:
     yield pair
     for handle in pair:
         handle.close()
-    assert_whole(path)
+    assert_consistent(path)
 
 
 @pytest.fixture
@@ -42,4 +42,4 @@ def scripted(tmp_path: Path, world: World) -> Iterator[list[tessera.Tessera]]:
     yield pair
     for handle in pair:
         handle.close()
-    assert_whole(path)
+    assert_consistent(path)

@@ -9,8 +9,15 @@ from pathlib import Path
 import tessera
 from tessera.core.limits import SECOND_US
 from tessera.testing import World
-from tests.system.crash.wholeness import assert_whole
-from tests.system.race.crew import at_once, fill, log, processes, rounds, together
+from tests.system.crash.invariants import assert_consistent
+from tests.system.race.concurrency import (
+    events_of_type,
+    fill,
+    processes,
+    rounds,
+    run_concurrently,
+    run_in_threads,
+)
 
 
 def test_cancel_or_submit(handles: list[tessera.Tessera]) -> None:
@@ -22,8 +29,8 @@ def test_cancel_or_submit(handles: list[tessera.Tessera]) -> None:
     def race(number: int) -> None:
         task_id = handles[0].enqueue(queue="q", kind="k", brief={})
         handles[0].claim("q", "w")
-        first, second = _hands(handles, number)
-        cancelled, submitted = together(
+        first, second = _handle_pair(handles, number)
+        cancelled, submitted = run_concurrently(
             [
                 lambda: first.cancel(task_id, "no more").state,
                 lambda: second.submit(task_id, 1, {}, task_id).state,
@@ -39,8 +46,8 @@ def test_cancel_or_submit(handles: list[tessera.Tessera]) -> None:
 
     for number in rounds(60):
         race(number)
-    assert len(log(handles[0], "cancelled")) == ends["cancelled"]
-    assert len(log(handles[0], "submitted")) == ends["done"]
+    assert len(events_of_type(handles[0], "cancelled")) == ends["cancelled"]
+    assert len(events_of_type(handles[0], "submitted")) == ends["done"]
 
 
 def test_cancel_or_split(handles: list[tessera.Tessera]) -> None:
@@ -49,9 +56,9 @@ def test_cancel_or_split(handles: list[tessera.Tessera]) -> None:
     def race(number: int) -> None:
         task_id = handles[0].enqueue(queue="q", kind="k", brief={})
         handles[0].claim("q", "w")
-        first, second = _hands(handles, number)
+        first, second = _handle_pair(handles, number)
         children = [{"brief": {}}, {"brief": {}, "after": [0]}]
-        cancelled, split = together(
+        cancelled, split = run_concurrently(
             [lambda: first.cancel(task_id, "no more").state, lambda: len(second.split(task_id, 1, children))]
         )
         assert (cancelled, split) in {("cancelled", 2), ("cancelled", "stale_lease")}
@@ -79,8 +86,8 @@ def test_siblings_ending_concurrently_wake_parent_once(handles: list[tessera.Tes
             return store.cancel(task_id, "no more").state
 
         states = ["done"] * 4 + ["cancelled"] * 4
-        assert at_once(8, end) == states
-        assert len(log(handles[1], "parent_ready")) == number + 1
+        assert run_in_threads(8, end) == states
+        assert len(events_of_type(handles[1], "parent_ready")) == number + 1
         merge = handles[1].claim("q", "w")
         assert merge.task_id == parent
         assert [child.state for child in merge.children] == states
@@ -97,9 +104,9 @@ def test_one_of_many_resumes(handles: list[tessera.Tessera]) -> None:
         task_id = handles[0].enqueue(queue="q", kind="k", brief={})
         handles[0].claim("q", "w")
         handles[0].park(task_id, 1, "which?")
-        answers = at_once(16, lambda n: (n, handles[n % 2].resume(task_id, n).state))
-        (winner,) = [answer[0] for answer in answers if answer != "invalid_state"]
-        assert len(log(handles[1], "resumed")) == number + 1
+        responses = run_in_threads(16, lambda n: (n, handles[n % 2].resume(task_id, n).state))
+        (winner,) = [response[0] for response in responses if response != "invalid_state"]
+        assert len(events_of_type(handles[1], "resumed")) == number + 1
         lease = handles[1].claim("q", "w")
         assert [(first.park, first.input) for first in lease.inputs] == [(1, winner)]
         handles[1].submit(task_id, lease.fencing_token, {}, task_id)
@@ -116,28 +123,28 @@ def test_resume_or_time_out(scripted: list[tessera.Tessera], world: World) -> No
         scripted[0].claim("q", "w")
         scripted[0].park(task_id, 1, "which?", 5)
         world.pass_seconds(4.999)
-        first, second = _hands(scripted, number)
-        acts = {
+        first, second = _handle_pair(scripted, number)
+        actions = {
             "clock": lambda: world.pass_seconds(0.001),
             "resume": lambda: first.resume(task_id, "an answer").state,
             "reap": second.reap,
             "claim": lambda: second.claim("q", "w"),
         }
-        order = list(acts)[number % 4 :] + list(acts)[: number % 4]
-        answers = dict(zip(order, together([acts[name] for name in order]), strict=True))
-        if answers["claim"] is None:
+        order = list(actions)[number % 4 :] + list(actions)[: number % 4]
+        responses = dict(zip(order, run_concurrently([actions[name] for name in order]), strict=True))
+        if responses["claim"] is None:
             scripted[1].claim("q", "w")
         held = scripted[0].task(task_id)
         assert (held.state, held.fencing_token) == ("leased", 2)
         scripted[0].release(task_id, 2)
         lease = scripted[0].claim("q", "w")
-        expected = {"timed_out": True} if answers["resume"] == "invalid_state" else "an answer"
+        expected = {"timed_out": True} if responses["resume"] == "invalid_state" else "an answer"
         assert [(first.park, first.input) for first in lease.inputs] == [(1, expected)]
         scripted[0].submit(task_id, 3, {}, task_id)
 
     for number in rounds(60):
         race(number)
-    woken = [event.task_id for event in log(scripted[0], "resumed", "park_expired")]
+    woken = [event.task_id for event in events_of_type(scripted[0], "resumed", "park_expired")]
     assert len(woken) == len(set(woken)) == len(rounds(60))
 
 
@@ -150,9 +157,9 @@ def test_two_reapers(scripted: list[tessera.Tessera], world: World) -> None:
             if n % 3 == 0:
                 scripted[0].park(lease.task_id, lease.fencing_token, "which?", 5)
         world.pass_seconds(30)
-        assert sum(at_once(4, lambda n: scripted[n % 2].reap())) == 250
-        assert len(log(scripted[0], "lease_lapsed")) == (number + 1) * 166
-        assert len(log(scripted[0], "park_expired")) == (number + 1) * 84
+        assert sum(run_in_threads(4, lambda n: scripted[n % 2].reap())) == 250
+        assert len(events_of_type(scripted[0], "lease_lapsed")) == (number + 1) * 166
+        assert len(events_of_type(scripted[0], "park_expired")) == (number + 1) * 84
         assert scripted[0].counts().queues["q"].ready == 250
         while lease := scripted[1].claim("q", "w"):
             scripted[1].submit(lease.task_id, lease.fencing_token, {}, f"{lease.task_id}-{number}")
@@ -167,19 +174,19 @@ def test_two_reaping_processes(tmp_path: Path) -> None:
         fill(store, "q", 400)
         while store.claim("q", "w"):
             pass
-    with processes(2, path, tmp_path) as crew:
-        for process in crew:
-            process.tell("reap")
-        reaped = [answer for process in crew for answer in process.done()]
+    with processes(2, path, tmp_path) as workers:
+        for process in workers:
+            process.send("reap")
+        reaped = [response for process in workers for response in process.done()]
 
     assert sum(reaped) == 400
     with tessera.open(path) as store:
-        lapsed = [event.task_id for event in log(store, "lease_lapsed")]
+        lapsed = [event.task_id for event in events_of_type(store, "lease_lapsed")]
         assert len(lapsed) == len(set(lapsed)) == 400
         assert store.counts().queues["q"].ready == 400
-    assert_whole(path)
+    assert_consistent(path)
 
 
-def _hands(handles: list[tessera.Tessera], number: int) -> list[tessera.Tessera]:
+def _handle_pair(handles: list[tessera.Tessera], number: int) -> list[tessera.Tessera]:
     """Return two handles, alternating by round between both orders and the same handle twice."""
     return [handles, handles[::-1], handles[:1] * 2][number % 3]

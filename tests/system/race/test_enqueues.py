@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import tessera
-from tests.system.race.crew import at_once, log, rounds
+from tests.system.race.concurrency import events_of_type, rounds, run_in_threads
 
 
 def test_one_id_is_one_task(handles: list[tessera.Tessera]) -> None:
@@ -13,9 +13,9 @@ def test_one_id_is_one_task(handles: list[tessera.Tessera]) -> None:
 
     def race(number: int) -> None:
         spec = dict(queue="q", kind="k", task_id=f"t{number}")
-        answers = at_once(20, lambda n: handles[n % 2].enqueue(spec, brief={"n": n}))
-        assert answers == [f"t{number}"] * 20
-        assert len(log(handles[1], "enqueued")) == number + 1
+        responses = run_in_threads(20, lambda n: handles[n % 2].enqueue(spec, brief={"n": n}))
+        assert responses == [f"t{number}"] * 20
+        assert len(events_of_type(handles[1], "enqueued")) == number + 1
         assert handles[0].counts().queues["q"].ready == number + 1
 
     for number in rounds(25):
@@ -29,10 +29,10 @@ def test_one_id_belongs_to_one_queue(handles: list[tessera.Tessera]) -> None:
 
     def race(number: int) -> None:
         spec = dict(kind="k", brief={}, task_id=f"t{number}")
-        answers = at_once(10, lambda n: handles[n // 5].enqueue(spec, queue=queues[n]))
+        responses = run_in_threads(10, lambda n: handles[n // 5].enqueue(spec, queue=queues[n]))
         owner = handles[0].task(f"t{number}").queue
-        assert answers == [f"t{number}" if queue == owner else "idempotency_conflict" for queue in queues]
-        assert len(log(handles[1], "enqueued")) == number + 1
+        assert responses == [f"t{number}" if queue == owner else "idempotency_conflict" for queue in queues]
+        assert len(events_of_type(handles[1], "enqueued")) == number + 1
 
     for number in rounds(25):
         race(number)
@@ -47,7 +47,7 @@ def test_enqueue_while_dependencies_end(handles: list[tessera.Tessera]) -> None:
             handles[0].enqueue(queue="q", kind="k", brief={}, task_id=name)
             handles[0].claim("q", "w")
 
-        def act(n: int) -> Any:
+        def action(n: int) -> Any:
             store, which = handles[n % 2], n // 3
             if n % 3 == 0:  # end a dependency
                 ok = which < 3
@@ -59,19 +59,19 @@ def test_enqueue_while_dependencies_end(handles: list[tessera.Tessera]) -> None:
                 return store.enqueue(spec, depends_on=names)
             return store.claim("q", "early")
 
-        leases = [lease for lease in at_once(12, act)[2::3] if lease is not None]
+        leases = [lease for lease in run_in_threads(12, action)[2::3] if lease is not None]
         leases += [handles[1].claim("q", "w") for _ in range(4 - len(leases))]
         assert sorted(lease.task_id for lease in leases) == [f"{number}.after.{n}" for n in range(4)]
         assert handles[0].claim("q", "w") is None
         for lease in leases:
-            ends = [(one.state, one.output) for one in lease.dependencies]
+            ends = [(dependency.state, dependency.output) for dependency in lease.dependencies]
             assert ends == [("done", 0), ("done", 1), ("done", 2), ("cancelled", None)]
             handles[0].submit(lease.task_id, 1, {}, lease.task_id)
 
     for number in rounds(25):
         race(number)
-    ended = {event.task_id: event.seq for event in log(handles[0], "submitted", "cancelled")}
-    for event in log(handles[0], "claimed"):
+    ended = {event.task_id: event.seq for event in events_of_type(handles[0], "submitted", "cancelled")}
+    for event in events_of_type(handles[0], "claimed"):
         if ".after." in event.task_id:
             number = event.task_id.split(".")[0]
             assert event.seq > max(ended[f"{number}.{n}"] for n in range(4))

@@ -16,7 +16,7 @@ from tessera.lite.running_hash import GENESIS, entity, nanoseconds, running_hash
 from tessera.lite.winner import winners
 from tessera.testing import serving
 from tests.lite.workshop import assert_sound, claims, furnish, log_rows, put
-from tests.system.race.crew import LONG
+from tests.system.race.concurrency import LONG
 
 TASKS = 1_000 if LONG else 200
 AGENTS = 4  # per service
@@ -28,13 +28,13 @@ def drain(url: str, key: str, agent: str, won: list[Claimed]) -> None:
     """
     with tessera.open(url, key=key) as store:
         for number in range(10 * TASKS):
-            answer: Any = None
-            while answer is None:
+            response: Any = None
+            while response is None:
                 with suppress(Unavailable):
-                    answer = store.claim_next("drafts", agent, f"{agent}-{number}")
-            if isinstance(answer, Claimed):
-                won.append(answer)
-            elif isinstance(answer, NoTasks) and answer.retry_after_seconds > 1:
+                    response = store.claim_next("drafts", agent, f"{agent}-{number}")
+            if isinstance(response, Claimed):
+                won.append(response)
+            elif isinstance(response, NoTasks) and response.retry_after_seconds > 1:
                 return
 
 
@@ -54,25 +54,29 @@ def test_two_services_race(path: str) -> None:
     won: list[Claimed] = []
     with tessera.open(path) as store:
         key = store.issue_key(scopes=["agent:runtime"], workspace_id="ws_a").key
-        with serving(path) as one, serving(path) as two, ThreadPoolExecutor(2 * AGENTS) as pool:
+        with serving(path) as first, serving(path) as second, ThreadPoolExecutor(2 * AGENTS) as pool:
             list(
                 pool.map(
                     lambda who: drain(who[0].url, key, f"agt_{who[1]}{who[2]}", won),
-                    [(service, side, n) for service, side in ((one, "a"), (two, "b")) for n in range(AGENTS)],
+                    [
+                        (service, side, n)
+                        for service, side in ((first, "a"), (second, "b"))
+                        for n in range(AGENTS)
+                    ],
                 )
             )
 
-        assert len({answer.task_id for answer in won}) == len(won) == TASKS
+        assert len({response.task_id for response in won}) == len(won) == TASKS
         (topic,) = {first.topic_id for first in claims(store)}
         rows = log_rows(store, topic)
         assert chain_breaks(rows) == []
         decided = winners(rows, {row.payer_account_id for row in rows})
         places = {row.sequence_number: row for row in rows}
-        for answer in won:
-            row = places[answer.proof.sequence_number]
-            assert answer.proof.consensus_timestamp == row.consensus_timestamp
-            assert answer.claim_id in row.message.decode()
-        assert {found.claim.claim_id for found in decided.values()} >= {answer.claim_id for answer in won}
+        for response in won:
+            row = places[response.proof.sequence_number]
+            assert response.proof.consensus_timestamp == row.consensus_timestamp
+            assert response.claim_id in row.message.decode()
+        assert {found.claim.claim_id for found in decided.values()} >= {response.claim_id for response in won}
         assert_sound(store)
 
 

@@ -26,8 +26,8 @@ from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.surface import SURFACE
 
 CALLERS = 300
-ACTS = 60 if "TESSERA_LONG" in os.environ else 16
-VERBS = {name: row.run() for name, row in SURFACE.items()}
+ACTIONS = 60 if "TESSERA_LONG" in os.environ else 16
+OPERATIONS = {name: row.run() for name, row in SURFACE.items()}
 NEIGHBOUR = """
 import sys, tessera
 with tessera.open(sys.argv[1]) as store:
@@ -47,65 +47,67 @@ class Caller:
         self.engine = engine
         self.name = name
         self.receipts = receipts
-        self.chance = random.Random(name)
+        self.rng = random.Random(name)
         self.leases: list[Any] = []
         self.parked: list[str] = []
 
-    async def ask(self, verb: str, **fields: Any) -> Any:
+    async def call(self, operation: str, **fields: Any) -> Any:
         """Run an operation on the event loop engine."""
-        return await self.engine.submit(VERBS[verb], OWNER, decode(strict_json(fields), SURFACE[verb].ask))
+        return await self.engine.submit(
+            OPERATIONS[operation], OWNER, decode(strict_json(fields), SURFACE[operation].ask)
+        )
 
-    async def live(self) -> None:
+    async def run(self) -> None:
         """Run random operations, ignoring `StaleLease` and `InvalidState`."""
-        acts = (
+        actions = (
             self.enqueue,
             self.claim,
             self.claim,
-            self.hand_in,
-            self.hand_in,
+            self.submit,
+            self.submit,
             self.split,
             self.park,
             self.resume,
             self.release,
             self.cancel,
             self.heartbeat,
-            self.break_something,
+            self.run_buggy_operation,
         )
-        for _ in range(ACTS):
+        for _ in range(ACTIONS):
             with suppress(StaleLease, InvalidState):
-                await self.chance.choice(acts)()
+                await self.rng.choice(actions)()
 
     async def enqueue(self) -> None:
         specs = [
-            dict(queue="q", kind=f"k{n}", brief={"by": self.name}) for n in range(self.chance.choice((1, 4)))
+            dict(queue="q", kind=f"k{n}", brief={"by": self.name}) for n in range(self.rng.choice((1, 4)))
         ]
         if len(specs) == 1:
-            await self.ask("enqueue", **specs[0])
+            await self.call("enqueue", **specs[0])
         else:
-            await self.ask("enqueue_batch", tasks=specs)
+            await self.call("enqueue_batch", tasks=specs)
 
     async def claim(self) -> None:
-        if self.chance.random() < 0.7:
-            lease = await self.ask("claim", queue="q", worker=self.name)
+        if self.rng.random() < 0.7:
+            lease = await self.call("claim", queue="q", worker=self.name)
             self.leases += [lease] if isinstance(lease, SURFACE["claim"].answer) else []
         else:
-            answer = await self.ask("claim_batch", queue="q", worker=self.name, limit=3)
-            self.leases += getattr(answer, "leases", [])
+            response = await self.call("claim_batch", queue="q", worker=self.name, limit=3)
+            self.leases += getattr(response, "leases", [])
 
-    async def hand_in(self) -> None:
+    async def submit(self) -> None:
         if not self.leases:
             return
-        lease = self.leases.pop(self.chance.randrange(len(self.leases)))
+        lease = self.leases.pop(self.rng.randrange(len(self.leases)))
         key = f"{lease.task_id}:{lease.fencing_token}"
-        ask = dict(
+        request = dict(
             task_id=lease.task_id,
             fencing_token=lease.fencing_token,
             output={"by": self.name},
-            ok=self.chance.random() < 0.8,
+            ok=self.rng.random() < 0.8,
             idempotency_key=key,
         )
-        receipt = await self.ask("submit", **ask)
-        again = await self.ask("submit_batch", submits=[ask])
+        receipt = await self.call("submit", **request)
+        again = await self.call("submit_batch", submits=[request])
         assert again.results[0].replayed
         assert again.results[0].sha256 == receipt.sha256
         self.receipts[key] = receipt.sha256
@@ -113,7 +115,7 @@ class Caller:
     async def split(self) -> None:
         if self.leases and self.leases[-1].depth < 2:
             lease = self.leases.pop()
-            await self.ask(
+            await self.call(
                 "split",
                 task_id=lease.task_id,
                 fencing_token=lease.fencing_token,
@@ -123,49 +125,49 @@ class Caller:
     async def park(self) -> None:
         if self.leases:
             lease = self.leases.pop()
-            await self.ask("park", task_id=lease.task_id, fencing_token=lease.fencing_token, reason="why")
+            await self.call("park", task_id=lease.task_id, fencing_token=lease.fencing_token, reason="why")
             self.parked.append(lease.task_id)
 
     async def resume(self) -> None:
         if self.parked:
-            await self.ask("resume", task_id=self.parked.pop(), input={"go": True})
+            await self.call("resume", task_id=self.parked.pop(), input={"go": True})
 
     async def release(self) -> None:
         if self.leases:
             lease = self.leases.pop()
-            await self.ask("release", task_id=lease.task_id, fencing_token=lease.fencing_token)
+            await self.call("release", task_id=lease.task_id, fencing_token=lease.fencing_token)
 
     async def cancel(self) -> None:
-        if self.leases and self.chance.random() < 0.3:
-            await self.ask("cancel", task_id=self.leases[-1].task_id, reason="no more")
+        if self.leases and self.rng.random() < 0.3:
+            await self.call("cancel", task_id=self.leases[-1].task_id, reason="no more")
 
     async def heartbeat(self) -> None:
         if self.leases:
             lease = self.leases[-1]
-            await self.ask("heartbeat", task_id=lease.task_id, fencing_token=lease.fencing_token)
+            await self.call("heartbeat", task_id=lease.task_id, fencing_token=lease.fencing_token)
 
-    async def break_something(self) -> None:
+    async def run_buggy_operation(self) -> None:
         with pytest.raises(TesseraError, match="unexpected error"):
-            await self.engine.submit(breaks)
+            await self.engine.submit(buggy_operation)
 
 
-def breaks(tx: Any, runtime: Any) -> None:
+def buggy_operation(tx: Any, runtime: Any) -> None:
     """Simulate a buggy operation that writes and then raises inside a shared transaction."""
     tx.write("set_meta", name="broken", value=1)
     raise ZeroDivisionError
 
 
-async def play(path: str, receipts: dict[str, str]) -> None:
+async def run_callers(path: str, receipts: dict[str, str]) -> None:
     """Run all callers concurrently while another process uses the same store."""
     engine = LoopEngine(path, real_runtime(), asyncio.get_running_loop())
-    ask = decode(b'{"name":"q","backoff_base_seconds":0,"max_attempts":2}', SURFACE["define_queue"].ask)
-    await engine.submit(VERBS["define_queue"], OWNER, ask)
+    request = decode(b'{"name":"q","backoff_base_seconds":0,"max_attempts":2}', SURFACE["define_queue"].ask)
+    await engine.submit(OPERATIONS["define_queue"], OWNER, request)
     neighbour = subprocess.Popen(
-        [sys.executable, "-c", NEIGHBOUR, path, str(ACTS * 5)], stdout=subprocess.PIPE, text=True
+        [sys.executable, "-c", NEIGHBOUR, path, str(ACTIONS * 5)], stdout=subprocess.PIPE, text=True
     )
     assert neighbour.stdout is not None
     await asyncio.to_thread(neighbour.stdout.readline)
-    await asyncio.gather(*(Caller(engine, f"w{n}", receipts).live() for n in range(CALLERS)))
+    await asyncio.gather(*(Caller(engine, f"w{n}", receipts).run() for n in range(CALLERS)))
     assert await asyncio.to_thread(neighbour.wait, 120) == 0
     neighbour.stdout.close()
     engine.close()
@@ -174,7 +176,7 @@ async def play(path: str, receipts: dict[str, str]) -> None:
 def test_many_callers_on_one_loop(tmp_path: Path) -> None:
     """No acknowledged result is lost or duplicated, and the store stays consistent."""
     path, receipts = str(tmp_path / "s.db"), {}
-    asyncio.run(play(path, receipts))
+    asyncio.run(run_callers(path, receipts))
 
     connection = apsw.Connection(path)
     assert connection.execute("pragma integrity_check").get == "ok"
@@ -190,9 +192,11 @@ def test_many_callers_on_one_loop(tmp_path: Path) -> None:
     connection.close()
     with tessera.open(path) as store:
         assert store.counts(recount=True).agree
-        stored = {one.idempotency_key: one for task_id in tokens for one in store.results(task_id)}
-        for one in stored.values():
-            output = strict_json(one.output).decode()
-            assert one.sha256 == receipt_hash(one.task_id, one.fencing_token, one.ok, output, one.error)
+        stored = {result.idempotency_key: result for task_id in tokens for result in store.results(task_id)}
+        for result in stored.values():
+            output = strict_json(result.output).decode()
+            assert result.sha256 == receipt_hash(
+                result.task_id, result.fencing_token, result.ok, output, result.error
+            )
         assert {key: stored[key].sha256 for key in receipts} == receipts
         assert len(receipts) > CALLERS // 3

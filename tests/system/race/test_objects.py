@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tests.system.race.crew import at_once, log, processes, rounds
+from tests.system.race.concurrency import events_of_type, processes, rounds, run_in_threads
 
 MIB = 1 << 20
 
@@ -23,15 +23,17 @@ def test_a_version_has_one_writer(handles: list[tessera.Tessera], expected: int 
         key = f"k{number}"
         if expected is not None:
             handles[0].put_object("kits", key, b"first")
-        answers = at_once(12, lambda n: handles[n % 2].put_object("kits", key, b"%d" % n * 1_000, expected))
-        (won,) = [n for n, answer in enumerate(answers) if answer != "version_conflict"]
-        assert answers[won].version == (expected or 0) + 1
+        responses = run_in_threads(
+            12, lambda n: handles[n % 2].put_object("kits", key, b"%d" % n * 1_000, expected)
+        )
+        (won,) = [n for n, response in enumerate(responses) if response != "version_conflict"]
+        assert responses[won].version == (expected or 0) + 1
         assert handles[1].get_object("kits", key) == b"%d" % won * 1_000
         assert len(handles[0].object_history("kits", key).versions) == (expected or 0) + 1
 
     for number in rounds(15):
         race(number)
-    kits = next(one for one in handles[0].buckets() if one.name == "kits")
+    kits = next(bucket for bucket in handles[0].buckets() if bucket.name == "kits")
     metas = handles[0].list_objects("kits", limit=1_000).objects
     assert (kits.objects, kits.bytes) == (len(metas), sum(meta.size for meta in metas))
 
@@ -40,7 +42,7 @@ def test_versions_never_decrease(handles: list[tessera.Tessera]) -> None:
     """During writes, readers always find the object, its version never decreases, and its bytes match."""
     handles[0].put_object("kits", "k", b"1")
 
-    def act(n: int) -> list[int]:
+    def action(n: int) -> list[int]:
         store, seen = handles[n % 2], [1]
         for _ in range(25):
             if n < 4:
@@ -56,7 +58,7 @@ def test_versions_never_decrease(handles: list[tessera.Tessera]) -> None:
                 seen.append(content.version)
         return seen
 
-    for seen in at_once(12, act):
+    for seen in run_in_threads(12, action):
         assert isinstance(seen, list)
         assert seen == sorted(seen)
     versions = [meta.version for meta in handles[0].object_history("kits", "k", limit=1_000).versions]
@@ -65,14 +67,18 @@ def test_versions_never_decrease(handles: list[tessera.Tessera]) -> None:
 
 def test_processes_share_an_object(path: str, tmp_path: Path) -> None:
     """Four processes write one object. Its history has no gaps or duplicates and matches their responses."""
-    with tessera.open(path) as store, processes(4, path, tmp_path) as crew:
-        for process in crew:
-            process.tell("put", key="k", times=25)
-        answers = [answer for process in crew for answer in process.done()]
-        won = {answer["version"]: answer["sha256"] for answer in answers if answer != "version_conflict"}
+    with tessera.open(path) as store, processes(4, path, tmp_path) as workers:
+        for process in workers:
+            process.send("put", key="k", times=25)
+        responses = [response for process in workers for response in process.done()]
+        won = {
+            response["version"]: response["sha256"]
+            for response in responses
+            if response != "version_conflict"
+        }
         history = store.object_history("kits", "k", limit=1_000).versions
-        assert len(answers) == 100
-        assert Counter(map(str, answers))["version_conflict"] == 100 - len(history)
+        assert len(responses) == 100
+        assert Counter(map(str, responses))["version_conflict"] == 100 - len(history)
         assert won == {meta.version: meta.sha256 for meta in history}
         assert [meta.version for meta in history] == list(range(1, len(history) + 1))
 
@@ -82,13 +88,13 @@ def test_concurrent_identical_uploads_create_one_blob(handles: list[tessera.Tess
 
     def race(number: int) -> None:
         data = bytes([number]) * (MIB + 7)
-        answers = at_once(12, lambda n: handles[n % 2].put_blob(data if n % 3 else io.BytesIO(data)))
-        assert set(answers) == {hashlib.sha256(data).hexdigest()}
-        assert handles[0].get_blob(answers[0]) == data
+        responses = run_in_threads(12, lambda n: handles[n % 2].put_blob(data if n % 3 else io.BytesIO(data)))
+        assert set(responses) == {hashlib.sha256(data).hexdigest()}
+        assert handles[0].get_blob(responses[0]) == data
 
     for number in rounds(5):
         race(number)
-    assert len(log(handles[0], "blob_stored")) == len(rounds(5))
+    assert len(events_of_type(handles[0], "blob_stored")) == len(rounds(5))
     handles[1].reap()
     connection = handles[0]._door._engine._writer.connection
     assert connection.execute("select count(*) from chunks").get == 2 * len(rounds(5))
@@ -98,7 +104,7 @@ def test_concurrent_identical_uploads_create_one_blob(handles: list[tessera.Tess
 def test_reaping_does_not_disturb_uploads(handles: list[tessera.Tessera]) -> None:
     """Continuous reaping does not remove the chunks of uploads in progress."""
 
-    def act(n: int) -> list[str]:
+    def action(n: int) -> list[str]:
         if n < 2:
             for _ in range(60):
                 handles[n].reap()
@@ -106,6 +112,6 @@ def test_reaping_does_not_disturb_uploads(handles: list[tessera.Tessera]) -> Non
         bodies = [bytes([n, m]) * MIB for m in range(3)]
         return [handles[n % 2].put_blob(io.BytesIO(body)) for body in bodies]
 
-    for names in at_once(6, act):
+    for names in run_in_threads(6, action):
         for name in names:
             assert hashlib.sha256(handles[0].get_blob(name)).hexdigest() == name

@@ -16,9 +16,9 @@ from tessera.core.errors import Unavailable
 from tessera.queue.models import AskCounts
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.surface import SURFACE
-from tests.system.crash.wholeness import assert_whole
+from tests.system.crash.invariants import assert_consistent
 from tests.system.race import closing
-from tests.system.race.crew import HOLDS_UP_SECONDS, at_once, processes, rounds
+from tests.system.race.concurrency import TIMEOUT_SECONDS, processes, rounds, run_in_threads
 
 OPEN_AND_CLOSE = """
 import sys, tessera
@@ -33,36 +33,36 @@ def test_eight_processes_create_one_store(tmp_path: Path) -> None:
     """Processes that open a new file concurrently create one store that all of them can use."""
     for number in rounds(2):
         path = str(tmp_path / f"{number}.db")
-        with processes(8, path, tmp_path) as crew:
-            for process in crew:
-                process.tell("reap")
-            for process in crew:
+        with processes(8, path, tmp_path) as workers:
+            for process in workers:
+                process.send("reap")
+            for process in workers:
                 process.done()
         with tessera.open(path) as store:
             store.define_queue("q")
             assert store.counts(recount=True).agree
-        assert_whole(path)
+        assert_consistent(path)
 
 
 def test_repeated_open_and_close_loses_nothing(tmp_path: Path) -> None:
     """Processes that repeatedly open, write and close lose nothing, although the last to close cleans up."""
     path = str(tmp_path / "store.db")
     times = len(rounds(15))
-    crew = [
+    workers = [
         subprocess.Popen([sys.executable, "-c", OPEN_AND_CLOSE, path, str(n), str(times)]) for n in range(4)
     ]
-    assert [process.wait(HOLDS_UP_SECONDS * 5) for process in crew] == [0] * 4
+    assert [process.wait(TIMEOUT_SECONDS * 5) for process in workers] == [0] * 4
     with tessera.open(path) as store:
         assert store.counts(recount=True).queues["q"].ready == 4 * times
-    assert_whole(path)
+    assert_consistent(path)
 
 
 def test_threads_create_one_store(tmp_path: Path) -> None:
     """Threads that each open the same new file concurrently create one store, without errors."""
 
     def race(path: str) -> None:
-        stores = at_once(8, lambda _: tessera.open(path))
-        at_once(8, lambda n: stores[n].define_queue("q"))
+        stores = run_in_threads(8, lambda _: tessera.open(path))
+        run_in_threads(8, lambda n: stores[n].define_queue("q"))
         assert [len(store.queues()) for store in stores] == [1] * 8
         for store in stores:
             store.close()
@@ -77,13 +77,13 @@ def test_close_does_not_block_callers(tmp_path: Path) -> None:
     No thread hangs, no acknowledged write is lost, and the process does not crash.
     """
     command = [sys.executable, closing.__file__, str(tmp_path), str(len(rounds(10)))]
-    assert subprocess.run(command, timeout=HOLDS_UP_SECONDS * 10, check=False).returncode == 0
+    assert subprocess.run(command, timeout=TIMEOUT_SECONDS * 10, check=False).returncode == 0
 
 
 def test_closed_loop_engine_rejects_calls(path: str) -> None:
     """A closed event loop engine raises `Unavailable` for both reads and writes."""
 
-    async def come_late() -> None:
+    async def call_after_close() -> None:
         engine = LoopEngine(path, real_runtime(), asyncio.get_running_loop())
         assert (await engine.read(SURFACE["counts"].run(), OWNER, AskCounts())).queues.keys() == {"q"}
         engine.close()
@@ -91,4 +91,4 @@ def test_closed_loop_engine_rejects_calls(path: str) -> None:
             with pytest.raises(Unavailable, match="closed"):
                 await call(SURFACE["counts"].run(), OWNER, AskCounts())
 
-    asyncio.run(come_late())
+    asyncio.run(call_after_close())

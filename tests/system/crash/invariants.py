@@ -16,14 +16,14 @@ from tessera.upkeep.verify import verify
 from tests.support import raw_sql
 from tests.support.raw_sql import Raw
 from tests.support.raw_sql import dicts as rows
-from tests.system.crash.files import assert_files_whole
+from tests.system.crash.files import assert_files_consistent
 from tests.system.model.event_rules import INFORMATIONAL, TRANSITIONS
 from tests.system.model.spec.entities import receipt_hash
 
 Row = dict[str, Any]
 
 
-def assert_whole(path: str, *, damaged: tuple[str, ...] = ()) -> None:
+def assert_consistent(path: str, *, damaged: tuple[str, ...] = ()) -> None:
     """Assert that the store passes `verify` and that its tables agree with each other and with the event
     log.
     """
@@ -32,23 +32,23 @@ def assert_whole(path: str, *, damaged: tuple[str, ...] = ()) -> None:
             verified = store.verify()
     else:
         verified = look_at_file(path, World().runtime(), verify, lambda *news: None)
-    assert {one.thing for one in verified.findings} <= {f"task {task_id}" for task_id in damaged}, (
+    assert {finding.thing for finding in verified.findings} <= {f"task {task_id}" for task_id in damaged}, (
         verified.findings
     )
     connection = raw_sql.connect(path)
     try:
         with connection:
             tasks = _tasks(connection)
-            _counts(connection, tasks)
-            _leases(connection, tasks)
-            _waits(connection, tasks)
-            _briefs(connection, tasks, damaged)
-            log = _log(connection, tasks)
-            _results(connection, tasks, log)
-            _parks(connection, tasks, log)
-            _dead(connection, tasks)
-            _documents(connection)
-            assert_files_whole(connection)
+            _check_counts(connection, tasks)
+            _check_leases(connection, tasks)
+            _check_waits(connection, tasks)
+            _check_briefs(connection, tasks, damaged)
+            log = _check_events(connection, tasks)
+            _check_results(connection, tasks, log)
+            _check_parks(connection, tasks, log)
+            _check_tombstones(connection, tasks)
+            _check_records_and_feeds(connection)
+            assert_files_consistent(connection)
     finally:
         connection.close()
 
@@ -57,7 +57,7 @@ def _tasks(connection: Raw) -> dict[int, Row]:
     return {row["serial"]: row for row in rows(connection, "select * from tasks")}
 
 
-def _counts(connection: Raw, tasks: dict[int, Row]) -> None:
+def _check_counts(connection: Raw, tasks: dict[int, Row]) -> None:
     """Check that the stored counts match the tasks."""
     tally = Counter((task["queue"], STATES[task["state"]]) for task in tasks.values())
     for row in rows(connection, "select * from counts"):
@@ -66,17 +66,17 @@ def _counts(connection: Raw, tasks: dict[int, Row]) -> None:
         }
 
 
-def _leases(connection: Raw, tasks: dict[int, Row]) -> None:
+def _check_leases(connection: Raw, tasks: dict[int, Row]) -> None:
     """Check that exactly the leased tasks have a lease, each with the current fencing token."""
     leases = rows(connection, "select * from leases")
-    assert sorted((one["serial"], one["queue"], one["fencing_token"]) for one in leases) == sorted(
+    assert sorted((lease["serial"], lease["queue"], lease["fencing_token"]) for lease in leases) == sorted(
         (task["serial"], task["queue"], task["fencing_token"])
         for task in tasks.values()
         if task["state"] == LEASED
     )
 
 
-def _waits(connection: Raw, tasks: dict[int, Row]) -> None:
+def _check_waits(connection: Raw, tasks: dict[int, Row]) -> None:
     """Check that tasks wait if, and only if, they are parked or have unfinished children or dependencies."""
     children = Counter(task["parent"] for task in tasks.values() if task["state"] not in ENDED)
     dependencies = Counter(
@@ -96,86 +96,90 @@ def _waits(connection: Raw, tasks: dict[int, Row]) -> None:
             assert waits[task["wait_reason"]] > 0
 
 
-def _briefs(connection: Raw, tasks: dict[int, Row], damaged: tuple[str, ...]) -> None:
+def _check_briefs(connection: Raw, tasks: dict[int, Row], damaged: tuple[str, ...]) -> None:
     """Check that every task has a brief that matches its hash, unless the task is listed in `damaged`."""
     briefs = {row["serial"]: row for row in rows(connection, "select * from briefs")}
     assert briefs.keys() == tasks.keys()
     for serial, row in briefs.items():
-        whole = hashlib.sha256(row["brief"].encode()).hexdigest() == row["sha256"]
-        assert whole or tasks[serial]["task_id"] in damaged
+        intact = hashlib.sha256(row["brief"].encode()).hexdigest() == row["sha256"]
+        assert intact or tasks[serial]["task_id"] in damaged
 
 
-def _log(connection: Raw, tasks: dict[int, Row]) -> dict[str, Counter[str]]:
+def _check_events(connection: Raw, tasks: dict[int, Row]) -> dict[str, Counter[str]]:
     """Check the event log and return each task's event counts by type.
 
     Sequence numbers have no gaps, timestamps never decrease, each task's events lead to its current state,
     and no fencing token is issued twice.
     """
     events = rows(connection, "select * from events order by seq")
-    assert [one["seq"] for one in events] == list(range(1, len(events) + 1))
-    instants = [one["at"] for one in events]
+    assert [event["seq"] for event in events] == list(range(1, len(events) + 1))
+    instants = [event["at"] for event in events]
     assert instants == sorted(instants)
-    may_be: dict[str, set[str]] = defaultdict(lambda: {"nothing"})
-    met: dict[str, Counter[str]] = defaultdict(Counter)
-    for one in events:
-        task_id, event = one["task_id"], EVENT_TYPES[one["type"]]
-        if task_id is None or event in INFORMATIONAL:
+    possible_states: dict[str, set[str]] = defaultdict(lambda: {"nothing"})
+    event_counts: dict[str, Counter[str]] = defaultdict(Counter)
+    for event in events:
+        task_id, event_type = event["task_id"], EVENT_TYPES[event["type"]]
+        if task_id is None or event_type in INFORMATIONAL:
             continue
-        before, after = TRANSITIONS[event]
-        assert before & may_be[task_id], f"{task_id}: {event} after {may_be[task_id]}"
-        may_be[task_id] = after
-        met[task_id][event] += 1
-        if event == "claimed":
-            assert one["fencing_token"] == met[task_id]["claimed"]
-    assert met.keys() == {task["task_id"] for task in tasks.values()}
+        before, after = TRANSITIONS[event_type]
+        assert before & possible_states[task_id], f"{task_id}: {event_type} after {possible_states[task_id]}"
+        possible_states[task_id] = after
+        event_counts[task_id][event_type] += 1
+        if event_type == "claimed":
+            assert event["fencing_token"] == event_counts[task_id]["claimed"]
+    assert event_counts.keys() == {task["task_id"] for task in tasks.values()}
     for task in tasks.values():
-        assert STATES[task["state"]] in may_be[task["task_id"]]
-        assert task["fencing_token"] == task["attempts"] == met[task["task_id"]]["claimed"]
-    return met
+        assert STATES[task["state"]] in possible_states[task["task_id"]]
+        assert task["fencing_token"] == task["attempts"] == event_counts[task["task_id"]]["claimed"]
+    return event_counts
 
 
-def _results(connection: Raw, tasks: dict[int, Row], log: dict[str, Counter[str]]) -> None:
+def _check_results(connection: Raw, tasks: dict[int, Row], log: dict[str, Counter[str]]) -> None:
     """Check that each submit has a result with a valid receipt, and each done task exactly one success."""
     results = rows(connection, "select * from results")
     stored, good = Counter(), Counter()
-    for one in results:
-        task = tasks[one["serial"]]
+    for result in results:
+        task = tasks[result["serial"]]
         stored[task["task_id"]] += 1
-        good[task["task_id"]] += one["ok"]
-        assert one["sha256"] == receipt_hash(
-            task["task_id"], one["fencing_token"], bool(one["ok"]), json.loads(one["output"]), one["error"]
+        good[task["task_id"]] += result["ok"]
+        assert result["sha256"] == receipt_hash(
+            task["task_id"],
+            result["fencing_token"],
+            bool(result["ok"]),
+            json.loads(result["output"]),
+            result["error"],
         )
-    assert len({(one["serial"], one["fencing_token"]) for one in results}) == len(results)
+    assert len({(result["serial"], result["fencing_token"]) for result in results}) == len(results)
     for task in tasks.values():
         assert stored[task["task_id"]] == log[task["task_id"]]["submitted"]
         assert good[task["task_id"]] == (task["state"] == DONE)
 
 
-def _parks(connection: Raw, tasks: dict[int, Row], log: dict[str, Counter[str]]) -> None:
+def _check_parks(connection: Raw, tasks: dict[int, Row], log: dict[str, Counter[str]]) -> None:
     """Check that each park was resumed once or is still open."""
-    answered = Counter(row["serial"] for row in rows(connection, "select * from task_inputs"))
+    recorded_responses = Counter(row["serial"] for row in rows(connection, "select * from task_inputs"))
     for serial, task in tasks.items():
-        met = log[task["task_id"]]
-        assert met["parked"] == task["parks"]
-        assert met["resumed"] + met["park_expired"] == answered[serial]
+        event_counts = log[task["task_id"]]
+        assert event_counts["parked"] == task["parks"]
+        assert event_counts["resumed"] + event_counts["park_expired"] == recorded_responses[serial]
         parked = task["state"] == WAITING and task["wait_reason"] == INPUT
         if task["state"] not in ENDED:
-            assert answered[serial] == task["parks"] - parked
+            assert recorded_responses[serial] == task["parks"] - parked
 
 
-def _dead(connection: Raw, tasks: dict[int, Row]) -> None:
+def _check_tombstones(connection: Raw, tasks: dict[int, Row]) -> None:
     """Check that exactly the dead tasks have a tombstone."""
-    stones = rows(
+    tombstones = rows(
         connection,
         "select key from record_heads join records using (store, key, version) "
         "where store = 'negative.knowledge'",
     )
-    assert sorted(one["key"] for one in stones) == sorted(
+    assert sorted(tombstone["key"] for tombstone in tombstones) == sorted(
         task["task_id"] for task in tasks.values() if task["state"] == DEAD
     )
 
 
-def _documents(connection: Raw) -> None:
+def _check_records_and_feeds(connection: Raw) -> None:
     """Check that record versions and feed cursors run from 1 to their head without gaps."""
     versions = defaultdict(list)
     for row in rows(connection, "select store, key, version from records order by store, key, version"):

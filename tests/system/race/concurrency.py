@@ -19,7 +19,7 @@ from tessera.core.errors import TesseraError
 from tessera.queue.models import Event
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
-HOLDS_UP_SECONDS = 60  # a barrier or process that takes longer is stuck
+TIMEOUT_SECONDS = 60  # a barrier or process that takes longer is stuck
 WORKER = str(Path(__file__).parent / "worker.py")
 
 
@@ -28,72 +28,72 @@ def rounds(short: int) -> range:
     return range(short * 10 if LONG else short)
 
 
-def together(acts: Sequence[Callable[[], Any]]) -> list[Any]:
+def run_concurrently(actions: Sequence[Callable[[], Any]]) -> list[Any]:
     """Start all actions simultaneously and return each one's result or error code."""
-    barrier = threading.Barrier(len(acts))
+    barrier = threading.Barrier(len(actions))
 
-    def start(act: Callable[[], Any]) -> Any:
-        barrier.wait(HOLDS_UP_SECONDS)
-        return outcome(act)
+    def start(action: Callable[[], Any]) -> Any:
+        barrier.wait(TIMEOUT_SECONDS)
+        return outcome(action)
 
-    with ThreadPoolExecutor(len(acts)) as pool:
-        return list(pool.map(start, acts))
+    with ThreadPoolExecutor(len(actions)) as pool:
+        return list(pool.map(start, actions))
 
 
-def at_once(number: int, act: Callable[[int], Any]) -> list[Any]:
+def run_in_threads(number: int, action: Callable[[int], Any]) -> list[Any]:
     """Call `action(n)` in `number` threads simultaneously and return each one's result or error code."""
-    return together([partial(act, n) for n in range(number)])
+    return run_concurrently([partial(action, n) for n in range(number)])
 
 
-def outcome(act: Callable[[], Any]) -> Any:
+def outcome(action: Callable[[], Any]) -> Any:
     """Return the action's result, or the error code if it raises `TesseraError`."""
     try:
-        return act()
-    except TesseraError as refusal:
-        return refusal.code
+        return action()
+    except TesseraError as error:
+        return error.code
 
 
-class Process:
+class WorkerProcess:
     """A worker process that opens the store and runs commands one at a time."""
 
-    def __init__(self, store: str, answers: Path, name: str) -> None:
+    def __init__(self, store: str, responses: Path, name: str) -> None:
         self.name = name
-        self._answers = answers
+        self._responses = responses
         self._read = 0
         self._process = subprocess.Popen(
-            [sys.executable, WORKER, store, str(answers), name],
+            [sys.executable, WORKER, store, str(responses), name],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
             bufsize=1,
         )
 
-    def tell(self, command: str, **how: Any) -> None:
+    def send(self, command: str, **arguments: Any) -> None:
         """Send a command without waiting for it to finish."""
         assert self._process.stdin is not None
-        self._process.stdin.write(json.dumps({"command": command, **how}) + "\n")
+        self._process.stdin.write(json.dumps({"command": command, **arguments}) + "\n")
         self._process.stdin.flush()
 
-    def line(self) -> str:
+    def read_line(self) -> str:
         """Return the next line of output, or an empty string if the process has exited."""
         assert self._process.stdout is not None
         return self._process.stdout.readline().strip()
 
     def done(self) -> list[Any]:
         """Wait for the last command to finish and return its responses."""
-        assert self.line() == "done"
-        return self.answers()
+        assert self.read_line() == "done"
+        return self.responses()
 
-    def answers(self) -> list[Any]:
+    def responses(self) -> list[Any]:
         """Return the responses recorded since the previous call."""
-        lines = self._answers.read_text(encoding="utf-8").splitlines() if self._answers.exists() else []
+        lines = self._responses.read_text(encoding="utf-8").splitlines() if self._responses.exists() else []
         fresh, self._read = lines[self._read :], len(lines)
         return [json.loads(line) for line in fresh]
 
     def kill(self) -> None:
         """Kill the process with SIGKILL, as the out-of-memory killer would."""
         self._process.kill()
-        self._process.wait(HOLDS_UP_SECONDS)
+        self._process.wait(TIMEOUT_SECONDS)
 
     def close(self) -> None:
         """Close the pipes and wait for the process to exit."""
@@ -101,28 +101,28 @@ class Process:
         assert self._process.stdout is not None
         self._process.stdin.close()
         self._process.stdout.close()
-        self._process.wait(HOLDS_UP_SECONDS)
+        self._process.wait(TIMEOUT_SECONDS)
 
 
 @contextmanager
-def processes(number: int, store: str, folder: Path) -> Iterator[list[Process]]:
+def processes(number: int, store: str, directory: Path) -> Iterator[list[WorkerProcess]]:
     """Start `number` worker processes and yield them once each has opened the store."""
-    crew = [Process(store, folder / f"answers-{n}", f"process-{n}") for n in range(number)]
+    workers = [WorkerProcess(store, directory / f"responses-{n}", f"process-{n}") for n in range(number)]
     try:
-        for process in crew:
-            assert process.line() == "ready"
-        yield crew
+        for process in workers:
+            assert process.read_line() == "ready"
+        yield workers
     finally:
-        for process in crew:
+        for process in workers:
             process.close()
 
 
-def log(store: tessera.Tessera, *types: str) -> list[Event]:
+def events_of_type(store: tessera.Tessera, *types: str) -> list[Event]:
     """Return all events of the given types."""
-    lines: list[Event] = []
-    while page := store.events(after=lines[-1].seq if lines else 0, limit=10_000):
-        lines += page
-    return [line for line in lines if line.type in types]
+    events: list[Event] = []
+    while page := store.events(after=events[-1].seq if events else 0, limit=10_000):
+        events += page
+    return [event for event in events if event.type in types]
 
 
 def fill(store: tessera.Tessera, queue: str, number: int) -> list[str]:

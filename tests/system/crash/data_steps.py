@@ -7,12 +7,12 @@ from typing import Any
 
 import tessera
 from tests.support import raw_sql
-from tests.system.crash.script import Script
+from tests.system.crash.resumable_script import ResumableScript
 
 BYTES = bytes(range(256)) * 5_000  # one full chunk and part of another
 
 
-class Overtaken(io.BytesIO):
+class ConflictingUpload(io.BytesIO):
     """An upload during which another writer stores the same object first."""
 
     def __init__(self, store: tessera.Tessera) -> None:
@@ -25,7 +25,7 @@ class Overtaken(io.BytesIO):
         return super().read(size)
 
 
-class Shelf(Script):
+class DataSteps(ResumableScript):
     """Scenario steps that write versioned data, so a retry can detect whether its write was applied."""
 
     def documents(self) -> None:
@@ -33,13 +33,13 @@ class Shelf(Script):
         store, put = self.store, self.store.put_record
         again = [dict(store="facts", key="k", value=3, expected_version=2)]
         new = dict(store="more", key="n", value="new")
-        self.step("write first", lambda: put("facts", "k", {"n": 1}), self.record_is(1))
-        self.step("write second", lambda: put("facts", "k", None, 1), self.record_is(2))
-        self.step("write batch", lambda: store.put_records([*again, new]), self.record_is(3))
+        self.step("write first", lambda: put("facts", "k", {"n": 1}), self.record_version_is(1))
+        self.step("write second", lambda: put("facts", "k", None, 1), self.record_version_is(2))
+        self.step("write batch", lambda: store.put_records([*again, new]), self.record_version_is(3))
         lost = [dict(new, key="m"), *again]
-        self.refused("conflicting batch", "version_conflict", lambda: store.put_records(lost))
+        self.expect_error("conflicting batch", "version_conflict", lambda: store.put_records(lost))
         for cursor in (1, 2, 3):
-            self.step(f"publish {cursor}", lambda cursor=cursor: self.published(cursor))
+            self.step(f"publish {cursor}", lambda cursor=cursor: self.publish_once(cursor))
 
     def files(self) -> None:
         """Store a multi-chunk blob, object versions and a conflicting upload, then clean up."""
@@ -47,14 +47,14 @@ class Shelf(Script):
         self.step("store blob", lambda: store.put_blob(io.BytesIO(BYTES)))
         self.step("define bucket", lambda: store.define_bucket("b", "first"))
         self.step("describe bucket", lambda: store.define_bucket("b", "second"))
-        self.step("first version", lambda: put("b", "k", b"first"), self.is_version(1))
-        self.step("second version", lambda: put("b", "k", BYTES[:-1], 1), self.is_version(2))
-        self.step("third version", lambda: put("b", "k", io.BytesIO(BYTES), 2), self.is_version(3))
-        self.refused("overtaken", "version_conflict", lambda: put("b", "two", Overtaken(store)))
-        self.step("upgrade", self.upgraded)
+        self.step("first version", lambda: put("b", "k", b"first"), self.object_version_is(1))
+        self.step("second version", lambda: put("b", "k", BYTES[:-1], 1), self.object_version_is(2))
+        self.step("third version", lambda: put("b", "k", io.BytesIO(BYTES), 2), self.object_version_is(3))
+        self.expect_error("overtaken", "version_conflict", lambda: put("b", "two", ConflictingUpload(store)))
+        self.step("upgrade", self.clear_search_index)
         self.step("sweep", store.reap)
 
-    def upgraded(self) -> None:
+    def clear_search_index(self) -> None:
         """Clear the search index, as after an upgrade from an older version, so the reaper rebuilds it."""
         connection = raw_sql.connect(self.path)
         for table in ("reflexes_parts", "reflexes_words", "reflexes", "nouns_words", "nouns"):
@@ -64,13 +64,13 @@ class Shelf(Script):
         connection.execute(f"insert into meta (name, {column}) values ('catch_up', '[0,\"\",\"\"]')")
         connection.close()
 
-    def record_is(self, version: int) -> Any:
+    def record_version_is(self, version: int) -> Any:
         return lambda: self.store.get_record("facts", "k").version == version
 
-    def published(self, cursor: int) -> Any:
+    def publish_once(self, cursor: int) -> Any:
         """Publish a feed item unless it already exists. Feeds have no idempotency keys to detect a retry."""
         items = self.store.poll_feed("f", cursor - 1).items
         return items[0].cursor if items else self.store.publish_feed("f", {"item": cursor}).cursor
 
-    def is_version(self, version: int) -> Any:
+    def object_version_is(self, version: int) -> Any:
         return lambda: self.store.object_meta("b", "k").version == version

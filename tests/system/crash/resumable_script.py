@@ -26,26 +26,26 @@ BEGIN_US = 1_800_000_000_000_000
 PASSED = "passed"
 
 
-class Script:
+class ResumableScript:
     """A store, a manually advanced clock, and the responses recorded so far."""
 
     def __init__(
         self,
         store: str,
-        answers: str,
+        responses: str,
         engine: str = "direct",
         *,
         later_us: int = 0,
         reach: Callable[[str], None] | None = None,
     ) -> None:
         self.path = store
-        self._answers = Path(answers)
-        self.answers: dict[str, Any] = {}
+        self._responses = Path(responses)
+        self.responses: dict[str, Any] = {}
         self.log: list[dict[str, Any]] = []  # the events read so far
         self.now_us = BEGIN_US + later_us
-        self._read_back()
-        self._began_with = len(self.answers)
-        self.times: Counter[str] = Counter()
+        self._load()
+        self._steps_at_start = len(self.responses)
+        self.claim_counts: Counter[str] = Counter()
         runtime = real_runtime()
         self.store = (open_on_loop if engine == "loop" else tessera.open)(
             store,
@@ -59,58 +59,60 @@ class Script:
             ),
         )
 
-    def step(self, name: str, act: Callable[[], Any], happened: Callable[[], bool] = lambda: False) -> Any:
+    def step(
+        self, name: str, action: Callable[[], Any], was_applied: Callable[[], bool] = lambda: False
+    ) -> Any:
         """Run a step and record its response, or return the response that was already recorded.
 
         If the retry of an interrupted step is rejected, `was_applied` must confirm that the first attempt
         took effect and only its response was lost.
         """
-        if name in self.answers:
-            return self.answers[name]
-        in_flight = 0 < len(self.answers) == self._began_with
+        if name in self.responses:
+            return self.responses[name]
+        in_flight = 0 < len(self.responses) == self._steps_at_start
         try:
-            answer = msgspec.to_builtins(act())
+            response = msgspec.to_builtins(action())
         except (StaleLease, InvalidState, VersionConflict):
-            if not (in_flight and happened()):
+            if not (in_flight and was_applied()):
                 raise
-            answer = None
-        self._write_down(name, answer)
-        return answer
+            response = None
+        self._record(name, response)
+        return response
 
-    def refused(self, name: str, code: str, act: Callable[[], Any]) -> None:
+    def expect_error(self, name: str, code: str, action: Callable[[], Any]) -> None:
         """Run a step that must fail with `code`, and record the code as its response."""
-        if name in self.answers:
+        if name in self.responses:
             return
         try:
-            act()
-        except TesseraError as refusal:
-            answer = refusal.code
+            action()
+        except TesseraError as error:
+            response = error.code
         else:
-            answer = "no error"
-        assert answer == code
-        self._write_down(name, answer)
+            response = "no error"
+        assert response == code
+        self._record(name, response)
 
-    def seconds_pass(self, name: str, seconds: int) -> None:
+    def advance_clock(self, name: str, seconds: int) -> None:
         """Advance the clock, unless this step was already recorded."""
-        if name not in self.answers:
+        if name not in self.responses:
             self.now_us += seconds * SECOND_US
-            self._write_down(name, {PASSED: seconds * SECOND_US})
+            self._record(name, {PASSED: seconds * SECOND_US})
 
-    def _write_down(self, name: str, answer: Any) -> None:
-        lines = msgspec.to_builtins(self.store.events(after=len(self.log), limit=10_000))
-        self.answers[name] = answer
-        self.log += lines
-        with self._answers.open("a", encoding="utf-8") as file:
-            file.write(json.dumps([name, answer, lines]) + "\n")
+    def _record(self, name: str, response: Any) -> None:
+        events = msgspec.to_builtins(self.store.events(after=len(self.log), limit=10_000))
+        self.responses[name] = response
+        self.log += events
+        with self._responses.open("a", encoding="utf-8") as file:
+            file.write(json.dumps([name, response, events]) + "\n")
             file.flush()
             os.fsync(file.fileno())
 
-    def _read_back(self) -> None:
-        if not self._answers.exists():
+    def _load(self) -> None:
+        if not self._responses.exists():
             return
-        for line in self._answers.read_text(encoding="utf-8").splitlines():
-            name, answer, lines = json.loads(line)
-            self.answers[name] = answer
-            self.log += lines
-            if isinstance(answer, dict):
-                self.now_us += answer.get(PASSED, 0)
+        for line in self._responses.read_text(encoding="utf-8").splitlines():
+            name, response, events = json.loads(line)
+            self.responses[name] = response
+            self.log += events
+            if isinstance(response, dict):
+                self.now_us += response.get(PASSED, 0)

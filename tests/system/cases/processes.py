@@ -16,7 +16,7 @@ with tessera.open(sys.argv[1]) as store:
 """
 
 
-def started(code: str, *args: str) -> subprocess.Popen[str]:
+def start_python(code: str, *args: str) -> subprocess.Popen[str]:
     """Start a Python process that runs `code`, with its standard streams piped."""
     return subprocess.Popen(
         [sys.executable, "-c", code, *args],
@@ -27,7 +27,7 @@ def started(code: str, *args: str) -> subprocess.Popen[str]:
     )
 
 
-def ended_well(processes: Sequence[subprocess.Popen[str]]) -> None:
+def run_to_success(processes: Sequence[subprocess.Popen[str]]) -> None:
     """Tell the processes to start, wait for them, and assert that each exits with 0 and an empty stderr."""
     for process in processes:
         process.stdin.write("go\n")

@@ -11,7 +11,7 @@ from typing import Any
 import apsw
 
 from tests.support.harness import StoreHarness
-from tests.system.cases.mortal import Mortal
+from tests.system.cases.crashable_store import CrashableStore
 from tests.system.cases.races import attempt
 
 # Each query finds violations of one invariant, so it must return no rows.
@@ -51,35 +51,35 @@ MUST_BE_EMPTY = {
 }
 
 
-def must_hold(path: Path) -> None:
+def assert_invariants(path: Path) -> None:
     """Assert that no query in `MUST_BE_EMPTY` finds a violation."""
     with closing(apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READONLY)) as file:
         for violation, query in MUST_BE_EMPTY.items():
             assert file.execute(query).fetchall() == [], violation
 
 
-class Walk:
+class RandomWalk:
     """Runs random operations, any of which may be rejected or interrupted by a crash."""
 
     def __init__(self, harness: StoreHarness, seed: int) -> None:
         self.harness = harness
-        self.mortal = Mortal(harness)
-        self.chance = random.Random(seed)
+        self.crashable = CrashableStore(harness)
+        self.rng = random.Random(seed)
         self.ids: list[str] = []
         self.held: list[tuple[str, int]] = []
 
     def step(self) -> None:
         """Run one random operation. One step in ten is set to crash."""
-        act = self.chance.choice(self._acts())
-        if self.chance.random() < 0.1:
-            self.mortal.dies_in(act, self.chance.randint(1, 5))
+        action = self.rng.choice(self._actions())
+        if self.rng.random() < 0.1:
+            self.crashable.crash_during(action, self.rng.randint(1, 5))
         else:
-            attempt(act)
+            attempt(action)
 
-    def _acts(self) -> list[Callable[[], Any]]:
-        store, chance = self.harness.store, self.chance
-        task_id, token = chance.choice(self.held or [("none", 1)])
-        any_id = chance.choice(self.ids or ["none"])
+    def _actions(self) -> list[Callable[[], Any]]:
+        store, rng = self.harness.store, self.rng
+        task_id, token = rng.choice(self.held or [("none", 1)])
+        any_id = rng.choice(self.ids or ["none"])
         name = self.harness.name
         return [
             self._enqueue,
@@ -91,19 +91,19 @@ class Walk:
             lambda: store.submit(task_id, token, 1, name("i")),
             lambda: store.submit(task_id, token, 1, name("i"), ok=False, error="e"),
             lambda: self.ids.extend(store.split(task_id, token, self._children())),
-            lambda: store.park(task_id, token, "r", chance.choice([None, 3])),
-            lambda: store.release(task_id, token, chance.choice([0, 2])),
+            lambda: store.park(task_id, token, "r", rng.choice([None, 3])),
+            lambda: store.release(task_id, token, rng.choice([0, 2])),
             lambda: store.resume(any_id, 1),
             lambda: store.cancel(any_id, "r"),
             lambda: self.ids.append(store.requeue(any_id)),
             store.reap,
-            lambda: self.harness.world.pass_seconds(chance.choice([0.5, 2, 6, 11])),
-            lambda: store.define_queue("q", max_attempts=chance.randint(1, 3), paused=chance.random() < 0.1),
+            lambda: self.harness.world.pass_seconds(rng.choice([0.5, 2, 6, 11])),
+            lambda: store.define_queue("q", max_attempts=rng.randint(1, 3), paused=rng.random() < 0.1),
         ]
 
     def _enqueue(self) -> None:
-        depends_on = self.chance.sample(self.ids, min(len(self.ids), self.chance.randint(0, 2)))
-        delay = self.chance.choice([0, 0, 0, 2])
+        depends_on = self.rng.sample(self.ids, min(len(self.ids), self.rng.randint(0, 2)))
+        delay = self.rng.choice([0, 0, 0, 2])
         task_id = self.harness.name("t")
         self.ids.append(task_id)
         self.harness.enqueue(task_id=task_id, depends_on=depends_on, delay_seconds=delay)
@@ -114,4 +114,4 @@ class Walk:
             self.held = [*self.held[-5:], (lease.task_id, lease.fencing_token)]
 
     def _children(self) -> list[dict[str, Any]]:
-        return [{"brief": {}, "after": [0] if n and self.chance.random() < 0.3 else []} for n in range(3)]
+        return [{"brief": {}, "after": [0] if n and self.rng.random() < 0.3 else []} for n in range(3)]

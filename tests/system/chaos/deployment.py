@@ -12,12 +12,12 @@ from pathlib import Path
 
 import tessera
 from tessera.queue.models import Event
-from tests.system.chaos.anynode import AnyNode
 from tests.system.chaos.cluster import Cluster
+from tests.system.chaos.failover_client import FailoverClient
 from tests.system.chaos.nodes import Node, Worker
 from tests.system.chaos.worker import QUEUE
 
-PATIENCE_SECONDS = 120  # no progress for this long means that the deployment is stuck
+TIMEOUT_SECONDS = 120  # no progress for this long means that the deployment is stuck
 PLANS = ("plain", "plain", "slow", "flaky", "parent", "parked", "returned", "dependent")
 READY_LOW, READY_STEP = 24, 16  # the minimum number of ready tasks, and the size of each refill
 BUSY = """select pid, state, wait_event, clock_timestamp() - state_change as idle, pg_blocking_pids(pid),
@@ -26,14 +26,14 @@ BUSY = """select pid, state, wait_event, clock_timestamp() - state_change as idl
 LEASES = dict(heartbeat_seconds=1, miss_limit=2, max_attempts=20, backoff_base_seconds=0)
 
 
-class Aside(threading.Thread):
+class BackgroundLoop(threading.Thread):
     """A thread that calls a function repeatedly until stopped, and keeps any exception for the test to
     raise.
     """
 
     def __init__(self, step: Callable[[], None]) -> None:
         super().__init__(daemon=True)
-        self._turn = step
+        self._step = step
         self._end = threading.Event()
         self._failure: Exception | None = None
         self.start()
@@ -42,7 +42,7 @@ class Aside(threading.Thread):
         """Call the function until the loop is stopped or the function raises."""
         try:
             while not self._end.is_set():
-                self._turn()
+                self._step()
         except Exception as failure:
             self._failure = failure
 
@@ -54,71 +54,71 @@ class Aside(threading.Thread):
     def stop(self) -> None:
         """Wait for the current iteration to finish, then raise any exception."""
         self._end.set()
-        self.join(PATIENCE_SECONDS)
+        self.join(TIMEOUT_SECONDS)
         assert not self.is_alive()
         self.check()
 
 
-class Town:
+class Deployment:
     """The processes and threads of a chaos run, with the responses they received."""
 
-    def __init__(self, store: str, folder: Path, cluster: Cluster | None) -> None:
+    def __init__(self, store: str, directory: Path, cluster: Cluster | None) -> None:
         self.store = store
         self.cluster = cluster
         self.nodes: list[Node] = []
         self.workers: list[Worker] = []
-        self.gone: list[Worker] = []
-        self.brought: list[str] = []  # tasks whose enqueue was acknowledged
+        self.killed_workers: list[Worker] = []
+        self.enqueued: list[str] = []  # tasks whose enqueue was acknowledged
         self.followed: list[Event] = []
-        self._folder = folder
+        self._directory = directory
         self._names = count(1)
-        self._chance = random.Random(1)
+        self._rng = random.Random(1)
         with tessera.open(store) as opened:
             opened.define_queue(QUEUE, **LEASES)
             self.key = opened.issue_key(name="storm", scopes=["admin", "store"]).key
-        (folder / "key").write_text(self.key)
+        (directory / "key").write_text(self.key)
 
     def open(self, nodes: int, workers: int) -> None:
         """Start the nodes, the workers, the producer and the event reader."""
         for number in range(nodes):
-            self.nodes.append(Node(f"node-{number}", self.store, self._folder))
+            self.nodes.append(Node(f"node-{number}", self.store, self._directory))
         for _ in range(workers):
-            self.hire()
+            self.add_worker()
         urls = [node.url for node in self.nodes]
-        self._bringer, self._reader = AnyNode(urls, self.key), AnyNode(urls, self.key, first=1)
-        self._beside = [Aside(self._bring), Aside(self._follow)]
+        self._producer, self._reader = FailoverClient(urls, self.key), FailoverClient(urls, self.key, first=1)
+        self._background = [BackgroundLoop(self._produce), BackgroundLoop(self._follow)]
 
-    def hire(self) -> None:
+    def add_worker(self) -> None:
         """Start one more worker."""
-        self.workers.append(Worker(f"worker-{next(self._names)}", self.nodes, self._folder))
+        self.workers.append(Worker(f"worker-{next(self._names)}", self.nodes, self._directory))
 
-    def fire(self, worker: Worker) -> None:
+    def kill_worker(self, worker: Worker) -> None:
         """Kill a worker, keeping its journal for the final checks."""
         worker.kill()
         self.workers.remove(worker)
-        self.gone.append(worker)
+        self.killed_workers.append(worker)
 
-    def told(self, what: str) -> Iterator[list[object]]:
+    def journal_entries(self, kind: str) -> Iterator[list[object]]:
         """Yield each worker's journal entries of one kind, including those of killed workers."""
-        for worker in [*self.workers, *self.gone]:
-            worker.look()
-            yield [line[what] for line in worker.lines if what in line]
+        for worker in [*self.workers, *self.killed_workers]:
+            worker.read_journal()
+            yield [line[kind] for line in worker.entries if kind in line]
 
     def receipts(self) -> int:
         """Return the number of acknowledged submits."""
-        return sum(len(answers) for answers in self.told("receipt"))
+        return sum(len(responses) for responses in self.journal_entries("receipt"))
 
-    def progress(self, receipts: int, seconds: float = PATIENCE_SECONDS) -> None:
+    def wait_for_submits(self, receipts: int, seconds: float = TIMEOUT_SECONDS) -> None:
         """Wait for `receipts` more submits to be acknowledged.
 
         Timing out fails the test, unless `seconds` is shorter than the default.
         """
         goal, end = self.receipts() + receipts, time.monotonic() + seconds
         while self.receipts() < goal:
-            for member in (*self._beside, *self.workers):
+            for member in (*self._background, *self.workers):
                 member.check()
             if time.monotonic() > end:
-                assert seconds < PATIENCE_SECONDS, f"stuck, {self._state()}"
+                assert seconds < TIMEOUT_SECONDS, f"stuck, {self._state()}"
                 return
             time.sleep(0.05)
 
@@ -132,50 +132,52 @@ class Town:
 
     def finish(self) -> None:
         """Stop producing, wait for all tasks to finish, then stop the workers and the event reader."""
-        self._beside[0].stop()
-        end = time.monotonic() + PATIENCE_SECONDS
+        self._background[0].stop()
+        end = time.monotonic() + TIMEOUT_SECONDS
         while self._unfinished():
             assert time.monotonic() < end, "tasks did not finish in time"
             time.sleep(0.1)
         for worker in self.workers:
             worker.stop()
-        last = self._bringer.ask(lambda node: node.enqueue(queue=QUEUE, kind="end", brief={}, task_id="end"))
+        last = self._producer.call(
+            lambda node: node.enqueue(queue=QUEUE, kind="end", brief={}, task_id="end")
+        )
         while not self.followed or self.followed[-1].task_id != last:
-            self._beside[1].check()
+            self._background[1].check()
             assert time.monotonic() < end, "the event reader did not catch up in time"
             time.sleep(0.05)
-        self._beside[1].stop()
-        self._bringer.close()
+        self._background[1].stop()
+        self._producer.close()
         self._reader.close()
 
     def _unfinished(self) -> int:
-        counts = self._bringer.ask(lambda node: node.counts()).queues[QUEUE]
+        counts = self._producer.call(lambda node: node.counts()).queues[QUEUE]
         return counts.ready + counts.leased + counts.waiting
 
-    def _bring(self) -> None:
+    def _produce(self) -> None:
         """Enqueue more tasks if few are ready. A `dependent` task depends on two earlier tasks."""
-        if self._bringer.ask(lambda node: node.counts()).queues[QUEUE].ready > READY_LOW:
+        if self._producer.call(lambda node: node.counts()).queues[QUEUE].ready > READY_LOW:
             time.sleep(0.1)
             return
         specs = [self._spec() for _ in range(READY_STEP)]
-        self.brought += self._bringer.ask(lambda node: node.enqueue_batch(specs))
+        self.enqueued += self._producer.call(lambda node: node.enqueue_batch(specs))
 
     def _spec(self) -> dict[str, object]:
-        plan, task_id = self._chance.choice(PLANS), f"task-{next(self._names)}"
-        after = self._chance.sample(self.brought, 2) if plan == "dependent" and len(self.brought) > 1 else []
+        plan, task_id = self._rng.choice(PLANS), f"task-{next(self._names)}"
+        after = self._rng.sample(self.enqueued, 2) if plan == "dependent" and len(self.enqueued) > 1 else []
         return {
             "queue": QUEUE,
             "kind": "storm",
             "brief": {"plan": plan},
             "task_id": task_id,
             "depends_on": after,
-            "priority": self._chance.randrange(3),
+            "priority": self._rng.randrange(3),
         }
 
     def _follow(self) -> None:
         """Read the next page of events."""
         after = self.followed[-1].seq if self.followed else 0
-        page = self._reader.ask(lambda node: node.events(after=after, limit=1_000))
+        page = self._reader.call(lambda node: node.events(after=after, limit=1_000))
         self.followed += page
         if not page:
             time.sleep(0.02)
@@ -183,10 +185,10 @@ class Town:
 
 @contextmanager
 def running_deployment(
-    store: str, folder: Path, nodes: int, workers: int, cluster: Cluster | None = None
-) -> Iterator[Town]:
+    store: str, directory: Path, nodes: int, workers: int, cluster: Cluster | None = None
+) -> Iterator[Deployment]:
     """Yield a running deployment, and kill all its processes on exit."""
-    deployment = Town(store, folder, cluster)
+    deployment = Deployment(store, directory, cluster)
     try:
         deployment.open(nodes, workers)
         yield deployment

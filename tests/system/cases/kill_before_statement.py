@@ -32,7 +32,7 @@ class Countdown:
         return True
 
 
-def run(path: str, nth: int, verb: str, ask: bytes, now_us: int) -> None:
+def run(path: str, nth: int, operation: str, request: bytes, now_us: int) -> None:
     """Run the operation at time `now_us`, and kill the process before its nth statement (never if 0)."""
     countdown = Countdown()
 
@@ -42,15 +42,15 @@ def run(path: str, nth: int, verb: str, ask: bytes, now_us: int) -> None:
     apsw.connection_hooks.append(watch)
     with tessera.open(path, runtime=World(now_us=now_us).runtime()) as store:
         countdown.left = nth
-        store._door.call(verb, ask)
+        store._door.call(operation, request)
 
 
-def main(verb: str, ask: str, now_us: str, *copies: str) -> None:
+def main(operation: str, request: str, now_us: str, *copies: str) -> None:
     """Fork one child per copy and print its exit code."""
     for nth, copy in enumerate(copies, 1):
         child = os.fork()
         if not child:
-            run(copy, nth if nth < len(copies) else 0, verb, ask.encode(), int(now_us))
+            run(copy, nth if nth < len(copies) else 0, operation, request.encode(), int(now_us))
             os._exit(0)
         _, status = os.waitpid(child, 0)
         sys.stdout.write(f"{os.waitstatus_to_exitcode(status)}\n")

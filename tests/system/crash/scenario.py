@@ -14,30 +14,30 @@ if __name__ == "__main__":
 
 from tests.alerts.rules import look_once
 from tests.support import raw_sql
-from tests.system.crash.shelf import Shelf
+from tests.system.crash.data_steps import DataSteps
 
 SCHEMA = {"type": "object", "required": ["go"]}
 
 
-class Story(Shelf):
+class Scenario(DataSteps):
     """The full crash scenario, which starts from the beginning or resumes where it was interrupted."""
 
-    def tell(self) -> None:
+    def run(self) -> None:
         """Run all remaining steps."""
         self.settings()
         self.keys()
-        self.failing_and_trying_again()
-        self.by_the_clock()
-        self.waiting_for_people()
-        self.a_family()
+        self.retries()
+        self.scheduling()
+        self.parking()
+        self.splitting()
         self.dead_letters()
         self.cancelling()
         self.damage()
         self.reaping()
         self.batches()
-        self.coming_from_elsewhere()
+        self.importing()
         self.model_jobs()
-        self.passing_on()
+        self.handover()
         self.limiting()
         self.documents()
         self.files()
@@ -76,20 +76,20 @@ class Story(Shelf):
         self.step("approval", lambda: store.issue_approval(effect_classes=public))
 
         def issue_public() -> Any:
-            if self.forget_lost("loud"):  # the lost key used up the approval
+            if self.revoke_lost_keys("loud"):  # the lost key used up the approval
                 approval = store.issue_approval(effect_classes=public).approval
             else:
-                approval = self.answers["approval"]["approval"]
+                approval = self.responses["approval"]["approval"]
             return store.issue_key(name="loud", effect_classes=public, approval=approval)
 
         self.step("issue loud", issue_public)
         for name in ("plain", "doomed"):
-            self.step(f"issue {name}", lambda n=name: (self.forget_lost(n), store.issue_key(name=n))[1])
-        doomed = self.answers["issue doomed"]["grant"]["key_id"]
+            self.step(f"issue {name}", lambda n=name: (self.revoke_lost_keys(n), store.issue_key(name=n))[1])
+        doomed = self.responses["issue doomed"]["grant"]["key_id"]
         self.step("revoke doomed", lambda: store.revoke_key(doomed))
         self.step("revoke doomed again", lambda: store.revoke_key(doomed))
 
-    def forget_lost(self, name: str) -> bool:
+    def revoke_lost_keys(self, name: str) -> bool:
         """Revoke keys with this name whose secret was lost in a crash. Return True if there were any."""
         keys = self.store.keys()
         lost = [key.key_id for key in keys if key.name == name and not key.revoked_at]
@@ -97,7 +97,7 @@ class Story(Shelf):
             self.store.revoke_key(key_id)
         return bool(lost)
 
-    def failing_and_trying_again(self) -> None:
+    def retries(self) -> None:
         """Fail and retry task a. Task b depends on it, and task c is delayed."""
         store = self.store
         self.step("enqueue a again", lambda: store.enqueue(queue="q", kind="k", brief={}, task_id="a"))
@@ -108,49 +108,52 @@ class Story(Shelf):
         token = self.claim("a")
         self.step("heartbeat a", lambda: store.heartbeat("a", token))
         self.step("fail a", lambda: store.submit("a", token, {"n": 1}, "a-fails", False, "oh"))
-        self.seconds_pass("backoff of a", 3)
+        self.advance_clock("backoff of a", 3)
         self.finish("a")
         self.step("replay a", lambda: store.submit("a", 9, None, "a-done"))
-        self.seconds_pass("delay of c", 5)
+        self.advance_clock("delay of c", 5)
         self.finish("c", queue="other")
 
-    def by_the_clock(self) -> None:
+    def scheduling(self) -> None:
         """Define a schedule, run it manually, let it fire once when due, and remove it."""
         store = self.store
         task = dict(queue="other", kind="k", brief={"slot": 1})
         every = dict(every_seconds=600, overlap="skip")
         self.step("schedule", lambda: store.define_schedule("s", task=task, **every))
-        by_hand = self.step("run it", lambda: store.run_schedule("s"))
-        self.step("cancel it", lambda: store.cancel(by_hand, "enough"), self.is_cancelled(by_hand))
-        self.seconds_pass("a slot", 600)
+        manual_run = self.step("run it", lambda: store.run_schedule("s"))
+        self.step("cancel it", lambda: store.cancel(manual_run, "enough"), self.is_cancelled(manual_run))
+        self.advance_clock("a slot", 600)
         self.step("reap the slot", store.reap)
         (schedule,) = self.step("list schedules", store.schedules)
         self.finish(schedule["last_task_id"], queue="other")
-        self.step("unschedule", lambda: [store.remove_schedule(one.name).name for one in store.schedules()])
+        self.step(
+            "unschedule",
+            lambda: [store.remove_schedule(schedule.name).name for schedule in store.schedules()],
+        )
 
-    def waiting_for_people(self) -> None:
+    def parking(self) -> None:
         """Park and resume task b, park it again until it times out, then release it."""
         store = self.store
         token = self.claim("b")
         self.step("park b", lambda: store.park("b", token, "why?", input_schema=SCHEMA), self.parked("b", 1))
-        self.people_are_told()
+        self.alerting()
         self.step("resume b", lambda: store.resume("b", {"go": True}, 1), self.is_ready("b"))
         token = self.claim("b")
         self.step("park b again", lambda: store.park("b", token, "why?", 5), self.parked("b", 2))
-        self.seconds_pass("park timeout of b", 6)
-        self.refused("resume b late", "invalid_state", lambda: store.resume("b", {}, 2))
+        self.advance_clock("park timeout of b", 6)
+        self.expect_error("resume b late", "invalid_state", lambda: store.resume("b", {}, 2))
         token = self.claim("b")
         self.step("release b", lambda: store.release("b", token, 1), self.is_ready("b"))
-        self.seconds_pass("release delay of b", 1)
+        self.advance_clock("release delay of b", 1)
 
-    def people_are_told(self) -> None:
+    def alerting(self) -> None:
         """Raise an alert for parked task b and dismiss it."""
         runtime = self.store._door._runtime
         self.step("raise alerts", lambda: [alert.alert_id for alert in look_once(self.store, runtime)])
-        (alert_id,) = self.answers["raise alerts"]
+        (alert_id,) = self.responses["raise alerts"]
         self.step("dismiss it", lambda: self.store.dismiss_alert(alert_id))
 
-    def a_family(self) -> None:
+    def splitting(self) -> None:
         """Split task b, and let the lease on one child expire so that its heartbeat is rejected."""
         store = self.store
         token = self.claim("b")
@@ -162,9 +165,9 @@ class Story(Shelf):
             "split b", lambda: store.split("b", token, children), lambda: bool(store.task("b").children)
         )
         token = self.claim("b.x")
-        self.seconds_pass("silence", 11)
-        self.refused("heartbeat of a lapsed lease", "stale_lease", lambda: store.heartbeat("b.x", token))
-        self.seconds_pass("backoff of b.x", 3)
+        self.advance_clock("silence", 11)
+        self.expect_error("heartbeat of a lapsed lease", "stale_lease", lambda: store.heartbeat("b.x", token))
+        self.advance_clock("backoff of b.x", 3)
         self.finish("b.x")
 
     def dead_letters(self) -> None:
@@ -174,13 +177,13 @@ class Story(Shelf):
             token = self.claim("b.y")
             key = f"b.y-fails-{attempt}"
             self.step(key, lambda token=token, key=key: store.submit("b.y", token, None, key, False, "no"))
-            self.seconds_pass(f"after {key}", 5)
+            self.advance_clock(f"after {key}", 5)
         self.finish("b")
         self.step("requeue b.y", lambda: store.requeue("b.y"))
 
     def cancelling(self) -> None:
         """Cancel and edit requeued tasks, then cancel a parent that has a leased child and a dependent."""
-        store, again = self.store, self.answers["requeue b.y"]
+        store, again = self.store, self.responses["requeue b.y"]
         self.step("cancel again", lambda: store.cancel(again, "no need"), self.is_cancelled(again))
         self.step("renew", lambda: store.requeue_tasks(["b.y"]).requeued)
         new = [task.task_id for task in store.find_tasks(state="ready", queue="q").tasks]
@@ -205,7 +208,7 @@ class Story(Shelf):
         self.step("enqueue f", lambda: store.enqueue(queue="q", kind="k", brief={"f": 1}, task_id="f"))
         g = dict(queue="q", kind="k", brief={}, task_id="g", depends_on=["f"])
         self.step("enqueue g", lambda: store.enqueue(g))
-        self.step("rot", self.rot)
+        self.step("corrupt a brief", self.corrupt_brief)
         self.finish("g")
 
     def reaping(self) -> None:
@@ -218,14 +221,14 @@ class Story(Shelf):
         self.claim("h")
         token = self.claim("i")
         self.step("park i", lambda: store.park("i", token, "why?", 20), self.parked("i", 1))
-        self.seconds_pass("a while", 30)
+        self.advance_clock("a while", 30)
         self.step("reap", store.reap)
         self.step("reap again", store.reap)
-        self.seconds_pass("backoff of h", 5)
+        self.advance_clock("backoff of h", 5)
         self.finish("h")
         self.finish("i")
 
-    def coming_from_elsewhere(self) -> None:
+    def importing(self) -> None:
         """Import a task from another store and finish it."""
         store, at = self.store, "2026-01-01T00:00:00.000000Z"
         entry = dict(
@@ -252,11 +255,13 @@ class Story(Shelf):
         self.step("enqueue batch", lambda: store.enqueue_batch(specs))
         leases = self.step("claim batch", lambda: store.claim_batch("q", "w", 3, idempotency_key="batch"))
         submits = [
-            dict(task_id=one["task_id"], fencing_token=1, idempotency_key=f"batch-{one['task_id']}", ok=ok)
-            for one, ok in zip(leases, (True, False), strict=True)
+            dict(
+                task_id=lease["task_id"], fencing_token=1, idempotency_key=f"batch-{lease['task_id']}", ok=ok
+            )
+            for lease, ok in zip(leases, (True, False), strict=True)
         ]
         self.step("submit batch", lambda: store.submit_batch(submits))
-        self.seconds_pass("backoff of k1", 5)
+        self.advance_clock("backoff of k1", 5)
         self.finish("k1")
         self.finish("k2")
 
@@ -268,7 +273,7 @@ class Story(Shelf):
         self.step("register job", lambda: store.register_job("j", token, "job-1", "muse"))
         self.step("job progresses", lambda: store.update_job("job-1", "in_progress", {"tokens": 5}))
         self.step("job is cancelled", lambda: store.update_job("job-1", "cancelled", {"tokens": 7}, 0.5))
-        self.seconds_pass("backoff of j", 5)
+        self.advance_clock("backoff of j", 5)
         token = self.claim("j")
         self.step("register another", lambda: store.register_job("j", token, "job-2", "muse"))
         self.step("park j", lambda: store.park("j", token, "why?"), self.parked("j", 1))
@@ -276,7 +281,7 @@ class Story(Shelf):
         self.step("resume j", lambda: store.resume("j", "go on"), self.is_ready("j"))
         self.finish("j")
 
-    def passing_on(self) -> None:
+    def handover(self) -> None:
         """Add a note, a checkpoint and a question to task p, and answer the question during the lease."""
         store = self.store
         self.step("instruct", lambda: store.set_instructions("q", "Read first."))
@@ -284,16 +289,16 @@ class Story(Shelf):
         token = self.claim("p")
         self.step("note", lambda: store.note("It is b.py.", "p"))
         self.step("save", lambda: store.heartbeat("p", token, progress="half", checkpoint={"page": 3}))
-        asked = self.step("ask", lambda: store.ask("p", token, "why?"))
-        self.step("answer", lambda: store.answer(asked["question_id"], "because"))
+        question = self.step("ask", lambda: store.ask("p", token, "why?"))
+        self.step("answer", lambda: store.answer(question["question_id"], "because"))
         self.finish_held("p", token)
 
     # Helpers
 
     def claim(self, task_id: str, queue: str = "q") -> int:
         """Claim the expected task and return its fencing token. An idempotency key makes the retry safe."""
-        self.times[task_id] += 1
-        name = f"claim {task_id} {self.times[task_id]}"
+        self.claim_counts[task_id] += 1
+        name = f"claim {task_id} {self.claim_counts[task_id]}"
         key = name.replace(" ", "-")
         lease = self.step(name, lambda: self.store.claim(queue, "w", idempotency_key=key))
         assert lease["task_id"] == task_id, lease
@@ -319,7 +324,7 @@ class Story(Shelf):
     def is_cancelled(self, task_id: str) -> Any:
         return lambda: self.store.task(task_id).state == "cancelled"
 
-    def rot(self) -> None:
+    def corrupt_brief(self) -> None:
         """Simulate disk corruption in the brief of task f."""
         connection = raw_sql.connect(self.path)
         connection.execute(
@@ -329,4 +334,4 @@ class Story(Shelf):
 
 
 if __name__ == "__main__":
-    Story(*sys.argv[1:4]).tell()
+    Scenario(*sys.argv[1:4]).run()

@@ -23,14 +23,14 @@ THREADS, TASKS_EACH = 8, 12
 TASKS = {f"t-{number}-{n}" for number in range(THREADS) for n in range(TASKS_EACH)}
 
 
-class Member:
+class WorkloadThread:
     """One thread's share of the workload, with the file that records its responses."""
 
-    def __init__(self, store: tessera.Tessera, folder: str, number: int) -> None:
+    def __init__(self, store: tessera.Tessera, directory: str, number: int) -> None:
         self._store = store
         self._number = number
-        self._file = Path(folder) / f"answers-{number}"
-        self._answers = dict(answered(self._file))
+        self._file = Path(directory) / f"responses-{number}"
+        self._responses = dict(recorded_responses(self._file))
 
     def work(self) -> None:
         store = self._store
@@ -44,29 +44,32 @@ class Member:
             held = lease["task_id"], lease["fencing_token"]
             self._step(f"submit {name}", lambda held=held, key=f"s-{name}": store.submit(*held, {}, key))
 
-    def _step(self, name: str, act: Callable[[], Any]) -> Any:
-        if name not in self._answers:
-            self._answers[name] = msgspec.to_builtins(act())
+    def _step(self, name: str, action: Callable[[], Any]) -> Any:
+        if name not in self._responses:
+            self._responses[name] = msgspec.to_builtins(action())
             with self._file.open("a", encoding="utf-8") as file:
-                file.write(json.dumps([name, self._answers[name]]) + "\n")
+                file.write(json.dumps([name, self._responses[name]]) + "\n")
                 file.flush()
                 os.fsync(file.fileno())
-        return self._answers[name]
+        return self._responses[name]
 
 
-def answered(file: Path) -> Iterator[tuple[str, Any]]:
+def recorded_responses(file: Path) -> Iterator[tuple[str, Any]]:
     """Yield the step names and responses that a thread recorded, in order."""
     if file.exists():
         for line in file.read_text(encoding="utf-8").splitlines():
-            name, answer = json.loads(line)
-            yield name, answer
+            name, response = json.loads(line)
+            yield name, response
 
 
-def run(path: str, folder: str) -> None:
+def run(path: str, directory: str) -> None:
     """Run all threads to completion."""
     with tessera.open(path) as store:
         store.define_queue("q")
-        threads = [threading.Thread(target=Member(store, folder, number).work) for number in range(THREADS)]
+        threads = [
+            threading.Thread(target=WorkloadThread(store, directory, number).work)
+            for number in range(THREADS)
+        ]
         for thread in threads:
             thread.start()
         for thread in threads:
