@@ -58,7 +58,9 @@ def compare_events(model: Model) -> None:
             logged[event["task_id"]].append(Event(event["type"], event["worker"], token))
     for task_id in sorted({*logged, *model.events}):
         expect("events", _essential(logged[task_id]), _essential(model.events[task_id]), task_id)
-    queue_events = [(one["type"], one["queue"]) for one in model.observed.events if "queue_" in one["type"]]
+    queue_events = [
+        (entry["type"], entry["queue"]) for entry in model.observed.events if "queue_" in entry["type"]
+    ]
     expect("queue events", queue_events, model.queue_events)
 
 
@@ -77,10 +79,10 @@ def compare_everything(model: Model, store: Tessera) -> None:
     for queue in model.queues:
         expected = instructions_view(model, queue, [None, *KINDS], on_lease=False)
         expect("instructions", plain(store.instructions(queue)), expected, queue)
-    expect("notes", plain(store.notes(limit=PAGE).notes), [note_view(one) for one in model.notes])
+    expect("notes", plain(store.notes(limit=PAGE).notes), [note_view(note) for note in model.notes])
     questions = plain(store.questions(limit=PAGE).questions)
-    expect("questions", questions, [question_view(one) for one in model.questions])
-    expect("jobs", plain(store.jobs(limit=PAGE).jobs), [job_view(model, one) for one in model.jobs])
+    expect("questions", questions, [question_view(question) for question in model.questions])
+    expect("jobs", plain(store.jobs(limit=PAGE).jobs), [job_view(model, job) for job in model.jobs])
     schedules = [schedule_view(name, model.schedules[name]) for name in sorted(model.schedules)]
     expect("schedules", plain(store.schedules()), schedules)
     expect("records", read_versions(store, model.records), model.versions())
@@ -89,21 +91,27 @@ def compare_everything(model: Model, store: Tessera) -> None:
     _compare_tombstones(model, store)
     _compare_health(model, store)
     for task_id, task in model.removed.items():
-        kept = [one.sha256 for one in store.removed_task(task_id).receipts if one.sha256]
+        kept = [receipt.sha256 for receipt in store.removed_task(task_id).receipts if receipt.sha256]
         expect("receipts of a removed task", kept, [result.sha256 for result in task.results], task_id)
     findings = store.verify().findings
     damaged = {f"task {task.task_id}" for task in model.tasks.values() if task.damaged}
-    require({one.thing for one in findings} == damaged, "verify finds exactly the damaged briefs", findings)
+    require(
+        {finding.thing for finding in findings} == damaged,
+        "verify finds exactly the damaged briefs",
+        findings,
+    )
 
 
 def _compare_results(model: Model, store: Tessera) -> None:
     for task_id, task in model.tasks.items():
         if task.attempts:
             expected = [
-                Fields(idempotency_key=one.key, sha256=one.sha256, worker=one.worker, ok=one.ok)
-                if one.emptied
-                else Fields(idempotency_key=one.key, sha256=one.sha256, output=one.output, error=one.error)
-                for one in task.results
+                Fields(idempotency_key=result.key, sha256=result.sha256, worker=result.worker, ok=result.ok)
+                if result.emptied
+                else Fields(
+                    idempotency_key=result.key, sha256=result.sha256, output=result.output, error=result.error
+                )
+                for result in task.results
             ]
             expect("results", plain(store.results(task_id)), expected, task_id)
 
@@ -118,12 +126,14 @@ def compare_workflows(model: Model, store: Tessera) -> None:
             expect("handover", plain(store.handover(task_id)), handover_view(model, task), task_id)
     expected = [task.task_id for task in open_failures(model)]
     found = store.find_tasks(state="dead", unresolved=True, sort="oldest", limit=PAGE).tasks
-    expect("unresolved failures", [one.task_id for one in found], expected)
+    expect("unresolved failures", [task.task_id for task in found], expected)
     expect("grouped failures", sum(group.count for group in store.failures()), len(expected))
 
 
 def _compare_tombstones(model: Model, store: Tessera) -> None:
-    tombstones = {one.key: one.value for one in store.list_records("negative.knowledge", limit=PAGE).records}
+    tombstones = {
+        record.key: record.value for record in store.list_records("negative.knowledge", limit=PAGE).records
+    }
     dead = [task for task in (*model.tasks.values(), *model.removed.values()) if task.state == "dead"]
     expect("tombstones", sorted(tombstones), sorted(task.task_id for task in dead))
     for task in dead:
@@ -141,9 +151,9 @@ def _compare_tombstones(model: Model, store: Tessera) -> None:
 def read_versions(store: Tessera, names: Iterable[tuple[str, str]]) -> dict[tuple[str, str, int], Any]:
     """Return the value of every stored version of some records."""
     return {
-        (*name, one.version): one.value
+        (*name, record.version): record.value
         for name in names
-        for one in store.record_history(*name, limit=PAGE).versions
+        for record in store.record_history(*name, limit=PAGE).versions
     }
 
 

@@ -83,8 +83,8 @@ class Generator:
         return "unknown" if self.chance(0.02) else self.pick(QUEUES)
 
     def resources(self) -> dict[str, Any]:
-        uses = [[one] for one in (*ACCOUNTS, *ACCOUNTS, *PATHS[:2])] + [list(ACCOUNTS)]
-        return self.optional(0.25, uses=uses, alone=[[one] for one in PATHS] + [list(PATHS[3:])])
+        uses = [[resource] for resource in (*ACCOUNTS, *ACCOUNTS, *PATHS[:2])] + [list(ACCOUNTS)]
+        return self.optional(0.25, uses=uses, alone=[[resource] for resource in PATHS] + [list(PATHS[3:])])
 
     def task_spec(self) -> dict[str, Any]:
         spec = {"queue": self.queue(), "kind": self.pick(KINDS), "brief": {PRIVATE: self.number}}
@@ -172,7 +172,10 @@ class Generator:
             case "heartbeat":
                 options = self.optional(0.4, checkpoint=[self.document()], renew=[True])
                 return call("heartbeat", task_id=name, **options)
-        submits = [self.submission(one, ok=self.chance(0.5)) for one in dict.fromkeys([name, *leased[:2]])]
+        submits = [
+            self.submission(task_name, ok=self.chance(0.5))
+            for task_name in dict.fromkeys([name, *leased[:2]])
+        ]
         return self.pick(
             [
                 call("release", task_id=name, **self.optional(0.4, delay_seconds=[3], pause_seconds=[5])),
@@ -249,7 +252,9 @@ class Generator:
         return call("define_queue", name=self.pick(QUEUES), **self.queue_settings(0.3))
 
     def limit(self) -> Call:
-        scope = self.pick([{}, {"kind": self.pick(KINDS)}, *({"resource": one} for one in ACCOUNTS)])
+        scope = self.pick(
+            [{}, {"kind": self.pick(KINDS)}, *({"resource": resource} for resource in ACCOUNTS)]
+        )
         if self.chance(0.3):
             scope = {"resource": self.pick(PATHS)} if self.chance(0.3) else scope
             return call("pause_starts", queue=self.queue(), seconds=self.pick([0, 5, 20]), **scope)
@@ -325,7 +330,7 @@ class Generator:
         """Let time pass, often to just before, exactly or just after the next deadline."""
         tasks = [task for task in self.model.tasks.values() if not task.ended]
         deadlines = [at - self.model.now for task in tasks for at in (task.timer, task.cancel_at) if at]
-        if self.chance(0.4) and (ahead := [one for one in deadlines if 0 < one < 100 * SECOND]):
+        if self.chance(0.4) and (ahead := [delay for delay in deadlines if 0 < delay < 100 * SECOND]):
             return call("pass_time", microseconds=min(ahead) + self.pick([-1, 0, 1]))
         if self.chance(0.1):
             return call("set_clock", seconds=self.pick([-200, -5, -1, 2, 30]))

@@ -71,7 +71,7 @@ class Runner:
             self.handles.pop().close()
 
     def name_of(self, generated_id: str) -> str:
-        return next((name for name, one in self.ids.items() if one == generated_id), generated_id)
+        return next((name for name, known_id in self.ids.items() if known_id == generated_id), generated_id)
 
     def run(self, step: Step) -> None:
         model, arguments = self.model, self._resolve(step.arguments)
@@ -80,7 +80,7 @@ class Runner:
         if step.name in ON_A_LEASE:
             arguments = self._with_token(arguments)
         elif step.name == "submit_batch":
-            arguments["submits"] = [self._with_token(one) for one in arguments["submits"]]
+            arguments["submits"] = [self._with_token(item) for item in arguments["submits"]]
         if step.name not in OPERATIONS:
             getattr(self, step.name)(**arguments)
         elif step.name != "undo_change" or arguments["change_id"] in model.changes:
@@ -117,9 +117,9 @@ class Runner:
 
     def _resolve(self, value: Any) -> Any:
         if isinstance(value, dict):
-            return {key: self._resolve(one) for key, one in value.items()}
+            return {key: self._resolve(item) for key, item in value.items()}
         if isinstance(value, list):
-            return [self._resolve(one) for one in value]
+            return [self._resolve(item) for item in value]
         return self.ids.get(value, value) if isinstance(value, str) else value
 
     def _with_token(self, arguments: dict[str, Any]) -> dict[str, Any]:
@@ -128,8 +128,10 @@ class Runner:
 
     def _name_new_ids(self, step: Step) -> None:
         model, result = self.model, self.model.observed.result
-        created = [one for one in model.observed.tasks if one not in model.tasks]
-        for index, task_id in enumerate(one for one in created if one.startswith("t_") or ":now_" in one):
+        created = [task_id for task_id in model.observed.tasks if task_id not in model.tasks]
+        for index, task_id in enumerate(
+            task_id for task_id in created if task_id.startswith("t_") or ":now_" in task_id
+        ):
             self.ids[f"t{step.number}.{index}" if index else f"t{step.number}"] = task_id
         if isinstance(result, dict) and "change_id" in result:
             self.ids[f"c{step.number}"] = result["change_id"]
@@ -175,7 +177,7 @@ class Runner:
                 and not all(r.emptied for r in task.results)
             ):
                 results = self.store.results(task.task_id)
-                observed.emptied |= {one.idempotency_key for one in results if one.output is None}
+                observed.emptied |= {result.idempotency_key for result in results if result.output is None}
         if "records" in rules:
             existing = compare.read_versions(self.store, model.records)
             observed.removed_versions = model.versions().keys() - existing

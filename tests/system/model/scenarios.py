@@ -115,7 +115,7 @@ class History(Generator):
         """Split a task and return the children's names."""
         yield from self.lease(name)
         first = f"t{self.number + 1}"
-        yield call("split", task_id=name, children=[{"brief": {PRIVATE: 0}} | one for one in children])
+        yield call("split", task_id=name, children=[{"brief": {PRIVATE: 0}} | child for child in children])
         return [first, *(f"{first}.{index}" for index in range(1, len(children)))]
 
     def apply_retention(self, what: str, name: str = "*") -> Calls:

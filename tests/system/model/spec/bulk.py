@@ -17,13 +17,13 @@ def _record(model: Model, **done: Any) -> str:
 
 
 def _existing(model: Model, task_ids: list[str]) -> list[Task]:
-    return [model.tasks[one] for one in dict.fromkeys(task_ids) if one in model.tasks]
+    return [model.tasks[task_id] for task_id in dict.fromkeys(task_ids) if task_id in model.tasks]
 
 
 @operation
 def cancel_tasks(model: Model, task_ids: list[str], reason: str, unstarted: bool = False) -> Fields:
     named, everything = _cancel(model, task_ids, reason, unstarted)
-    _record(model, cancelled=[one for one in named if not _has_ancestor(model.tasks[one], named)])
+    _record(model, cancelled=[task_id for task_id in named if not _has_ancestor(model.tasks[task_id], named)])
     return Fields(
         cancelled=sorted(named),
         descendants=len(everything) - len(named),
@@ -32,7 +32,7 @@ def cancel_tasks(model: Model, task_ids: list[str], reason: str, unstarted: bool
 
 
 def _started(task: Task) -> bool:
-    return any(one.attempts for one in (task, *task.unfinished_descendants()))
+    return any(member.attempts for member in (task, *task.unfinished_descendants()))
 
 
 def _has_ancestor(task: Task, task_ids: list[str]) -> bool:
@@ -43,8 +43,10 @@ def _has_ancestor(task: Task, task_ids: list[str]) -> bool:
 
 def _cancel(model: Model, task_ids: list[str], reason: str, unstarted: bool) -> tuple[list[str], list[str]]:
     """Return the ids of the named tasks that were cancelled, and those ids together with the descendants."""
-    tasks = [one for one in _existing(model, task_ids) if not one.ended and not (unstarted and _started(one))]
-    everything = [one for task in tasks if not task.ended for one in model.cancel(task, reason)]
+    tasks = [
+        task for task in _existing(model, task_ids) if not task.ended and not (unstarted and _started(task))
+    ]
+    everything = [member for task in tasks if not task.ended for member in model.cancel(task, reason)]
     model.unblock()
     return [task.task_id for task in tasks], [task.task_id for task in everything]
 
@@ -57,7 +59,7 @@ def dismiss_tasks(model: Model, task_ids: list[str], dismissed: bool = True) -> 
 
 
 def _dismiss(model: Model, task_ids: list[str], dismissed: bool) -> list[str]:
-    tasks = [one for one in _existing(model, task_ids) if one.state == "dead"]
+    tasks = [task for task in _existing(model, task_ids) if task.state == "dead"]
     for task in tasks:
         task.dismissed = dismissed
     return [task.task_id for task in tasks]
@@ -128,12 +130,12 @@ def undo_change(model: Model, change_id: str) -> Fields:
 
 def _undo_edit(model: Model, task: Task, change_id: str) -> bool:
     index = [edit.change_id for edit in task.edits].index(change_id)
-    edit, later = task.edits[index], [one for one in task.edits[index + 1 :] if not one.undone]
+    edit, later = task.edits[index], [edit for edit in task.edits[index + 1 :] if not edit.undone]
     listed = task.task_id in (model.observed.result or {}).get("restored", ())
     if edit.undone:  # a second undo changes nothing, but may list the task
         return listed
     # Later edits prevent the undo. If together they changed nothing, the store may ignore them.
-    before_later = {name: value for one in reversed(later) for name, value in one.previous.items()}
+    before_later = {name: value for edit in reversed(later) for name, value in edit.previous.items()}
     if later and not (listed and vars(task) | before_later == vars(task)):
         return False
     edit.undone = _edit(model, task, edit.previous)

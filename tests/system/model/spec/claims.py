@@ -66,7 +66,7 @@ def _claim(model: Model, request: Request, limit: int, granted: list[dict[str, A
         blocker = limits.blocker(model, task, possible=False)
         require(blocker is None, f"no task starts despite {blocker}", task)
         if not (dead_lettered and limit > 1):  # a dead letter can unblock a task in the middle of a batch
-            skipped = _must_start(model, [one for one in candidates if _goes_before(one, task)])
+            skipped = _must_start(model, [other for other in candidates if _goes_before(other, task)])
             require(not skipped, "claims keep their order", f"{task} before {skipped}")
         _start(model, task, request)
     if len(picked) < limit:
@@ -95,7 +95,9 @@ def _note_demand(model: Model, request: Request) -> None:
 
 def _dead_letter_damaged(model: Model) -> bool:
     """End the tasks whose damaged brief this claim found."""
-    logged = [model.tasks[one["task_id"]] for one in model.observed.events if one["type"] == "dead_lettered"]
+    logged = [
+        model.tasks[entry["task_id"]] for entry in model.observed.events if entry["type"] == "dead_lettered"
+    ]
     found = [task for task in logged if task.damaged and not task.ended]
     for task in found:
         require(task.state == "ready", "only a ready task is dead-lettered for damage", task)

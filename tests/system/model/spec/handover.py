@@ -31,7 +31,7 @@ def ask(model: Model, task_id: str, fencing_token: int, question: str) -> Fields
 
 @operation
 def answer(model: Model, question_id: str, answer: Any) -> Fields:
-    question = next((one for one in model.questions if one.question_id == question_id), None)
+    question = next((question for question in model.questions if question.question_id == question_id), None)
     if question is None:
         raise Refused("not_found")
     if question.answered_at is not None:
@@ -87,14 +87,18 @@ def instructions_view(model: Model, queue: str, kinds: list[str | None], *, on_l
 
 def handover_view(model: Model, task: Task, *, on_lease: bool = False) -> Fields:
     """Return the handover of a lineage's current task."""
-    on_tasks = [one for one in model.notes if one.task and one.task.lineage == task.lineage][-NOTES_SHOWN:]
-    on_queue = [one for one in model.notes if one.queue == task.queue][-NOTES_SHOWN:]
-    shown = {id(one) for one in (*on_tasks, *on_queue)}
-    questions = [one for one in model.questions if one.task.lineage == task.lineage][-QUESTIONS_SHOWN:]
+    on_tasks = [note for note in model.notes if note.task and note.task.lineage == task.lineage][
+        -NOTES_SHOWN:
+    ]
+    on_queue = [note for note in model.notes if note.queue == task.queue][-NOTES_SHOWN:]
+    shown = {id(note) for note in (*on_tasks, *on_queue)}
+    questions = [question for question in model.questions if question.task.lineage == task.lineage][
+        -QUESTIONS_SHOWN:
+    ]
     view = Fields(
         instructions=instructions_view(model, task.queue, [None, task.kind], on_lease=on_lease),
-        notes=[note_view(one) for one in model.notes if id(one) in shown],
-        questions=[question_view(one) for one in questions],
+        notes=[note_view(note) for note in model.notes if id(note) in shown],
+        questions=[question_view(question) for question in questions],
         checkpoint=task.checkpoint,
     )
     if task.title and not task.damaged:

@@ -73,11 +73,11 @@ def submit(
 @operation
 def submit_batch(model: Model, submits: list[dict[str, Any]]) -> list[Fields]:
     results = []
-    for one in submits:
+    for item in submits:
         try:
-            results.append(submit(model, **one))
-        except Refused as refusal:
-            results.append(Fields(code=refusal.args[0]))
+            results.append(submit(model, **item))
+        except Refused as error:
+            results.append(Fields(code=error.args[0]))
     return results
 
 
@@ -91,7 +91,9 @@ def split(model: Model, task_id: str, fencing_token: int, children: list[dict[st
     parent, _ = model.live_lease(task_id, fencing_token)
     model.reach("a split exceeds the maximum depth", parent.depth >= DEPTH_MAX)
     errors = set()
-    if parent.depth >= DEPTH_MAX or any(one in model.tasks or one in model.removed for one in given_ids):
+    if parent.depth >= DEPTH_MAX or any(
+        task_id in model.tasks or task_id in model.removed for task_id in given_ids
+    ):
         errors.add("invalid_request")
     for child in children:
         if child.get("queue", parent.queue) not in model.queues:

@@ -52,14 +52,14 @@ def scopes(task: Task, *, with_locks: bool = True) -> list[Scope]:
 
 def blocker(model: Model, task: Task, *, possible: bool) -> str | None:
     tasks = model.tasks_in(task.queue)
-    leased = [one for one in tasks if one.lease]
-    if any(_excludes(task, one) or _excludes(one, task) for one in leased):
+    leased = [other for other in tasks if other.lease]
+    if any(_excludes(task, other) or _excludes(other, task) for other in leased):
         return "a lock"
     if _paused(model, task):
         return "a pause"
     for scope in scopes(task, with_locks=False):
         limit = _limit(model, scope)
-        running = [one for one in leased if scope in scopes(one, with_locks=False)]
+        running = [other for other in leased if scope in scopes(other, with_locks=False)]
         if limit and limit.at_once and len(running) >= limit.at_once:
             return "a concurrency limit"
     for scope in scopes(task):
@@ -69,7 +69,7 @@ def blocker(model: Model, task: Task, *, possible: bool) -> str | None:
             recent = [at for at, used in starts if scope in used and at > after(model.now, -window)]
             if len(recent) >= limit.per_minute:
                 return "a rate limit"
-    if any(_excludes(one, task) and _reserves(model, one, task, possible) for one in tasks):
+    if any(_excludes(other, task) and _reserves(model, other, task, possible) for other in tasks):
         return "a reservation"
     return None
 
@@ -97,7 +97,7 @@ def _limit(model: Model, scope: Scope) -> Limit | None:
     queue, _, resource = scope
     patterns = [f"{resource[:length]}*" for length in range(len(resource), -1, -1)] if resource else []
     candidates = [scope, *((queue, None, pattern) for pattern in patterns)]
-    return next((model.limits[one] for one in candidates if one in model.limits), None)
+    return next((model.limits[candidate] for candidate in candidates if candidate in model.limits), None)
 
 
 def _excludes(task: Task, other: Task) -> bool:
@@ -110,7 +110,9 @@ def _excludes(task: Task, other: Task) -> bool:
 
 
 def _locks(task: Task) -> list[str]:
-    return [name for name in task.alone if not any(name != one and _within(name, one) for one in task.alone)]
+    return [
+        name for name in task.alone if not any(name != lock and _within(name, lock) for lock in task.alone)
+    ]
 
 
 def _shared(task: Task) -> list[str]:

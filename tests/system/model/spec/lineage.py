@@ -36,7 +36,9 @@ def requeue_many(
     model: Model, task_ids: list[str], from_scratch: bool = False, downstream: bool = False
 ) -> dict[str, str]:
     """Requeue tasks together, and return the successors' ids by the ids of the requeued tasks."""
-    named = [model.tasks[one] for one in task_ids if one in model.tasks and model.tasks[one].failed]
+    named = [
+        model.tasks[task_id] for task_id in task_ids if task_id in model.tasks and model.tasks[task_id].failed
+    ]
     newest_first = sorted(named, key=lambda task: -task.serial)
     names = {model.current(task): task for task in newest_first if not is_superseded(model, task)}
     sources, _ = _select(model, list(names), named, from_scratch, downstream)
@@ -52,7 +54,7 @@ def requeue_many(
 
 def is_superseded(model: Model, task: Task) -> bool:
     """Return True if a later task of the lineage, other than a cancelled one, took over the work."""
-    return any(one.serial > task.serial and one.state != "cancelled" for one in model.lineage(task))
+    return any(member.serial > task.serial and member.state != "cancelled" for member in model.lineage(task))
 
 
 def open_failures(model: Model) -> list[Task]:
@@ -64,11 +66,11 @@ def open_failures(model: Model) -> list[Task]:
 def _can_requeue(model: Model, source: Task, from_scratch: bool, together: list[Task]) -> bool:
     inputs = source.dependencies if from_scratch else source.prerequisites
     lost = source.lost - {"child"} if from_scratch else source.lost
-    if lost or any(one.success and one.success.emptied for one in _follow_failed(model, inputs)):
+    if lost or any(other.success and other.success.emptied for other in _follow_failed(model, inputs)):
         model.reach("a requeue is refused because retention removed an input")
         return False
     if source.unique:
-        rivals = [(one.queue, one.unique.key) for one in together if one.unique]
+        rivals = [(other.queue, other.unique.key) for other in together if other.unique]
         if model.key_holder(source.queue, source.unique.key) or (source.queue, source.unique.key) in rivals:
             model.reach("a requeue is refused because the unique key is taken")
             return False
@@ -124,9 +126,14 @@ def _select(
         failures = [
             model.current(task)
             for task in (open_failures(model) if downstream else [])
-            if any(one.failed and one.lineage in lineages for one in task.prerequisites)
+            if any(
+                prerequisite.failed and prerequisite.lineage in lineages
+                for prerequisite in task.prerequisites
+            )
         ]
-        children = [] if from_scratch else [one for task in sources for one in _cancelled_with(model, task)]
+        children = (
+            [] if from_scratch else [member for task in sources for member in _cancelled_with(model, task)]
+        )
         candidates = [task for task in (*children, *failures) if task not in (*sources, *refused)]
         model.reach("a downstream failure is requeued", set(candidates) & set(failures))
         if not candidates:
@@ -157,10 +164,10 @@ def _successor(model: Model, source: Task, task_id: str) -> Task:
         model.reach(
             "a requeued task regains a key that another task had",
             any(
-                one.unique
-                and one.unique.key == source.unique.key
-                and source.serial < one.serial < task.serial
-                for one in model.tasks_in(source.queue)
+                other.unique
+                and other.unique.key == source.unique.key
+                and source.serial < other.serial < task.serial
+                for other in model.tasks_in(source.queue)
             ),
         )
     return task
@@ -168,10 +175,17 @@ def _successor(model: Model, source: Task, task_id: str) -> Task:
 
 def _replace(model: Model, waiting: Task, successor: Task) -> None:
     """Put a successor in the place of a failed child or dependency of a waiting task."""
-    replaced = [one for one in waiting.prerequisites if one.failed and one.lineage == successor.lineage]
-    if any(one in replaced for one in waiting.children):
+    replaced = [
+        prerequisite
+        for prerequisite in waiting.prerequisites
+        if prerequisite.failed and prerequisite.lineage == successor.lineage
+    ]
+    if any(child in replaced for child in waiting.children):
         model.adopt(waiting, successor)
         model.reach("a requeued child replaces a failed one")
-    if any(one in replaced for one in waiting.dependencies):
-        waiting.dependencies = [*(one for one in waiting.dependencies if one not in replaced), successor]
+    if any(dependency in replaced for dependency in waiting.dependencies):
+        waiting.dependencies = [
+            *(dependency for dependency in waiting.dependencies if dependency not in replaced),
+            successor,
+        ]
         model.reach("a requeued dependency replaces a failed one")

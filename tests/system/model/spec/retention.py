@@ -100,17 +100,21 @@ def _remove_tasks(model: Model) -> None:
         require(_task_expired(model, task), "only expired tasks are removed", task)
         require(task not in needed, "a needed task stays", f"{task} for {needed.get(task)}")
         require(
-            all(_task_expired(model, one) for one in lineage), "a lineage stays until it has expired", lineage
+            all(_task_expired(model, member) for member in lineage),
+            "a lineage stays until it has expired",
+            lineage,
         )
         require(
             task is not model.newest_not_cancelled(task)
-            or all(one in gone for one in lineage[: lineage.index(task)]),
+            or all(member in gone for member in lineage[: lineage.index(task)]),
             "the newest task of a lineage is removed last",
             lineage,
         )
         require(not model.holds_key(task), "a task stays while it holds its unique key", task)
-        family = [one for one in model.tasks.values() if one.parent is task or one is task.parent]
-        require(all(one in gone for one in family), "a family is removed together", f"{task} of {family}")
+        family = [other for other in model.tasks.values() if other.parent is task or other is task.parent]
+        require(
+            all(member in gone for member in family), "a family is removed together", f"{task} of {family}"
+        )
         model.reach("retention removes a family", family)
         model.reach("retention removes a lineage", len(lineage) > 1)
     for task in gone:
@@ -119,10 +123,10 @@ def _remove_tasks(model: Model) -> None:
     model.questions = [question for question in model.questions if question.task not in gone]
     model.jobs = {job_id: job for job_id, job in model.jobs.items() if job.task not in gone}
     for task in model.tasks.values():
-        task.lost |= {"child" for one in task.children if one in gone}
-        task.lost |= {"dependency" for one in task.dependencies if one in gone}
-        task.all_children = [one for one in task.all_children if one not in gone]
-        task.dependencies = [one for one in task.dependencies if one not in gone]
+        task.lost |= {"child" for child in task.children if child in gone}
+        task.lost |= {"dependency" for dependency in task.dependencies if dependency in gone}
+        task.all_children = [child for child in task.all_children if child not in gone]
+        task.dependencies = [dependency for dependency in task.dependencies if dependency not in gone]
         while task.requeued_from in gone:
             task.requeued_from = task.requeued_from.requeued_from
     oldest: dict[int, Task] = {}
@@ -141,7 +145,8 @@ def _count_kept(model: Model, needed: dict[Task, Task]) -> None:
             model.reach("retention keeps a needed task", task in needed)
             model.reach(
                 "retention keeps the successor of a needed dead task",
-                task.state == "done" and any(one.state == "dead" and one in needed for one in lineage),
+                task.state == "done"
+                and any(member.state == "dead" and member in needed for member in lineage),
             )
             model.reach(
                 "retention keeps the notes of a task that was requeued twice",
@@ -185,6 +190,6 @@ def _connected(model: Model) -> list[set[Task]]:
     groups: dict[Task, set[Task]] = defaultdict(set)
     for task in model.tasks.values():
         linked = [task, *task.all_children, *task.dependencies, task.requeued_from or task]
-        merged = set(linked).union(*(groups[one] for one in linked))
+        merged = set(linked).union(*(groups[other] for other in linked))
         groups.update(dict.fromkeys(merged, merged))
     return list({id(group): group for group in groups.values()}.values())

@@ -48,7 +48,7 @@ class Observed:
     removed_events: list[dict[str, Any]] = field(default_factory=list)
 
     def logged(self, event: str, task: Task) -> bool:
-        return any(one["type"] == event and one["task_id"] == task.task_id for one in self.events)
+        return any(entry["type"] == event and entry["task_id"] == task.task_id for entry in self.events)
 
 
 class Model:
@@ -112,7 +112,7 @@ class Model:
 
     def lineage(self, task: Task) -> list[Task]:
         """Return the task's chain of requeues, oldest first."""
-        return [one for one in self.tasks.values() if one.lineage == task.lineage]
+        return [other for other in self.tasks.values() if other.lineage == task.lineage]
 
     def current(self, task: Task) -> Task:
         """Return the newest task of the lineage. Cancelled reruns of a task that is done do not count."""
@@ -120,7 +120,7 @@ class Model:
         return standing if standing and standing.state == "done" else lineage[-1]
 
     def newest_not_cancelled(self, task: Task) -> Task | None:
-        return next((one for one in reversed(self.lineage(task)) if one.state != "cancelled"), None)
+        return next((member for member in reversed(self.lineage(task)) if member.state != "cancelled"), None)
 
     def key_holder(self, queue: str, key: str) -> Task | None:
         """Return the task that holds a unique key."""
@@ -217,12 +217,12 @@ class Model:
     def cancel(self, task: Task, reason: str | None = None) -> list[Task]:
         """Cancel a task and its unfinished descendants. Without `reason`, the store generates one."""
         cancelled = [task, *task.unfinished_descendants()]
-        for one in cancelled:
-            self.log("cancelled", one)
-            self.stop_jobs(one)
-            shown = self.observed.tasks.get(one.task_id, {}).get("cancel_reason")
-            one.cancel_reason = reason or shown or "a reason from the store"
-            self.end(one, "cancelled")
+        for member in cancelled:
+            self.log("cancelled", member)
+            self.stop_jobs(member)
+            shown = self.observed.tasks.get(member.task_id, {}).get("cancel_reason")
+            member.cancel_reason = reason or shown or "a reason from the store"
+            self.end(member, "cancelled")
         return cancelled
 
     def resume(self, task: Task, value: Any, event: str) -> None:
@@ -240,7 +240,7 @@ class Model:
         """Process the leases, delays, parks and deadlines that are due, and return how many there were."""
         tasks = [task for task in tasks if not task.ended]
         overdue = [task for task in tasks if task.cancel_at and task.cancel_at <= self.now]
-        doomed = {one for task in overdue for one in (task, *task.unfinished_descendants())}
+        doomed = {member for task in overdue for member in (task, *task.unfinished_descendants())}
         due = [task for task in tasks if task.timer and task.timer <= self.now]
         for task in due:
             event = "lease_lapsed" if task.lease else "park_expired" if task.parked else None

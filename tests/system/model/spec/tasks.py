@@ -56,7 +56,7 @@ def enqueue_batch(model: Model, tasks: list[dict[str, Any]]) -> list[str]:
     aliases: dict[str | None, str] = {}  # a given id -> the task that stands for it
     added = []
     for spec, generated_id in zip(tasks, ids, strict=True):
-        depends_on = [aliases.get(one, one) for one in spec.get("depends_on", [])]
+        depends_on = [aliases.get(task_id, task_id) for task_id in spec.get("depends_on", [])]
         added.append(add_task(model, spec | {"depends_on": depends_on}, generated_id).task_id)
         aliases[spec.get("task_id")] = added[-1]
     return added
@@ -75,7 +75,9 @@ def add_task(model: Model, spec: dict[str, Any], generated_id: str) -> Task:
         model.reach("a unique key deduplicates")
         model.reach("a requeued task holds its unique key", holder.requeued_from)
         return holder
-    dependencies = list({_dependency(model, model.task(one)): None for one in spec.get("depends_on", [])})
+    dependencies = list(
+        {_dependency(model, model.task(task_id)): None for task_id in spec.get("depends_on", [])}
+    )
     task = model.create(
         "enqueued",
         task_id or generated_id,

@@ -32,8 +32,8 @@ def task_view(task: Task, now: int) -> Fields:
     view = Fields(
         state=task.state,
         wait_reason=task.wait_reason,
-        depends_on=[one.task_id for one in in_list_order(task.dependencies)],
-        children=[one.task_id for one in task.children],
+        depends_on=[dependency.task_id for dependency in in_list_order(task.dependencies)],
+        children=[child.task_id for child in task.children],
         requeued_from=task.requeued_from and task.requeued_from.task_id,
         created_at=wire_time(task.created_at),
         park_reason=task.park_reason if task.parked else None,
@@ -65,8 +65,8 @@ def lease_view(task: Task, heartbeat_seconds: int, *, with_inputs: bool) -> Fiel
     )
     if with_inputs:
         view.update(
-            children=[_outcome(one) for one in task.children],
-            dependencies=[_outcome(one) for one in in_list_order(task.dependencies)],
+            children=[_outcome(child) for child in task.children],
+            dependencies=[_outcome(dependency) for dependency in in_list_order(task.dependencies)],
             inputs=[
                 {"park": park, "input": value, "resumed_at": wire_time(at)}
                 for park, (value, at) in enumerate(task.inputs, 1)
