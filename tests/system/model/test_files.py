@@ -25,7 +25,7 @@ import tessera
 from tessera.core.errors import TesseraError
 from tessera.core.limits import UPLOAD_SECONDS
 from tessera.testing import World
-from tests.system.crash.files import assert_files_whole
+from tests.system.crash.files import assert_files_consistent
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
 MEMORY = Path("/dev/shm")
@@ -200,7 +200,7 @@ class Files(RuleBasedStateMachine):
         assert len(self.store.events(limit=10_000)) == self.event_count
         if not self.damaged:
             with closing(apsw.Connection(self.path)) as file:
-                assert_files_whole(file)
+                assert_files_consistent(file)
 
     def history(self, bucket: str, key: str) -> list[Any]:
         return self.store.object_history(bucket, key).versions
