@@ -17,7 +17,7 @@ from tessera.storage.sqlite import wal
 from tessera.testing import World, die_at
 from tessera.upkeep.backup import backup
 from tests.system.crash import points
-from tests.system.powercut.disk import NotedDisk, Story
+from tests.system.powercut.disk import DiskTrace, RecordingVFS
 from tests.upkeep.conftest import SampleStore
 from tests.upkeep.sample_data import contents
 
@@ -114,43 +114,43 @@ def test_a_crash_while_a_damaged_store_is_moved_aside(sample: SampleStore, point
 
 
 @pytest.fixture
-def story(monkeypatch: pytest.MonkeyPatch) -> Iterator[Story]:
+def trace(monkeypatch: pytest.MonkeyPatch) -> Iterator[DiskTrace]:
     """A recording of all disk writes from now on."""
-    story = Story()
-    disk = NotedDisk(story)
+    trace = DiskTrace()
+    disk = RecordingVFS(trace)
     monkeypatch.setattr(wal, "fdatasync", disk.fdatasync)
     monkeypatch.setattr(store_files, "fsync", disk.fdatasync)
-    yield story
+    yield trace
     disk.unregister()
 
 
-def test_a_power_cut_in_a_restore(story: Story, tmp_path: Path) -> None:
+def test_a_power_cut_in_a_restore(trace: DiskTrace, tmp_path: Path) -> None:
     """After a power cut the store is the old or the restored one, and the restored one once acknowledged."""
     (tmp_path / "sample").mkdir()
     sample = SampleStore(tmp_path / "sample")
     file = sample.backup("b.db")
     with sample.open() as store:
         store.enqueue(queue="q", kind="k", brief={}, task_id="later")
-    begun = len(story.entries)
+    begun = len(trace.entries)
     sample.restore(file, force=True)
-    story.answered("restored")
-    end, chance = len(story.entries), random.Random(20261130)
+    trace.acknowledge("restored")
+    end, chance = len(trace.entries), random.Random(20261130)
     met = set()
     for cut in sorted({*random.Random(7).sample(range(begun, end), min(CUTS, end - begun)), end}):
         left = tmp_path / f"cut-{cut}"
         left.mkdir()
-        story.leave(cut, left, chance)
+        trace.write_files_at_cut(cut, left, chance)
         (left / "b.db").unlink(missing_ok=True)
         restored = is_restored(str(left / "store.db"))
         met.add(restored)
         with tessera.open(str(left / "store.db")) as store:
             assert restored != any(task.task_id == "later" for task in store.tasks(limit=1_000).tasks)
-        assert restored or not story.answers(cut)
+        assert restored or not trace.acknowledged(cut)
 
     assert met == {True, False}
 
 
-def test_a_power_cut_after_a_backup(story: Story, tmp_path: Path) -> None:
+def test_a_power_cut_after_a_backup(trace: DiskTrace, tmp_path: Path) -> None:
     """A backup is completely on disk before it is renamed into place."""
     (tmp_path / "sample").mkdir()
     sample = SampleStore(tmp_path / "sample")
@@ -161,7 +161,7 @@ def test_a_power_cut_after_a_backup(story: Story, tmp_path: Path) -> None:
         if point == "backup.checked":
             (made,) = sample.directory.glob("*.partial")
             kept[made.name] = made.read_bytes()
-            story.leave(len(story.entries), left, random.Random(1))
+            trace.write_files_at_cut(len(trace.entries), left, random.Random(1))
 
     kept: dict[str, bytes] = {}
     runtime = replace(World().runtime(), reach=reach)
