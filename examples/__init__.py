@@ -1,1 +1,1 @@
-"""Small programs to start from. Each runs by itself: `python examples/hello.py`."""
+"""Small standalone example programs. Run one with `python examples/hello.py`."""

@@ -1,4 +1,4 @@
-"""The whole circle in one process: define a queue, enqueue, claim, submit, and hold a receipt.
+"""The task lifecycle in one process: define a queue, enqueue, claim, submit and get a receipt.
 
 python examples/hello.py
 """
@@ -10,14 +10,14 @@ from pathlib import Path
 
 import tessera
 
-with tempfile.TemporaryDirectory() as folder, tessera.open(str(Path(folder) / "hello.db")) as store:
+with tempfile.TemporaryDirectory() as directory, tessera.open(str(Path(directory) / "hello.db")) as store:
     store.define_queue("greetings")
     task_id = store.enqueue(queue="greetings", kind="greet", brief={"whom": "world"})
 
     lease = store.claim("greetings", worker="hello.py")
     assert lease is not None
     output = {"text": f"Hello, {lease.brief['whom']}!"}
-    # The key makes a submit safe to repeat: should the answer get lost, the same call brings it again.
+    # The idempotency key makes the submit safe to retry: repeating the call returns the same receipt.
     receipt = store.submit(lease.task_id, lease.fencing_token, output, idempotency_key=f"{task_id}:1")
 
     print(output["text"])

@@ -1,4 +1,4 @@
-"""An agent asks before it acts, and somebody else answers: a park, a resume, two keys, one service.
+"""Human approval over HTTP: an agent parks its task, and a person with another API key resumes it.
 
 python examples/human_approval.py
 """
@@ -10,7 +10,7 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).parents[1]))  # for `examples`, wherever this is run from
+sys.path.insert(0, str(Path(__file__).parents[1]))  # make `examples` importable from any directory
 
 import tessera
 from examples.serving import serving
@@ -18,7 +18,7 @@ from tessera.errors import Forbidden
 from tessera.queue.models import Lease
 from tessera.worker import Context, Park, Worker
 
-QUESTION = {  # what an answer must look like: the store refuses any other
+QUESTION = {  # JSON Schema for the answer; other input is rejected
     "type": "object",
     "properties": {"approved": {"type": "boolean"}, "note": {"type": "string"}},
     "required": ["approved"],
@@ -27,15 +27,15 @@ MAIL = {"to": "the team", "text": "We ship on Friday."}
 
 
 def send(lease: Lease, context: Context) -> Any:
-    """Ask when nobody has answered yet, act when somebody has."""
+    """Park the task to request approval, then act on the answer once it is resumed."""
     if not lease.inputs:
         return Park(f"Send this to {lease.brief['to']}?", input_schema=QUESTION)
     return {"sent": lease.inputs[-1].input["approved"]}
 
 
 def main(path: Path) -> None:
-    """The owner gives out two keys; the agent and the person reach the service with one each."""
-    # Both may do what changes things in the house; neither may do what reaches beyond it.
+    """Issue API keys for the agent and the person, and connect both to the service."""
+    # Both keys allow internal changes, but nothing with external effects.
     grant = {"queues": ["mail"], "effect_classes": ["write-internal"]}
     with tessera.open(str(path)) as owner:
         owner.define_queue("mail")
@@ -49,19 +49,19 @@ def main(path: Path) -> None:
         print("The agent parked the task and is free for other work.")
 
         [parked] = [task for task in person.tasks(state="waiting").tasks if task.wait_reason == "input"]
-        print(f"It waits: {parked.park_reason}")
+        print(f"Waiting for approval: {parked.park_reason}")
         try:
             agent.resume(task_id, {"approved": True})
-        except Forbidden as refusal:
-            print(f"The agent may not answer itself: {refusal}.")
+        except Forbidden as error:
+            print(f"The agent cannot approve its own task: {error}.")
         person.resume(task_id, {"approved": True, "note": "after lunch"}, park=parked.parks)
 
         worker.run_once()
         [result] = person.results(task_id)
-        did = "sent it" if result.output["sent"] else "let it be"
-        print(f"The agent went on and {did}: the task is {person.task(task_id).state}.")
+        action = "sent the mail" if result.output["sent"] else "did not send the mail"
+        print(f"The agent resumed and {action}: the task is {person.task(task_id).state}.")
 
 
 if __name__ == "__main__":
-    with tempfile.TemporaryDirectory() as folder:
-        main(Path(folder) / "store.db")
+    with tempfile.TemporaryDirectory() as directory:
+        main(Path(directory) / "store.db")

@@ -1,4 +1,4 @@
-"""Map and reduce with a split: one task becomes many, and comes back with what they found.
+"""Map-reduce with a split: one task fans out into children, then merges their outputs.
 
 python examples/map_reduce.py
 """
@@ -22,7 +22,7 @@ LINES = [
 
 
 def count(lease: Lease, context: Context) -> Any:
-    """The same task twice: fresh, it splits; back from its children, it merges their outputs."""
+    """Split into one child per line on the first run, and merge the children's outputs on the second."""
     if not lease.children:
         return Split([{"kind": "map", "brief": {"line": line}} for line in lease.brief["lines"]])
     total = sum((Counter(child.output) for child in lease.children), Counter[str]())
@@ -30,11 +30,11 @@ def count(lease: Lease, context: Context) -> Any:
 
 
 def map_line(lease: Lease, context: Context) -> Any:
-    """One line's words. Should this worker die here, another gets the line."""
+    """Count the words in one line. If this worker crashes, another worker retries the line."""
     return Counter(lease.brief["line"].split())
 
 
-with tempfile.TemporaryDirectory() as folder, tessera.open(str(Path(folder) / "store.db")) as store:
+with tempfile.TemporaryDirectory() as directory, tessera.open(str(Path(directory) / "store.db")) as store:
     store.define_queue("words", heartbeat_seconds=10)
     task_id = store.enqueue(queue="words", kind="count", brief={"lines": LINES})
     worker = Worker("words", store, parallel=3)
@@ -43,5 +43,5 @@ with tempfile.TemporaryDirectory() as folder, tessera.open(str(Path(folder) / "s
     worker.run(drain=True)
 
     [result] = [result for result in store.results(task_id) if result.ok]
-    print(f"Most frequent of {len(LINES)} lines: {result.output}")
+    print(f"Most frequent words in {len(LINES)} lines: {result.output}")
     print(f"{store.counts().queues['words'].done} tasks are done; the receipt is {result.sha256}")

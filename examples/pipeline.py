@@ -1,4 +1,4 @@
-"""A pipeline: each step starts when those it depends on have ended, and finds their outputs on its lease.
+"""A pipeline: each task starts once its dependencies finish, and receives their outputs in its lease.
 
 python examples/pipeline.py
 """
@@ -18,7 +18,7 @@ CITIES = {"oslo": [3, -1, 2], "cairo": [29, 31, 30], "atlantis": []}
 
 
 def plan(store: Tessera, day: str) -> str:
-    """Every step of a day. Ids of our own make it safe to plan the same day twice: known tasks stay."""
+    """Enqueue one day's tasks. Explicit task ids make this idempotent: existing tasks are left unchanged."""
     measured = [
         store.enqueue(queue="weather", kind="measure", task_id=f"{day}:{city}", brief={"city": city})
         for city in CITIES
@@ -29,7 +29,7 @@ def plan(store: Tessera, day: str) -> str:
 
 
 def measure(lease: Lease, context: Context) -> Any:
-    """One city's mean. Where there is nothing to measure, the attempt fails with this text."""
+    """Return a city's mean temperature. Raising `Failed` fails the attempt with the given message."""
     degrees = CITIES[lease.brief["city"]]
     if not degrees:
         raise Failed(f"no thermometer in {lease.brief['city']}")
@@ -37,18 +37,18 @@ def measure(lease: Lease, context: Context) -> Any:
 
 
 def report(lease: Lease, context: Context) -> Any:
-    """A dependency that died still lets its dependents go on: they see what happened, and decide."""
-    found = [one.output for one in lease.dependencies if one.state == "done"]
-    missing = [one.task_id.partition(":")[2] for one in lease.dependencies if one.state != "done"]
-    return {"warmest": max(found, key=lambda one: one["mean"])["city"], "without": missing}
+    """Report the warmest city. A dead dependency does not block this task, so check each one's state."""
+    means = [task.output for task in lease.dependencies if task.state == "done"]
+    missing = [task.task_id.partition(":")[2] for task in lease.dependencies if task.state != "done"]
+    return {"warmest": max(means, key=lambda mean: mean["mean"])["city"], "without": missing}
 
 
-with tempfile.TemporaryDirectory() as folder, tessera.open(str(Path(folder) / "store.db")) as store:
+with tempfile.TemporaryDirectory() as directory, tessera.open(str(Path(directory) / "store.db")) as store:
     store.define_queue("weather", max_attempts=2, backoff_base_seconds=0)
     last = plan(store, "2026-11-30")
     assert plan(store, "2026-11-30") == last
     view = store.task(last)
-    print(f"{view.task_id} waits for {view.pending_deps} others.")
+    print(f"{view.task_id} is waiting for {view.pending_deps} dependencies.")
 
     worker = Worker("weather", store, name="station", parallel=2)
     worker.handles("measure")(measure)
@@ -56,6 +56,6 @@ with tempfile.TemporaryDirectory() as folder, tessera.open(str(Path(folder) / "s
     worker.run(drain=True)
 
     output = store.results(last)[0].output
-    print(f"Warmest: {output['warmest']}; without {', '.join(output['without'])}.")
+    print(f"Warmest: {output['warmest']}; no data for {', '.join(output['without'])}.")
     dead = store.task("2026-11-30:atlantis")
-    print(f"Why: {dead.last_error}, after {dead.failures} tries.")
+    print(f"Cause: {dead.last_error}, after {dead.failures} attempts.")

@@ -1,8 +1,8 @@
-"""A service that lasts as long as whoever started it: it ends when its standard input does.
+"""Run a service as a child process that exits when its standard input closes.
 
 python -m examples.serving STORE
 
-An example starts one with `serving`. A real one is started with `tessera serve`, by systemd or the like.
+The examples start it with `serving`. In production, run `tessera serve` under systemd or another supervisor.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from typing import Final
 
 from tessera import app
 
-ROOT: Final = Path(__file__).parents[1]  # where `examples` can be imported from
-END_SECONDS: Final = 15
+ROOT: Final = Path(__file__).parents[1]  # the directory that contains `examples`
+SHUTDOWN_SECONDS: Final = 15
 
 
 @contextmanager
 def serving(store: Path, log: Path | None = None) -> Iterator[str]:
-    """Serve a store on a free port of this machine while the block runs; gives the service's URL."""
+    """Serve a store on a free local port for the duration of the block, and yield the URL."""
     command = [sys.executable, "-m", "examples.serving", str(store.absolute())]
     with (log or store.with_suffix(".log")).open("ab") as file:
         process = subprocess.Popen(
@@ -34,7 +34,7 @@ def serving(store: Path, log: Path | None = None) -> Iterator[str]:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=file,
-            start_new_session=True,  # so that Ctrl-C reaches the example alone, which ends this in order
+            start_new_session=True,  # Ctrl-C goes only to the parent, which then stops the service cleanly
         )
     with process:
         try:
@@ -46,13 +46,13 @@ def serving(store: Path, log: Path | None = None) -> Iterator[str]:
         finally:
             process.terminate()
             try:
-                process.wait(END_SECONDS)
+                process.wait(SHUTDOWN_SECONDS)
             except subprocess.TimeoutExpired:
                 process.kill()
 
 
-def end_with_stdin() -> None:
-    """Have this process told to end when its standard input does: when whoever started it is gone."""
+def exit_when_stdin_closes() -> None:
+    """Send SIGTERM to this process when its standard input closes, which means the parent has exited."""
 
     def watch() -> None:
         os.read(0, 1)
@@ -62,8 +62,8 @@ def end_with_stdin() -> None:
 
 
 def main() -> None:
-    """Serve the store that the command line names; the first line on standard output is the URL."""
-    end_with_stdin()
+    """Serve the store given on the command line. The first line on standard output is the URL."""
+    exit_when_stdin_closes()
     app.serve(started=lambda url: print(url, flush=True), store=sys.argv[1], port=0)
 
 

@@ -1,22 +1,23 @@
 #!/bin/sh
-# A worker in plain shell: curl and jq, nothing of Tessera installed. It carries one task, then it ends.
+# A worker in plain shell that needs only curl and jq. It processes one task and exits.
 #
 #   TESSERA_KEY=... sh examples/shell_worker.sh http://127.0.0.1:8787 QUEUE COMMAND...
 #
-# COMMAND reads the brief (JSON) and writes the output (JSON). Exit code 3: nothing came within the wait.
-# A worker that goes on is a loop around this: while sh shell_worker.sh ...; do :; done
+# COMMAND reads the brief (JSON) on stdin and writes the output (JSON) to stdout.
+# Exit code 3 means that no task became available within 20 seconds.
+# To keep working, run it in a loop: while sh shell_worker.sh ...; do :; done
 set -eu
 usage='usage: TESSERA_KEY=... sh shell_worker.sh URL QUEUE COMMAND...'
 url=${1:?"$usage"} queue=${2:?"$usage"}
-: "${3:?"$usage"}" "${TESSERA_KEY:?"holds no key: tessera keys issue --queue QUEUE makes one"}"
+: "${3:?"$usage"}" "${TESSERA_KEY:?"not set. Create a key with: tessera keys issue --queue QUEUE"}"
 shift 2
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-# The key goes to curl in a file for our eyes only: arguments show in the list of processes.
+# Pass the API key to curl in a private file, because arguments are visible in the process list.
 (umask 077 && printf 'header = "Authorization: Bearer %s"\n' "$TESSERA_KEY" > "$work/key")
 
-# send FILE PATH BODY [OPTION...]: POST a body; the answer goes to the file, its status to standard output.
+# send FILE PATH BODY [OPTION...]: POST BODY, write the response to FILE and print the HTTP status.
 send() {
     file=$1 path=$2 body=$3
     shift 3
@@ -25,7 +26,7 @@ send() {
         "$url$path"
 }
 
-# The idempotency key makes the claim safe to send again: a lost answer costs no attempt.
+# The idempotency key makes the claim safe to retry, so a lost response does not use up an attempt.
 name="shell-$(hostname)-$$"
 claim=$(jq -nc --arg queue "$queue" --arg name "$name" '{queue: $queue, worker: $name, wait_seconds: 20}')
 status=$(send "$work/lease" /v1/tasks/claim "$claim" --header "Idempotency-Key: $name-$(date +%s)")
@@ -36,7 +37,7 @@ case $status in
 esac
 handle=$(jq -c '{task_id, fencing_token}' "$work/lease")
 
-# The command works, and heartbeats keep the lease. A refused one means that the task is not ours any more.
+# Run the command and send heartbeats. If a heartbeat fails, treat the lease as lost and stop the command.
 jq -c .brief "$work/lease" > "$work/brief"
 "$@" < "$work/brief" > "$work/output" 2> "$work/error" &
 command=$!
@@ -56,8 +57,8 @@ else
 fi
 kill "$beating" 2> /dev/null || true
 
-# TASK:TOKEN as the key: sent twice, the second is answered with the receipt of the first.
-once=$(jq -r '"\(.task_id):\(.fencing_token)"' "$work/lease")
-status=$(send "$work/receipt" /v1/tasks/submit "$body" --header "Idempotency-Key: $once")
-jq -r '"\(.task_id // "refused"): \(.state // .detail)"' "$work/receipt"
+# With TASK:TOKEN as the idempotency key, a repeated submit returns the original receipt.
+idempotency_key=$(jq -r '"\(.task_id):\(.fencing_token)"' "$work/lease")
+status=$(send "$work/receipt" /v1/tasks/submit "$body" --header "Idempotency-Key: $idempotency_key")
+jq -r '"\(.task_id // "rejected"): \(.state // .detail)"' "$work/receipt"
 [ "$status" = 200 ]

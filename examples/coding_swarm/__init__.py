@@ -1,1 +1,1 @@
-"""A swarm of coding agents on one repository. Run it: `python -m examples.coding_swarm`."""
+"""A swarm of coding agents working on one repository. Run it with `python -m examples.coding_swarm`."""

@@ -1,13 +1,13 @@
-"""Repository chores by a swarm of coding agents, where the effect classes are what keeps the repository safe.
+"""Run repository chores with a swarm of agents, using effect classes to protect the repository.
 
-Each chore is three tasks, each waiting for the one before it:
+Each chore consists of three tasks, each depending on the previous one:
 
-    survey   read            which files does it concern?
-    patch    write-internal  do it in a worktree, hand in the diff
-    merge    write-repo      ask somebody, then commit to main
+    survey   read            find the affected files
+    patch    write-internal  edit them in a worktree and submit the diff
+    merge    write-repo      request approval, then commit to main
 
-The scouts' key holds `read` alone, so no scout can be handed work that changes anything, whatever it is told.
-The merger may commit, but not answer its own question: that takes the maintainer's key.
+The scout's API key allows only `read`, so the scout cannot claim a task that changes anything, regardless of
+its prompt. The merger can commit but cannot approve its own merge. That requires the maintainer's key.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import tessera
-from examples.coding_swarm.chores import CHORES, applied, git, new_repository, patched, survey
+from examples.coding_swarm.chores import CHORES, commit_diff, git, make_diff, new_repository, survey
 from examples.serving import serving
 from tessera.core.errors import Forbidden, ScopeDenied
 from tessera.library import Tessera
@@ -30,7 +30,7 @@ QUESTION = {"type": "object", "properties": {"merge": {"type": "boolean"}}, "req
 
 
 def plan(owner: Tessera) -> None:
-    """Three tasks a chore. A chore waits for the one before it, so that its diff is fresh when merged."""
+    """Enqueue three tasks per chore. Chores run in sequence so that each diff applies to current code."""
     owner.define_queue(QUEUE, heartbeat_seconds=10, backoff_base_seconds=0)
     before: list[str] = []
     for chore in CHORES:
@@ -51,82 +51,88 @@ def plan(owner: Tessera) -> None:
 
 
 def keys(owner: Tessera) -> dict[str, str]:
-    """One key for each kind of agent, with what its work needs and nothing more."""
-    held = {
+    """Issue one least-privilege API key per role."""
+    grants = {
         "scout": {"kinds": ["survey"], "effect_classes": ["read"]},
-        "smith": {"kinds": ["patch"], "effect_classes": ["write-internal"]},
+        "patcher": {"kinds": ["patch"], "effect_classes": ["write-internal"]},
         "merger": {"kinds": ["merge"], "effect_classes": ["write-repo"]},
-        # Answering for a repository takes the admin scope, too.
+        # Approving a write-repo task also requires the admin scope.
         "maintainer": {"kinds": ["merge"], "effect_classes": ["write-repo"], "scopes": ["admin"]},
     }
-    return {name: owner.issue_key(name=name, queues=[QUEUE], **grant).key for name, grant in held.items()}
+    return {name: owner.issue_key(name=name, queues=[QUEUE], **grant).key for name, grant in grants.items()}
 
 
-def agents(repository: Path, store_of: dict[str, Tessera]) -> list[Worker]:
-    """The agents: what each does with a lease. An exception is a failed attempt, tried again."""
+def agents(repository: Path, clients_by_role: dict[str, Tessera]) -> list[Worker]:
+    """Create one worker per role. If a handler raises, the attempt fails and the task is retried."""
 
-    def look(lease: Lease, context: Context) -> Any:
+    def find_files(lease: Lease, context: Context) -> Any:
         return {"files": survey(repository, lease.brief["chore"])}
 
     def patch(lease: Lease, context: Context) -> Any:
-        [found] = lease.dependencies
-        return {"diff": patched(repository, lease.brief["chore"], found.output["files"])}
+        [survey_result] = lease.dependencies
+        return {"diff": make_diff(repository, lease.brief["chore"], survey_result.output["files"])}
 
     def merge(lease: Lease, context: Context) -> Any:
         [patch] = lease.dependencies
         if not lease.inputs:
             changed = patch.output["diff"].count("\n-") + patch.output["diff"].count("\n+")
-            return Park(f"{lease.brief['chore']}: {changed} lines of diff. Merge?", input_schema=QUESTION)
+            return Park(f"{lease.brief['chore']}: {changed} diff lines. Merge?", input_schema=QUESTION)
         if not lease.inputs[-1].input["merge"]:
             return {"commit": None}
-        return {"commit": applied(repository, lease.brief["chore"], patch.output["diff"])}
+        return {"commit": commit_diff(repository, lease.brief["chore"], patch.output["diff"])}
 
-    made = []
-    for name, kind, act in (("scout", "survey", look), ("smith", "patch", patch), ("merger", "merge", merge)):
-        made.append(Worker(QUEUE, store_of[name], name=name))
-        made[-1].handles(kind)(act)
-    return made
+    workers = []
+    for name, kind, handler in (
+        ("scout", "survey", find_files),
+        ("patcher", "patch", patch),
+        ("merger", "merge", merge),
+    ):
+        workers.append(Worker(QUEUE, clients_by_role[name], name=name))
+        workers[-1].handles(kind)(handler)
+    return workers
 
 
-def show_the_walls(scout: Tessera, smith: Tessera) -> None:
-    """What an agent cannot do, even when somebody talks it into trying."""
+def show_denied_operations(scout: Tessera, patcher: Tessera) -> None:
+    """Show that an agent cannot exceed its key's permissions, even if a prompt tells it to try."""
     try:
         scout.claim(QUEUE, "scout", effect_classes=["write-repo"])
-    except ScopeDenied as refusal:
-        print(f"A scout that wants to write: {refusal}.")
+    except ScopeDenied as error:
+        print(f"The scout cannot claim write tasks: {error}.")
     try:
-        smith.enqueue(queue=QUEUE, kind="patch", brief={}, effect_class="write-repo")
-    except ScopeDenied as refusal:
-        print(f"A smith that makes itself a merge: {refusal}.")
+        patcher.enqueue(queue=QUEUE, kind="patch", brief={}, effect_class="write-repo")
+    except ScopeDenied as error:
+        print(f"The patcher cannot enqueue write-repo tasks: {error}.")
 
 
-def main(folder: Path) -> None:
-    """Let the swarm do the chores, one agent of each kind, and a maintainer who answers."""
-    repository, path = new_repository(folder / "shop"), folder / "store.db"
+def main(directory: Path) -> None:
+    """Run all chores with one agent per role and a maintainer who approves the merges."""
+    repository, path = new_repository(directory / "shop"), directory / "store.db"
     with tessera.open(str(path)) as owner:
         plan(owner)
-        key_of = keys(owner)
+        keys_by_role = keys(owner)
     with serving(path) as url, ExitStack() as clients:
-        store_of = {name: clients.enter_context(tessera.Client(url, key)) for name, key in key_of.items()}
-        maintainer = store_of["maintainer"]
-        show_the_walls(store_of["scout"], store_of["smith"])
-        swarm = agents(repository, store_of)
+        clients_by_role = {
+            name: clients.enter_context(tessera.Client(url, key)) for name, key in keys_by_role.items()
+        }
+        maintainer = clients_by_role["maintainer"]
+        show_denied_operations(clients_by_role["scout"], clients_by_role["patcher"])
+        swarm = agents(repository, clients_by_role)
         while any(task.state not in ("done", "dead") for task in maintainer.tasks(QUEUE).tasks):
             reports = [worker.run_once() for worker in swarm]
             for task in maintainer.tasks(QUEUE, "waiting").tasks:
                 if task.wait_reason == "input":
-                    answer(maintainer, store_of["merger"], task)
-            assert any(reports), "nobody found anything to do"
+                    approve(maintainer, clients_by_role["merger"], task)
+            assert any(reports), "no worker could claim a task"
     print(git(repository, "log", "--format=%s").strip())
     assert all(survey(repository, chore) == [] for chore in CHORES)
 
 
-def answer(maintainer: Tessera, merger: Tessera, task: TaskView) -> None:
-    """The maintainer's word. The merger, who asked, is refused it."""
+def approve(maintainer: Tessera, merger: Tessera, task: TaskView) -> None:
+    """Approve a merge as the maintainer, after showing that the merger cannot approve it."""
     try:
         merger.resume(task.task_id, {"merge": True})
-    except (Forbidden, ScopeDenied) as refusal:
-        print(f"{task.park_reason} The merger may not say so itself ({refusal.code}); the maintainer does.")
+    except (Forbidden, ScopeDenied) as error:
+        print(f"{task.park_reason} Self-approval rejected ({error.code}); the maintainer approves.")
     maintainer.resume(task.task_id, {"merge": True}, park=task.parks)
 
 

@@ -1,7 +1,7 @@
-"""The chores, and the repository they are about. Nothing of Tessera is in here.
+"""The sample repository and its chores. This module does not use Tessera.
 
-Each chore is what a coding agent would be asked for, done here by a few lines so that it runs anywhere.
-To let an agent do it, have `patched` start one there (`claude -p`, `codex exec`) and return its diff.
+Each chore stands in for a coding agent's job and is a few lines of Python, so the example runs anywhere. To
+use a real agent, make `make_diff` start one in the worktree (`claude -p`, `codex exec`) and return its diff.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ FILES: Final = {
 
 
 def git(repository: Path, *arguments: str, stdin: str | None = None) -> str:
-    """What git says. Raises with its words when it refuses."""
+    """Run git and return its stdout. Raise RuntimeError with its stderr if it fails."""
     identity = ["-c", "user.name=Swarm", "-c", "user.email=swarm@example.invalid"]
-    ran = subprocess.run(
+    process = subprocess.run(
         ["git", *identity, *arguments],
         cwd=repository,
         input=stdin,
@@ -36,33 +36,33 @@ def git(repository: Path, *arguments: str, stdin: str | None = None) -> str:
         text=True,
         check=False,
     )
-    if ran.returncode:
-        raise RuntimeError(ran.stderr.strip())
-    return ran.stdout
+    if process.returncode:
+        raise RuntimeError(process.stderr.strip())
+    return process.stdout
 
 
 def new_repository(path: Path) -> Path:
-    """A repository with something to tidy in it."""
+    """Create a repository with files that need cleaning up."""
     path.mkdir()
     git(path, "init", "--quiet", "--initial-branch=main")
     for name, text in FILES.items():
         (path / name).write_text(text)
     git(path, "add", ".")
-    git(path, "commit", "--quiet", "--message", "Open the shop")
+    git(path, "commit", "--quiet", "--message", "Initial commit")
     return path
 
 
 def survey(repository: Path, chore: str) -> list[str]:
-    """The files that a chore would change. Only reads."""
+    """Return the files that a chore would change, without modifying them."""
     names = git(repository, "ls-files").splitlines()
     texts = {name: (repository / name).read_text() for name in names}
     return [name for name, text in texts.items() if CHORES[chore](text) != text]
 
 
-def patched(repository: Path, chore: str, names: list[str]) -> str:
-    """The chore done in a worktree of its own, as a diff. The repository's own files stay as they are."""
-    with tempfile.TemporaryDirectory() as folder:
-        tree = Path(folder) / "tree"
+def make_diff(repository: Path, chore: str, names: list[str]) -> str:
+    """Apply a chore in a temporary worktree and return the diff. The main checkout is not modified."""
+    with tempfile.TemporaryDirectory() as directory:
+        tree = Path(directory) / "tree"
         git(repository, "worktree", "add", "--quiet", "--detach", str(tree))
         try:
             for name in names:
@@ -72,8 +72,8 @@ def patched(repository: Path, chore: str, names: list[str]) -> str:
             git(repository, "worktree", "remove", "--force", str(tree))
 
 
-def applied(repository: Path, chore: str, diff: str) -> str:
-    """The diff committed on main; the commit's name. What another chore changed meanwhile is merged."""
+def commit_diff(repository: Path, chore: str, diff: str) -> str:
+    """Commit a diff to main with a three-way merge and return the commit hash."""
     git(repository, "apply", "--3way", "--index", "-", stdin=diff)
     git(repository, "commit", "--quiet", "--message", f"Chore: {chore}")
     return git(repository, "rev-parse", "--short", "HEAD").strip()

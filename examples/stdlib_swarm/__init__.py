@@ -1,5 +1,5 @@
-"""A swarm of processes studies the Python standard library: `python -m examples.stdlib_swarm`.
+"""A swarm of processes that analyzes the Python standard library: `python -m examples.stdlib_swarm`.
 
-Read `work.py` first (what is done for each kind of task), then `worker.py` (how a process carries it out),
-then `__main__.py` (who starts it all).
+Read `work.py` first (the logic for each task kind), then `worker.py` (the worker process), then `__main__.py`
+(the parent process).
 """

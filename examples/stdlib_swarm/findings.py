@@ -1,4 +1,4 @@
-"""Every package's facts merged into a few ranked lists. Pure: facts in, lists out."""
+"""Pure functions that merge per-package statistics into ranked lists."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from typing import Final, NamedTuple
 from examples.stdlib_swarm.package import Package
 from examples.stdlib_swarm.study import Facts, Function
 
-TOP: Final = 12  # rows in a list
-PUBLIC_MIN: Final = 10  # a module with fewer public names says little about documentation
+TOP: Final = 12  # rows per list
+PUBLIC_MIN: Final = 10  # modules with fewer public names are left out of the documentation ranking
 
 
 class Row(NamedTuple):
-    """One bar: what it is of, how long it is, what is written beside it."""
+    """One bar of a chart, with its label, size and displayed value."""
 
     label: str
     size: float
@@ -22,7 +22,7 @@ class Row(NamedTuple):
 
 
 class Section(NamedTuple):
-    """A ranked list with a sentence that says how to read it."""
+    """A ranked list with a title and a caption."""
 
     title: str
     note: str
@@ -30,7 +30,7 @@ class Section(NamedTuple):
 
 
 class Findings(NamedTuple):
-    """All that a page shows."""
+    """The content of the report."""
 
     figures: dict[str, str]
     sections: list[Section]
@@ -38,7 +38,7 @@ class Findings(NamedTuple):
 
 
 def findings(packages: Sequence[Package]) -> Findings:
-    """Figures, lists and remarks from the packages' facts."""
+    """Build the report's totals, ranked lists and remarks from per-package statistics."""
     packages = sorted(packages, key=lambda package: package["package"])
     modules = [facts for package in packages for facts in package["modules"]]
     return Findings(_figures(packages), _sections(packages, modules), _remarks(packages, modules))
@@ -63,14 +63,14 @@ def _sections(packages: Sequence[Package], modules: Sequence[Facts]) -> list[Sec
         Section("Biggest modules", "Lines of source.", _biggest(modules)),
         Section(
             "Packages by documentation",
-            "How many of their public modules, classes and functions have a docstring, fewest first.",
+            "Share of public modules, classes and functions that have a docstring, lowest first.",
             _documentation(
                 (package["package"], package["documented"], package["public"]) for package in packages
             ),
         ),
         Section(
             "Least documented modules",
-            f"Of the modules with at least {PUBLIC_MIN} public names.",
+            f"Among modules with at least {PUBLIC_MIN} public names.",
             _documentation(
                 (facts["module"], facts["documented"], facts["public"])
                 for facts in modules
@@ -78,18 +78,20 @@ def _sections(packages: Sequence[Package], modules: Sequence[Facts]) -> list[Sec
             )[:TOP],
         ),
         Section(
-            "Most imported", "How many of the studied modules outside it import it.", _imported(packages)
+            "Most imported",
+            "Number of analyzed modules in other packages that import it.",
+            _imported(packages),
         ),
         Section(
             "Longest functions",
-            "Lines, from each module its longest.",
+            "Length of the longest function in each module.",
             _functions((facts["longest"] for facts in modules), lambda function: function["lines"], "lines"),
         ),
         Section(
-            "Hardest functions",
-            "Branches plus one, an estimate of McCabe's number, from each module its highest.",
+            "Most complex functions",
+            "Highest estimated cyclomatic complexity (branches plus one) in each module.",
             _functions(
-                (facts["hardest"] for facts in modules), lambda function: function["complexity"], "ways"
+                (facts["hardest"] for facts in modules), lambda function: function["complexity"], "paths"
             ),
         ),
     ]
@@ -109,13 +111,13 @@ def _biggest(modules: Iterable[Facts]) -> list[Row]:
 
 
 def _documentation(counted: Iterable[tuple[str, int, int]]) -> list[Row]:
-    """The smallest share first; of equal shares, the one that owes more."""
+    """Rank by documented share, lowest first. Ties go to the entry with more public names."""
     fewest_first = sorted(
         ((documented / public, -public, name, documented) for name, documented, public in counted if public)
     )
     return [
-        Row(name, share, f"{_percent(documented, -owing)} of {-owing:,}")
-        for share, owing, name, documented in fewest_first
+        Row(name, share, f"{_percent(documented, -negated_public)} of {-negated_public:,}")
+        for share, negated_public, name, documented in fewest_first
     ]
 
 
@@ -130,22 +132,22 @@ def _functions(
     functions: Iterable[Function | None], measure: Callable[[Function], int], unit: str
 ) -> list[Row]:
     known = sorted((function for function in functions if function), key=measure, reverse=True)
-    return [Row(one["name"], measure(one), f"{measure(one):,} {unit}") for one in known[:TOP]]
+    return [Row(entry["name"], measure(entry), f"{measure(entry):,} {unit}") for entry in known[:TOP]]
 
 
 def _remarks(packages: Iterable[Package], modules: Iterable[Facts]) -> list[str]:
-    """What the lists do not show: circles, and what could not be studied."""
+    """Return remarks on import cycles and on anything that could not be analyzed."""
     remarks = []
     for package in packages:
         name = package["package"]
         if package["refused"] is not None:
-            remarks.append(f"{name} was not studied, as the reviewer wished: {package['refused']}")
+            remarks.append(f"{name} was skipped at the reviewer's request: {package['refused']}")
         if package["missing"]:
-            remarks.append(f"{name}: {_files(package['missing'])} could not be studied")
+            remarks.append(f"{name}: {_files(package['missing'])} could not be analyzed")
         if package["circle"]:
-            remarks.append(f"{name} imports itself in a circle: {' → '.join(package['circle'])}")
+            remarks.append(f"{name} has an import cycle: {' → '.join(package['circle'])}")
     remarks += [
-        f"{facts['module']} is no Python: {facts['problem']}" for facts in modules if facts["problem"]
+        f"{facts['module']} is not valid Python: {facts['problem']}" for facts in modules if facts["problem"]
     ]
     return remarks
 

@@ -1,4 +1,4 @@
-"""A package of the standard library: its files, their facts together, how they import each other."""
+"""Package-level analysis: source files, combined statistics and the import graph."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from typing import Final, Literal, TypedDict
 from examples.stdlib_swarm.study import Facts, Function
 
 LIBRARY: Final = Path(sysconfig.get_path("stdlib"))
-TESTS: Final = frozenset({"test", "tests", "idle_test"})  # folders that hold a package's own tests
+TESTS: Final = frozenset({"test", "tests", "idle_test"})  # directories that contain a package's tests
 
 
 class Graph(TypedDict):
-    """Who imports whom among some modules of a package."""
+    """The import graph of some of a package's modules."""
 
     edges: list[list[str]]  # [importer, imported]
 
 
 class Package(TypedDict):
-    """What is known of a package."""
+    """Statistics for one package."""
 
     package: str
     files: int
@@ -33,37 +33,37 @@ class Package(TypedDict):
     documented: int
     longest: Function | None
     hardest: Function | None
-    modules: list[Facts]  # without their imports, which are summed up below
-    imports: dict[str, int]  # what it imports from outside -> how many of its modules do
+    modules: list[Facts]  # per-module imports are cleared here and aggregated in `imports`
+    imports: dict[str, int]  # external package -> number of modules that import it
     edges: int
     circle: list[str]
-    missing: int  # files whose study did not succeed
-    refused: str | None  # the reviewer's word, if the package was not to be studied
+    missing: int  # number of files whose analysis failed
+    refused: str | None  # the reviewer's note, if the reviewer rejected the package
 
 
 def files_of(package: str) -> list[str]:
-    """The package's source files, relative to the library, in order; none when this machine has none. Its
-    tests are left out: many machines lack them.
+    """Return a package's sorted source files, relative to the standard library, or [] if it has none.
 
-    Names are checked against the interpreter's own list, so a brief can never lead outside the library.
+    Tests are excluded because many installations omit them. The name is checked against
+    `sys.stdlib_module_names`, so a brief cannot select files outside the standard library.
     """
     if package not in sys.stdlib_module_names:
         return []
-    folder, single = LIBRARY / package, LIBRARY / f"{package}.py"
-    found = folder.rglob("*.py") if folder.is_dir() else [single] if single.is_file() else []
+    directory, single = LIBRARY / package, LIBRARY / f"{package}.py"
+    found = directory.rglob("*.py") if directory.is_dir() else [single] if single.is_file() else []
     files = (path.relative_to(LIBRARY) for path in found)
     return sorted(file.as_posix() for file in files if TESTS.isdisjoint(file.parts[1:]))
 
 
 def module_of(file: str) -> tuple[str, bool]:
-    """The module that a file holds, and whether that is a package."""
+    """Return a file's module name, and True if that module is a package."""
     parts = file.removesuffix(".py").split("/")
     is_package = parts[-1] == "__init__"
     return ".".join(parts[:-1] if is_package else parts), is_package
 
 
 def graph(modules: Iterable[Facts], package: str) -> Graph:
-    """Who imports whom inside a package."""
+    """Return the graph of imports within a package."""
     known = {module_of(file)[0] for file in files_of(package)}
     edges: set[tuple[str, str]] = set()
     for facts in modules:
@@ -73,7 +73,7 @@ def graph(modules: Iterable[Facts], package: str) -> Graph:
 
 
 def merge(package: str, modules: Sequence[Facts], graphs: Sequence[Graph], missing: int = 0) -> Package:
-    """A package's facts from those of its modules."""
+    """Combine per-module statistics into statistics for the package."""
     edges = sorted({(start, end) for graph in graphs for start, end in graph["edges"]})
     outside: dict[str, int] = {}
     for facts in modules:
@@ -92,7 +92,7 @@ def merge(package: str, modules: Sequence[Facts], graphs: Sequence[Graph], missi
         modules=[{**facts, "imports": []} for facts in modules],
         imports=outside,
         edges=len(edges),
-        circle=_circle(edges),
+        circle=_import_cycle(edges),
         missing=missing,
         refused=None,
     )
@@ -103,19 +103,19 @@ def _known(modules: Iterable[Facts], which: Literal["longest", "hardest"]) -> li
 
 
 def _nearest(name: str, known: set[str]) -> str:
-    """The module that an imported name lies in: the name itself, or what is left of it up to some dot."""
+    """Return the longest dotted prefix of `name` that is a known module, or an empty string."""
     while name and name not in known:
         name = name.rpartition(".")[0]
     return name
 
 
-def _circle(edges: Sequence[tuple[str, str]]) -> list[str]:
-    """Modules of which each imports the next, the last being the first again; none if there is no circle."""
+def _import_cycle(edges: Sequence[tuple[str, str]]) -> list[str]:
+    """Return an import cycle that starts and ends with the same module, or [] if there is none."""
     sorter: TopologicalSorter[str] = TopologicalSorter()
     for start, end in edges:
         sorter.add(start, end)
     try:
         sorter.prepare()
     except CycleError as found:
-        return [str(name) for name in reversed(found.args[1])]  # it lists the imported first
+        return [str(name) for name in reversed(found.args[1])]  # CycleError lists imported modules first
     return []

@@ -1,4 +1,4 @@
-"""What the swarm is given: queues, keys, one task per package, and the report that waits for them."""
+"""Set up the demo: queues, API keys, one task per package, and a report task that depends on them."""
 
 from __future__ import annotations
 
@@ -15,28 +15,28 @@ PACKAGES: Final = (
     "logging", "multiprocessing", "re", "sqlite3", "tomllib", "unittest", "urllib", "wsgiref", "xml",
     "xmlrpc", "zoneinfo",
 )  # fmt: skip
-PACKAGES_MAX: Final = 100  # a task may wait for this many
-REPORT: Final = "report"  # the last task's id; readable ids are the enqueuer's choice
+PACKAGES_MAX: Final = 100  # the maximum number of dependencies per task
+REPORT: Final = "report"  # id of the final task; callers may choose their own task ids
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The packages and their files, and what is staged so that there is something to see."""
+    """The packages to analyze, and where to stage an approval and a failure."""
 
     packages: dict[str, list[str]]
-    asks_first: str  # the package whose task parks for an approval
-    stumbles_on: str  # the file whose first attempt fails
+    approval_package: str  # the package whose task is parked for approval
+    failing_file: str  # the file whose first attempt fails
 
     @property
     def tasks(self) -> int:
-        """How many tasks there will be: per package itself, its files and one after each wave; the report."""
+        """The expected number of tasks: one per package, per file and per wave, plus the report."""
         counts = [len(files) for files in self.packages.values()]
         return sum(1 + count + -(-count // WAVE) for count in counts) + 1
 
 
 @dataclass(frozen=True, slots=True)
 class Keys:
-    """The secrets of the two keys, and the id under which the log names the reviewer's."""
+    """The worker's and reviewer's API keys, and the reviewer's key id as it appears in events."""
 
     worker: str
     reviewer: str
@@ -44,18 +44,20 @@ class Keys:
 
 
 def plan_for(names: Iterable[str]) -> Plan:
-    """A plan for these packages; each must have source on this machine."""
+    """Return a plan for the given packages. Raise LookupError if one has no source on this machine."""
     packages = {name: files_of(name) for name in names}
-    without = [name for name, files in packages.items() if not files]
-    if without or not packages:
-        raise LookupError(f"no source on this machine: {', '.join(without) or 'the standard library'}")
+    missing = [name for name, files in packages.items() if not files]
+    if missing or not packages:
+        raise LookupError(
+            f"no source files on this machine for: {', '.join(missing) or 'the standard library'}"
+        )
     by_size = sorted(packages, key=lambda name: (-len(packages[name]), name))
-    return Plan(packages, asks_first=by_size[0], stumbles_on=packages[by_size[-1]][-1])
+    return Plan(packages, approval_package=by_size[0], failing_file=packages[by_size[-1]][-1])
 
 
 def set_up(owner: Tessera, plan: Plan) -> Keys:
-    """Fill a new store. All tasks but those that workers make by splitting are known from the start."""
-    # Three missed beats of a second: a dead worker's task is somebody else's soon enough to watch.
+    """Populate a new store with queues, tasks and API keys. Workers add the remaining tasks by splitting."""
+    # A lease expires after three missed one-second heartbeats, so the takeover is quick enough to watch.
     owner.define_queue(
         "study",
         heartbeat_seconds=1,
@@ -73,15 +75,16 @@ def set_up(owner: Tessera, plan: Plan) -> Keys:
             task_id=f"study-{package}",
             brief={
                 "package": package,
-                "ask_first": package == plan.asks_first,
-                "stumble_on": plan.stumbles_on if plan.stumbles_on in files else None,
+                "ask_first": package == plan.approval_package,
+                "stumble_on": plan.failing_file if plan.failing_file in files else None,
             },
         )
         for package, files in plan.packages.items()
     ]
     owner.enqueue(queue="report", kind="report", task_id=REPORT, depends_on=ids, brief={"packages": len(ids)})
 
-    # Workers may take and hand in work that changes nothing; whoever answers them needs a key of another.
+    # Workers may only run read-only tasks. Resuming a task requires a different key than the one that parked
+    # it.
     worker = owner.issue_key(name="workers", queues=["study", "report"], effect_classes=["read"], days=1)
     reviewer = owner.issue_key(name="reviewer", queues=["study"], effect_classes=["read"], days=1)
     return Keys(worker.key, reviewer.key, reviewer.grant.key_id)

@@ -1,4 +1,4 @@
-"""The report as a task's output: its figures, and each page with its text and hash. Pure."""
+"""Pure functions that build the report task's output: totals, and each file's text and hash."""
 
 from __future__ import annotations
 
@@ -12,24 +12,24 @@ from examples.stdlib_swarm.pages import html_page, markdown_page
 
 
 class File(TypedDict):
-    """A file's text and the hash of its bytes."""
+    """A file's text and its SHA-256 hash."""
 
     sha256: str
     text: str
 
 
 class Report(TypedDict):
-    """What the report task hands in."""
+    """The output of the report task."""
 
     summary: dict[str, str]
     files: dict[str, File]
 
 
 def report(packages: Sequence[Package]) -> Report:
-    """The report on these packages.
+    """Build the report for the given packages.
 
-    A worker's key only reads, so the worker writes no file: whoever asked for the report does. The receipt
-    covers the hashes, so anybody can tell later whether the files are still what the worker handed in.
+    The worker's key is read-only, so the parent process writes the files. The receipt covers their hashes, so
+    anyone can verify later that the files match what the worker submitted.
     """
     found = findings(packages)
     pages = {"report.md": markdown_page(found), "report.html": html_page(found)}
@@ -40,5 +40,5 @@ def report(packages: Sequence[Package]) -> Report:
 
 
 def sha256(content: bytes) -> str:
-    """The hash of some bytes, in hex."""
+    """Return the SHA-256 hex digest of `content`."""
     return hashlib.sha256(content).hexdigest()

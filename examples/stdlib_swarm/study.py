@@ -1,4 +1,4 @@
-"""What one source file says about itself, read from its syntax tree. Pure: bytes in, plain facts out."""
+"""Pure functions that compute statistics for one source file from its syntax tree."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import TypedDict
 
 Definition = ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef
 
-# What makes a second way through a function. An estimate: it counts branches, not whether they can be taken.
+# Nodes that add a path through a function. Unreachable branches are counted too.
 BRANCHES = (
     ast.If, ast.IfExp, ast.For, ast.AsyncFor, ast.While, ast.ExceptHandler, ast.comprehension, ast.match_case,
     ast.Assert,
@@ -15,7 +15,7 @@ BRANCHES = (
 
 
 class Function(TypedDict):
-    """One function: its full name, how long it is, how many ways lead through it."""
+    """A function's qualified name, length and cyclomatic complexity."""
 
     name: str
     lines: int
@@ -23,22 +23,22 @@ class Function(TypedDict):
 
 
 class Facts(TypedDict):
-    """What is known of a module. Facts travel as a task's output, so all of this is plain JSON."""
+    """Statistics for one module. All values are plain JSON, because they are submitted as a task's output."""
 
     module: str
     lines: int
     functions: int
     classes: int
     public: int  # the module itself and its public functions, methods and classes
-    documented: int  # how many of those have a docstring
+    documented: int  # number of public names that have a docstring
     longest: Function | None
     hardest: Function | None
     imports: list[str]
-    problem: str | None  # why the file could not be read as Python, if so
+    problem: str | None  # the exception name, if the file could not be parsed
 
 
 def study(source: bytes, module: str, is_package: bool = False) -> Facts:
-    """The facts of one module. A file that is no Python is a fact too, not a failure."""
+    """Return a module's statistics. A parse error is reported in `problem` instead of being raised."""
     facts = Facts(
         module=module,
         lines=len(source.splitlines()),
@@ -72,8 +72,10 @@ def study(source: bytes, module: str, is_package: bool = False) -> Facts:
 
 
 class Definitions(ast.NodeVisitor):
-    """Every function and class with its full name, and those among them that are public: reachable from the
-    module by names without a leading underscore, so nothing inside a function is.
+    """A visitor that collects functions and classes with their qualified names.
+
+    A definition is public if no part of its name starts with an underscore and it is not nested in a
+    function.
     """
 
     def __init__(self, module: str) -> None:
@@ -83,15 +85,15 @@ class Definitions(ast.NodeVisitor):
         self._is_public = True
 
     def visit_ClassDef(self, node: ast.ClassDef) -> None:
-        """A class may hold public names."""
+        """Visit a class, whose members may be public."""
         self._enter(node, holds_public=True)
 
     def visit_FunctionDef(self, node: ast.FunctionDef) -> None:
-        """A function's own definitions are its private matter."""
+        """Visit a function, whose nested definitions are private."""
         self._enter(node, holds_public=False)
 
     def visit_AsyncFunctionDef(self, node: ast.AsyncFunctionDef) -> None:
-        """The same for a coroutine."""
+        """Visit a coroutine function, whose nested definitions are private."""
         self._enter(node, holds_public=False)
 
     def _enter(self, node: Definition, holds_public: bool) -> None:
@@ -107,8 +109,10 @@ class Definitions(ast.NodeVisitor):
 
 
 def imports(tree: ast.AST, module: str, is_package: bool = False) -> list[str]:
-    """The absolute names a module imports, sorted. What `from a import b` means, the module `a.b` or a name
-    in `a`, cannot be told from here: inside the module's own package both parts are kept for whoever knows.
+    """Return the sorted absolute names that a module imports.
+
+    In `from a import b`, `b` may be a submodule or an attribute. Within the module's own package this returns
+    `a.b` and leaves the distinction to the caller.
     """
     names: set[str] = set()
     for node in ast.walk(tree):
@@ -124,7 +128,7 @@ def imports(tree: ast.AST, module: str, is_package: bool = False) -> list[str]:
 
 
 def complexity(function: ast.AST) -> int:
-    """An estimate of McCabe's number: one, and one more for each branch."""
+    """Estimate cyclomatic complexity as the number of branches plus one."""
     branches = 1
     for node in ast.walk(function):
         if isinstance(node, BRANCHES):
@@ -140,7 +144,7 @@ def _function(name: str, node: Definition) -> Function:
 
 
 def _absolute(node: ast.ImportFrom, module: str, is_package: bool) -> str:
-    """The module that a `from … import` names; each dot beyond the first goes one package up."""
+    """Resolve the module of a `from … import` statement to an absolute name."""
     if not node.level:
         return node.module or ""
     parts = module.split(".")

@@ -1,5 +1,7 @@
-"""The end: what happened, and whether all that was promised holds. Evidence is read from the store once;
-each check is pure, so a test can show that it notices a lie.
+"""Summarize a run and verify Tessera's guarantees.
+
+The evidence is read from the store once. The checks are pure functions, so tests can pass them corrupted
+evidence.
 """
 
 from __future__ import annotations
@@ -13,18 +15,18 @@ from typing import Final, NamedTuple
 
 from examples.stdlib_swarm.plan import REPORT
 from examples.stdlib_swarm.report import sha256
-from examples.stdlib_swarm.swarm import Strike
+from examples.stdlib_swarm.swarm import KilledWorker
 from tessera.core.canonical_json import canonical, strict_json
 from tessera.library import Tessera
 from tessera.queue.models import Counts, Event, Result, TaskView
 
 PAGE: Final = 1_000
-DOCUMENT_BYTES_MAX: Final = 4 << 20  # larger than any outcome the store accepts
+DOCUMENT_BYTES_MAX: Final = 4 << 20  # larger than any outcome that the store accepts
 ENDS: Final = {"lease_lapsed": "lapsed", "split": "split", "parked": "parked", "released": "released"}
 
 
 class Check(NamedTuple):
-    """A promise with its figures, and whether it was kept."""
+    """A statement about the run, and whether it is true."""
 
     claim: str
     holds: bool
@@ -32,17 +34,17 @@ class Check(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """What the parent knows of the run beside what is in the store."""
+    """Facts about the run that only the parent process knows."""
 
-    expected: int  # tasks
-    strike: Strike | None
+    expected: int  # number of tasks
+    killed: KilledWorker | None
     reviewer_id: str
     seconds: float
 
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    """What the store says of the run."""
+    """The tasks, results, events and counts that the store recorded."""
 
     tasks: list[TaskView]
     results: list[Result]
@@ -51,7 +53,7 @@ class Evidence:
 
 
 def evidence(owner: Tessera) -> Evidence:
-    """Read all of it, page by page."""
+    """Read all tasks, results, events and counts from the store."""
     tasks: list[TaskView] = []
     after: str | None = None
     while True:
@@ -66,37 +68,37 @@ def evidence(owner: Tessera) -> Evidence:
     return Evidence(tasks, results, events, owner.counts(recount=True))
 
 
-def checks(seen: Evidence, run: Run, folder: Path) -> Iterator[Check]:
-    """Every promise, in the order in which a doubter would ask."""
-    yield _all_done(seen, run.expected)
-    yield Check("the counts equal a recount of the tasks", seen.counts.agree is True)
-    yield _receipts(seen)
-    yield _one_winner(seen)
-    yield _none_lost(seen)
-    yield _one_success(seen)
-    yield _taken_over(seen, run.strike)
-    yield _retried(seen)
-    yield _approved(seen, run.reviewer_id)
-    yield _report_files(seen, folder)
+def checks(recorded: Evidence, run: Run, directory: Path) -> Iterator[Check]:
+    """Yield the result of each check."""
+    yield _all_done(recorded, run.expected)
+    yield Check("the counts match a recount of the tasks", recorded.counts.agree is True)
+    yield _receipts(recorded)
+    yield _one_winner(recorded)
+    yield _none_lost(recorded)
+    yield _one_success(recorded)
+    yield _taken_over(recorded, run.killed)
+    yield _retried(recorded)
+    yield _approved(recorded, run.reviewer_id)
+    yield _report_files(recorded, directory)
 
 
-def figures(seen: Evidence, run: Run) -> dict[str, str]:
-    """The run in numbers."""
-    states = Counter(task.state for task in seen.tasks)
-    failures = sum(task.failures for task in seen.tasks)
-    killed = f"{run.strike.worker} while at {run.strike.what}" if run.strike else "nobody"
-    rate = len(seen.results) / run.seconds
+def figures(recorded: Evidence, run: Run) -> dict[str, str]:
+    """Return the run's statistics as labelled lines."""
+    states = Counter(task.state for task in recorded.tasks)
+    failures = sum(task.failures for task in recorded.tasks)
+    victim = f"{run.killed.worker} during {run.killed.what}" if run.killed else "none"
+    rate = len(recorded.results) / run.seconds
     return {
         "tasks": _listed(states),
-        "attempts": f"{sum(task.attempts for task in seen.tasks)}: {_listed(_ends(seen))}",
-        "failures": f"{failures}, each tried again",
-        "killed": killed,
-        "time": f"{run.seconds:.1f} s, {rate:.0f} results a second, {len(seen.events):,} events in the log",
+        "attempts": f"{sum(task.attempts for task in recorded.tasks)}: {_listed(_ends(recorded))}",
+        "failures": f"{failures}, all retried",
+        "killed": victim,
+        "time": f"{run.seconds:.1f} s, {rate:.0f} results/s, {len(recorded.events):,} events",
     }
 
 
 def receipt(result: Result) -> str:
-    """A receipt's hash computed again from what is stored, by the formula of the specification alone."""
+    """Recompute a receipt's hash from the stored result, using the formula in the specification."""
     document = {
         "task_id": result.task_id,
         "fencing_token": result.fencing_token,
@@ -109,40 +111,40 @@ def receipt(result: Result) -> str:
     ).hexdigest()
 
 
-def _all_done(seen: Evidence, expected: int) -> Check:
-    done = sum(task.state == "done" for task in seen.tasks)
-    return Check(f"{done} of {expected} tasks are done", done == expected == len(seen.tasks))
+def _all_done(recorded: Evidence, expected: int) -> Check:
+    done = sum(task.state == "done" for task in recorded.tasks)
+    return Check(f"{done} of {expected} tasks are done", done == expected == len(recorded.tasks))
 
 
-def _receipts(seen: Evidence) -> Check:
-    verified = sum(receipt(result) == result.sha256 for result in seen.results)
-    submits = sum(event.type == "submitted" for event in seen.events)
-    return Check(f"{verified} of {submits} receipts verify", verified == submits == len(seen.results))
+def _receipts(recorded: Evidence) -> Check:
+    verified = sum(receipt(result) == result.sha256 for result in recorded.results)
+    submits = sum(event.type == "submitted" for event in recorded.events)
+    return Check(f"{verified} of {submits} receipts verify", verified == submits == len(recorded.results))
 
 
-def _one_winner(seen: Evidence) -> Check:
-    """Each claim of a task has a token above all before it, so no two workers ever had the same lease."""
+def _one_winner(recorded: Evidence) -> Check:
+    """Check that each task's fencing tokens strictly increase, so no two workers shared a lease."""
     tokens: dict[str, list[int]] = {}
-    for event in seen.events:
+    for event in recorded.events:
         if event.type == "claimed":
             tokens.setdefault(event.task_id or "", []).append(event.fencing_token or 0)
-    rising = all(given == sorted(set(given)) for given in tokens.values())
+    rising = all(sequence == sorted(set(sequence)) for sequence in tokens.values())
     claims = sum(map(len, tokens.values()))
-    attempts = sum(task.attempts for task in seen.tasks)
+    attempts = sum(task.attempts for task in recorded.tasks)
     return Check(f"{claims} claims had one winner each", rising and claims == attempts)
 
 
-def _none_lost(seen: Evidence) -> Check:
-    """A lease ends in one of a few ways and never silently, so what began adds up to what ended."""
-    claims = sum(event.type == "claimed" for event in seen.events)
-    ended = _ends(seen).total()
-    return Check(f"{ended} of {claims} leases have an end in the log", ended == claims)
+def _none_lost(recorded: Evidence) -> Check:
+    """Check that the event log records one end for every claim."""
+    claims = sum(event.type == "claimed" for event in recorded.events)
+    ended = _ends(recorded).total()
+    return Check(f"{ended} of {claims} leases have a recorded end", ended == claims)
 
 
-def _ends(seen: Evidence) -> Counter[str]:
-    """How leases ended, as the log tells it."""
+def _ends(recorded: Evidence) -> Counter[str]:
+    """Count the leases in the event log by how they ended."""
     ends: Counter[str] = Counter()
-    for event in seen.events:
+    for event in recorded.events:
         if event.type == "submitted":
             ends["succeeded" if event.data["ok"] else "failed"] += 1
         elif event.type in ENDS:
@@ -154,50 +156,52 @@ def _listed(counts: Counter[str]) -> str:
     return ", ".join(f"{count} {word}" for word, count in counts.most_common())
 
 
-def _one_success(seen: Evidence) -> Check:
-    successes = Counter(result.task_id for result in seen.results if result.ok)
-    done = {task.task_id for task in seen.tasks if task.state == "done"}
+def _one_success(recorded: Evidence) -> Check:
+    successes = Counter(result.task_id for result in recorded.results if result.ok)
+    done = {task.task_id for task in recorded.tasks if task.state == "done"}
     return Check(
         "every done task has exactly one success",
         successes.keys() == done and set(successes.values()) <= {1},
     )
 
 
-def _taken_over(seen: Evidence, strike: Strike | None) -> Check:
-    """The killed worker's lease lapsed, and somebody else finished the task with a higher token."""
-    if strike is None:
-        return Check("a worker was killed in the middle of a lease", False)
+def _taken_over(recorded: Evidence, killed: KilledWorker | None) -> Check:
+    """Check that the killed worker's lease expired and another worker finished with a higher token."""
+    if killed is None:
+        return Check("a worker was killed while holding a lease", False)
     lapsed = {
         event.fencing_token
-        for event in seen.events
-        if event.type == "lease_lapsed" and event.task_id == strike.task_id
+        for event in recorded.events
+        if event.type == "lease_lapsed" and event.task_id == killed.task_id
     }
-    winner = next((one for one in seen.results if one.task_id == strike.task_id and one.ok), None)
-    holds = (
-        strike.fencing_token in lapsed
-        and winner is not None
-        and winner.fencing_token > strike.fencing_token
-        and winner.worker != strike.worker
+    winner = next(
+        (result for result in recorded.results if result.task_id == killed.task_id and result.ok), None
     )
-    finisher = f"{winner.worker} with token {winner.fencing_token}" if winner else "nobody"
+    holds = (
+        killed.fencing_token in lapsed
+        and winner is not None
+        and winner.fencing_token > killed.fencing_token
+        and winner.worker != killed.worker
+    )
+    finisher = f"{winner.worker} with token {winner.fencing_token}" if winner else "no worker"
     return Check(
-        f"{strike.worker} was killed with token {strike.fencing_token} on {strike.what}; {finisher} finished",
+        f"{killed.worker} was killed with token {killed.fencing_token} on {killed.what}; {finisher} finished",
         holds,
     )
 
 
-def _retried(seen: Evidence) -> Check:
-    failed = {result.task_id for result in seen.results if not result.ok}
-    recovered = failed & {result.task_id for result in seen.results if result.ok}
+def _retried(recorded: Evidence) -> Check:
+    failed = {result.task_id for result in recorded.results if not result.ok}
+    recovered = failed & {result.task_id for result in recorded.results if result.ok}
     return Check(
         f"{len(recovered)} of {len(failed)} tasks with a failed attempt succeeded later",
         bool(failed) and failed == recovered,
     )
 
 
-def _approved(seen: Evidence, reviewer_id: str) -> Check:
-    parked = [event for event in seen.events if event.type == "parked"]
-    resumed = [event for event in seen.events if event.type == "resumed"]
+def _approved(recorded: Evidence, reviewer_id: str) -> Check:
+    parked = [event for event in recorded.events if event.type == "parked"]
+    resumed = [event for event in recorded.events if event.type == "resumed"]
     holds = (
         len(parked) == len(resumed) == 1
         and parked[0].task_id == resumed[0].task_id
@@ -206,9 +210,11 @@ def _approved(seen: Evidence, reviewer_id: str) -> Check:
     return Check("1 task was parked by one key and resumed by another", holds)
 
 
-def _report_files(seen: Evidence, folder: Path) -> Check:
-    """What lies in the folder is what the receipt of the report vouches for."""
-    handed_in = next((one.output for one in seen.results if one.task_id == REPORT and one.ok), None)
-    files = handed_in["files"] if handed_in else {}
-    same = [sha256((folder / name).read_bytes()) == file["sha256"] for name, file in files.items()]
-    return Check(f"{sum(same)} report files have the hashes in their receipt", len(same) == 2 and all(same))
+def _report_files(recorded: Evidence, directory: Path) -> Check:
+    """Check that the report files on disk match the hashes covered by the report's receipt."""
+    output = next(
+        (result.output for result in recorded.results if result.task_id == REPORT and result.ok), None
+    )
+    files = output["files"] if output else {}
+    same = [sha256((directory / name).read_bytes()) == file["sha256"] for name, file in files.items()]
+    return Check(f"{sum(same)} report files match the hashes in their receipt", len(same) == 2 and all(same))

@@ -1,4 +1,4 @@
-"""The worker processes as their parent sees them: start, strike one down, replace it, end them all."""
+"""Manage the worker processes: start, kill, replace and stop them."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from typing import Final, Self
 
 from tessera.library import Tessera
 
-ROOT: Final = Path(__file__).parents[2]  # where `examples` can be imported from
-GRACE_SECONDS: Final = 5  # between asking a worker to end and killing it
-FREEZE_SECONDS: Final = 0.05  # until a stopped process stands still
+ROOT: Final = Path(__file__).parents[2]  # the directory that contains `examples`
+GRACE_SECONDS: Final = 5  # time between SIGTERM and SIGKILL
+FREEZE_SECONDS: Final = 0.05  # time for SIGSTOP to take effect
 
 
 @dataclass(frozen=True, slots=True)
-class Strike:
-    """A worker that was killed, and the lease it held then."""
+class KilledWorker:
+    """A worker that the demo killed, and the lease it held."""
 
     worker: str
     task_id: str
@@ -29,11 +29,11 @@ class Strike:
 
 
 class WorkerDied(Exception):
-    """A worker ended although nobody asked it to."""
+    """A worker exited unexpectedly."""
 
 
 class Swarm:
-    """Some worker processes at one service. Leaving the `with` block ends and reaps every one."""
+    """Worker processes connected to one service. Leaving the `with` block stops them all."""
 
     def __init__(self, url: str, key: str, pace: float, log_path: Path) -> None:
         self._url = url
@@ -51,7 +51,7 @@ class Swarm:
 
     @property
     def workers(self) -> list[str]:
-        """The names of those that live."""
+        """The names of the running workers."""
         return list(self._processes)
 
     def start_worker(self) -> str:
@@ -73,34 +73,34 @@ class Swarm:
             self._processes[name] = subprocess.Popen(
                 command,
                 cwd=ROOT,
-                env={**os.environ, "TESSERA_KEY": self._key},  # arguments show in the list of processes
-                stdin=subprocess.PIPE,  # a worker ends when this does: should we be killed, it is not left
+                env={**os.environ, "TESSERA_KEY": self._key},  # arguments are visible in the process list
+                stdin=subprocess.PIPE,  # workers exit when this closes, even if the parent is killed
                 stdout=log,
                 stderr=log,
-                start_new_session=True,  # so that Ctrl-C reaches the parent alone, which ends them in order
+                start_new_session=True,  # Ctrl-C goes only to the parent, which then stops the workers
             )
         return name
 
     def check(self) -> None:
-        """Raise if a worker has ended by itself."""
+        """Raise WorkerDied if a worker has exited."""
         for name, process in self._processes.items():
             if process.poll() is not None:
-                raise WorkerDied(f"{name} ended with {process.returncode}; see {self._log_path}")
+                raise WorkerDied(f"{name} exited with code {process.returncode}; see {self._log_path}")
 
-    def strike(self, owner: Tessera) -> Strike | None:
-        """Kill a worker in the middle of a lease on a file, and start another. None when there is none now.
+    def kill_worker(self, owner: Tessera) -> KilledWorker | None:
+        """Kill a worker that holds a lease on a file task, and start a replacement.
 
-        The process is stopped first and looked at second: what it holds while it stands still, it holds when
-        it dies.
+        Return None if there is no such worker right now. The process is suspended before its lease is
+        checked, so it cannot finish the task between the check and the kill.
         """
         for task in owner.tasks(state="leased", kind="file").tasks:
             process = self._processes.get(task.worker or "")
             if process is None or (task.brief["stumble"] and not task.failures):
-                continue  # the staged failure is another part of the story
+                continue  # do not interfere with the staged failure
             process.send_signal(signal.SIGSTOP)
             time.sleep(FREEZE_SECONDS)
-            now = owner.task(task.task_id)
-            if (now.worker, now.fencing_token) != (task.worker, task.fencing_token):
+            current = owner.task(task.task_id)
+            if (current.worker, current.fencing_token) != (task.worker, task.fencing_token):
                 process.send_signal(signal.SIGCONT)
                 continue
             process.kill()
@@ -108,14 +108,14 @@ class Swarm:
             assert task.worker is not None
             del self._processes[task.worker]
             self.start_worker()
-            return Strike(task.worker, task.task_id, task.fencing_token, task.brief["file"])
+            return KilledWorker(task.worker, task.task_id, task.fencing_token, task.brief["file"])
         return None
 
     def end(self) -> None:
-        """Ask every worker to end, kill those that do not, and reap them all."""
+        """Terminate all workers, kill any that outlast the grace period, and wait for them to exit."""
         for process in self._processes.values():
             process.terminate()
-            process.send_signal(signal.SIGCONT)  # one that stands still would not hear it
+            process.send_signal(signal.SIGCONT)  # a suspended process cannot handle SIGTERM
         deadline = time.monotonic() + GRACE_SECONDS
         for process in self._processes.values():
             try:

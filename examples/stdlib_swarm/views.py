@@ -1,4 +1,4 @@
-"""What the terminal shows while the swarm works: a live view on a terminal, else at most a line a second."""
+"""Progress output: a live view on a terminal, otherwise at most one line per second."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from rich.progress_bar import ProgressBar
 from rich.table import Table
 from rich.text import Text
 
-from examples.stdlib_swarm.watch import Look
+from examples.stdlib_swarm.watch import Snapshot
 from tessera.queue.models import QueueCounts
 
 STATES: Final = QueueCounts.__struct_fields__
@@ -21,68 +21,73 @@ NEWS_ROWS: Final = 8
 
 
 class View(Protocol):
-    """Shows looks."""
+    """A progress display."""
 
-    def show(self, look: Look) -> None:
-        """Show a look."""
+    def show(self, snapshot: Snapshot) -> None:
+        """Display a snapshot."""
 
 
 @contextmanager
-def view_on(console: Console) -> Iterator[View]:
-    """The view that suits the console, for as long as the block runs."""
+def open_view(console: Console) -> Iterator[View]:
+    """Yield a live view if the console is a terminal, otherwise a line-based view."""
     if console.is_terminal:
         with Live(console=console, refresh_per_second=8) as live:
             yield LiveView(live)
     else:
-        yield Lines(console)
+        yield LineView(console)
 
 
-class Lines:
-    """For logs and pipes: at most a line a second, and only when there is something new in it."""
+class LineView:
+    """A view for logs and pipes that prints at most one line per second, and only on changes."""
 
     def __init__(self, console: Console) -> None:
         self._console = console
         self._news: list[str] = []
         self._last = ("", -1.0)
 
-    def show(self, look: Look) -> None:
-        """Print a line if a second has passed."""
-        self._news += look.news
+    def show(self, snapshot: Snapshot) -> None:
+        """Print a line if a second has passed or all tasks have finished."""
+        self._news += snapshot.news
         text, at = self._last
-        if look.seconds - at < 1 and look.unfinished:
+        if snapshot.seconds - at < 1 and snapshot.unfinished:
             return
-        states = {state: sum(getattr(one, state) for one in look.queues.values()) for state in STATES}
+        states = {
+            state: sum(getattr(counts, state) for counts in snapshot.queues.values()) for state in STATES
+        }
         counted = ", ".join(
             f"{count} {state}" for state, count in states.items() if count and state != "done"
         )
         line = "; ".join(
-            [f"{look.done} of {look.expected} done", *([counted] if counted else []), *self._news]
+            [f"{snapshot.done} of {snapshot.expected} done", *([counted] if counted else []), *self._news]
         )
         if line != text:
             self._console.print(
-                f"{look.seconds:4.0f} s  {line}", markup=False, highlight=False, soft_wrap=True
+                f"{snapshot.seconds:4.0f} s  {line}", markup=False, highlight=False, soft_wrap=True
             )
-        self._last = line, look.seconds
+        self._last = line, snapshot.seconds
         self._news = []
 
 
 class LiveView:
-    """For a terminal: queues, progress, who does what, and the latest turns of the story."""
+    """A terminal view of queues, progress, each worker's task and recent events."""
 
     def __init__(self, live: Live) -> None:
         self._live = live
         self._news: deque[Text] = deque(maxlen=NEWS_ROWS)
 
-    def show(self, look: Look) -> None:
-        """Draw a look in place of the last."""
-        self._news += (Text.assemble((f"{look.seconds:4.0f} s  ", "dim"), news) for news in look.news)
+    def show(self, snapshot: Snapshot) -> None:
+        """Redraw the display from a snapshot."""
+        self._news += (Text.assemble((f"{snapshot.seconds:4.0f} s  ", "dim"), news) for news in snapshot.news)
         self._live.update(
             Group(
-                _table(("queue", *STATES), ((name, *_figures(one)) for name, one in look.queues.items())),
+                _table(
+                    ("queue", *STATES),
+                    ((name, *_figures(counts)) for name, counts in snapshot.queues.items()),
+                ),
                 Text(),
-                _progress(look),
+                _progress(snapshot),
                 Text(),
-                _table(("worker", "is at"), look.doing.items()),
+                _table(("worker", "task"), snapshot.doing.items()),
                 Text(),
                 *self._news,
             )
@@ -93,10 +98,12 @@ def _figures(counts: QueueCounts) -> Sequence[str]:
     return [str(getattr(counts, state) or "·") for state in STATES]
 
 
-def _progress(look: Look) -> RenderableType:
+def _progress(snapshot: Snapshot) -> RenderableType:
     grid = Table.grid(padding=(0, 2))
-    bar = ProgressBar(total=look.expected, completed=look.done, width=48)
-    grid.add_row(bar, f"{look.done} of {look.expected} tasks", Text(f"{look.seconds:.0f} s", "dim"))
+    bar = ProgressBar(total=snapshot.expected, completed=snapshot.done, width=48)
+    grid.add_row(
+        bar, f"{snapshot.done} of {snapshot.expected} tasks", Text(f"{snapshot.seconds:.0f} s", "dim")
+    )
     return grid
 
 

@@ -1,4 +1,4 @@
-"""What happens in the store, seen from outside: counts, who holds what, and the turns of the story."""
+"""Monitor the store: task counts, current leases and notable events."""
 
 from __future__ import annotations
 
@@ -10,37 +10,37 @@ from examples.stdlib_swarm.swarm import Swarm
 from tessera.library import Tessera
 from tessera.queue.models import Event, QueueCounts, TaskView
 
-PAGE: Final = 10_000  # events a look reads at most
+PAGE: Final = 10_000  # maximum number of events per poll
 STALL_SECONDS: Final = 120  # twice the longest lease
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
-    """One glance at the store."""
+class Snapshot:
+    """The state of the store at one moment."""
 
     seconds: float
     expected: int
     queues: dict[str, QueueCounts]
-    doing: dict[str, str]  # worker -> what it has a lease on
-    news: list[str]  # what has happened since the last look
+    doing: dict[str, str]  # worker name -> label of its current task
+    news: list[str]  # notable events since the previous poll
 
     @property
     def done(self) -> int:
-        """How many tasks are done."""
+        """The number of tasks that are done."""
         return sum(counts.done for counts in self.queues.values())
 
     @property
     def unfinished(self) -> int:
-        """How many tasks have not ended."""
+        """The number of tasks that are ready, leased or waiting."""
         return sum(counts.ready + counts.leased + counts.waiting for counts in self.queues.values())
 
 
 class Stalled(Exception):
-    """The counts have stood still for so long that something must be wrong."""
+    """The task counts have not changed for `STALL_SECONDS`."""
 
 
 class Watcher:
-    """Looks at the store again and again, and tells what is worth telling from its log."""
+    """A poller that takes snapshots of the store and describes notable events."""
 
     def __init__(self, owner: Tessera, swarm: Swarm, expected: int) -> None:
         self._owner = owner
@@ -50,57 +50,55 @@ class Watcher:
         self._seq = 0
         self._lapsed: set[str] = set()
         self._notes: list[str] = []
-        # When the counts last changed, and to what.
-        self._moved: tuple[float, dict[str, QueueCounts]] = (0.0, {})
+        # The time of the last change in the counts, and the counts at that time.
+        self._last_change: tuple[float, dict[str, QueueCounts]] = (0.0, {})
 
-    def look(self) -> Look:
-        """What the store says now."""
+    def poll(self) -> Snapshot:
+        """Return a snapshot of the store."""
         leased = {task.worker: label(task) for task in self._owner.tasks(state="leased").tasks}
-        look = Look(
+        snapshot = Snapshot(
             seconds=time.monotonic() - self._start,
             expected=self._expected,
             queues=self._owner.counts().queues,
             doing={worker: leased.get(worker, "") for worker in self._swarm.workers},
             news=self._news(),
         )
-        self._refuse_standstill(look)
-        return look
+        self._raise_if_stalled(snapshot)
+        return snapshot
 
-    def note(self, sentence: str) -> None:
-        """Have the next look tell something that the store cannot know."""
-        self._notes.append(sentence)
+    def note(self, message: str) -> None:
+        """Add a message to the next snapshot, for something that is not in the event log."""
+        self._notes.append(message)
 
-    def _refuse_standstill(self, look: Look) -> None:
-        since, queues = self._moved
-        if look.queues != queues:
-            self._moved = look.seconds, look.queues
-        elif look.seconds - since > STALL_SECONDS:
-            raise Stalled(f"nothing has moved for {STALL_SECONDS} s")
+    def _raise_if_stalled(self, snapshot: Snapshot) -> None:
+        since, queues = self._last_change
+        if snapshot.queues != queues:
+            self._last_change = snapshot.seconds, snapshot.queues
+        elif snapshot.seconds - since > STALL_SECONDS:
+            raise Stalled(f"no progress for {STALL_SECONDS} s")
 
     def _news(self) -> list[str]:
         notes, self._notes = self._notes, []
         events = self._owner.events(after=self._seq, limit=PAGE)
         self._seq = events[-1].seq if events else self._seq
-        return notes + [sentence for event in events if (sentence := self._sentence(event))]
+        return notes + [message for event in events if (message := self._describe(event))]
 
-    def _sentence(self, event: Event) -> str:
-        """The log tells of everything; these are the turns of the story."""
+    def _describe(self, event: Event) -> str:
+        """Describe a notable event. Return an empty string for any other event."""
         match event.type:
             case "submitted" if not event.data["ok"]:
-                return f"{event.worker} failed at {self._label(event)}; it will be tried again"
+                return f"{event.worker} failed on {self._label(event)}; the task will be retried"
             case "parked":
-                return f"{self._label(event)} is parked: it waits for the reviewer"
+                return f"{self._label(event)} is parked, waiting for the reviewer"
             case "resumed":
-                return f"the reviewer has answered; {self._label(event)} goes on"
+                return f"the reviewer answered; {self._label(event)} resumes"
             case "lease_lapsed":
                 self._lapsed.add(event.task_id or "")
-                return (
-                    f"the lease of {event.worker} on {self._label(event)} lapsed, token {event.fencing_token}"
-                )
+                return f"{event.worker}'s lease on {self._label(event)} expired, token {event.fencing_token}"
             case "claimed" if event.task_id in self._lapsed:
-                return f"{event.worker} takes {self._label(event)} over, token {event.fencing_token}"
+                return f"{event.worker} took over {self._label(event)}, token {event.fencing_token}"
             case "dead_lettered":
-                return f"{self._label(event)} is given up"
+                return f"{self._label(event)} was dead-lettered"
             case _:
                 return ""
 
@@ -110,7 +108,7 @@ class Watcher:
 
 
 def label(task: TaskView) -> str:
-    """A task in a word or two."""
+    """Return a short label for a task."""
     match task.kind:
         case "file":
             return str(task.brief["file"])

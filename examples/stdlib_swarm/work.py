@@ -1,11 +1,12 @@
-"""What is done for each kind of task. Pure but for reading source files: a lease in, what to do with it out.
+"""The logic for each task kind. Each function takes a lease and returns an action.
 
-    package   asks first if it was told to; splits into its files; merges what they found
-    file      one source file's facts
-    imports   who imports whom among the files studied just before
-    report    all packages on one page
+    package   request approval if needed, split into file tasks, then merge their outputs
+    file      compute statistics for one source file
+    imports   build the import graph of the files in the same wave
+    report    combine all packages into one report
 
-`tessera.Worker` carries the answer out, so nothing here knows of the store.
+`tessera.Worker` performs the returned action, so this module only reads source files and never accesses the
+store.
 """
 
 from __future__ import annotations
@@ -20,9 +21,9 @@ from examples.stdlib_swarm.study import study
 from tessera.queue.models import Lease, Outcome
 from tessera.worker import Park, Split
 
-WAVE: Final = 99  # files per split: a split has at most 100 children, and one of them follows the files
+WAVE: Final = 99  # files per split: a split allows 100 children, and one is the imports task
 
-APPROVAL: Final = {  # what the reviewer's answer must look like; the store refuses any other
+APPROVAL: Final = {  # JSON Schema for the reviewer's answer; other input is rejected
     "type": "object",
     "properties": {"approved": {"type": "boolean"}, "note": {"type": "string", "maxLength": 200}},
     "required": ["approved"],
@@ -32,27 +33,27 @@ APPROVAL: Final = {  # what the reviewer's answer must look like; the store refu
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """Hand this in. `lines` is how much was read for it, if anything."""
+    """An output to submit. `lines` is the number of source lines read, if any."""
 
     output: Any
     lines: int | None = None
 
 
-Act = Done | Split | Park
+Action = Done | Split | Park
 
 
-def act(lease: Lease) -> Act:
-    """What to do with a lease. An exception is a failed attempt; the queue's settings say what follows."""
+def act(lease: Lease) -> Action:
+    """Return the action for a lease. An exception fails the attempt, and the queue's retry policy applies."""
     return ACTS[lease.kind](lease)
 
 
-def _package(lease: Lease) -> Act:
-    """The same task comes here several times: fresh, after its park, after each of its splits."""
+def _package(lease: Lease) -> Action:
+    """Process a package task. It runs several times: initially, after being resumed, and after each split."""
     package = lease.brief["package"]
     files = files_of(package)
     if lease.brief["ask_first"]:
         if not lease.inputs:
-            question = f"{package} is large: {len(files)} files. Shall they all be studied?"
+            question = f"{package} is large: {len(files)} files. Analyze them all?"
             return Park(question, input_schema=APPROVAL)
         answer = lease.inputs[-1].input
         if not answer["approved"]:
@@ -67,7 +68,7 @@ def _package(lease: Lease) -> Act:
 
 
 def _wave(package: str, files: list[str], stumble_on: str | None) -> list[dict[str, Any]]:
-    """One child per file, and one that starts when these have ended."""
+    """Return one child task per file, plus an imports task that depends on them."""
     children: list[dict[str, Any]] = [
         {"kind": "file", "brief": {"file": file, "stumble": file == stumble_on}} for file in files
     ]
@@ -75,31 +76,33 @@ def _wave(package: str, files: list[str], stumble_on: str | None) -> list[dict[s
     return [*children, {"kind": "imports", "brief": {"package": package}, "after": after}]
 
 
-def _file(lease: Lease) -> Act:
+def _file(lease: Lease) -> Action:
     file = lease.brief["file"]
     if lease.brief["stumble"] and lease.failures == 0:
-        raise OSError(f"{file} could not be read just now (the demo makes one first attempt fail)")
+        raise OSError(f"{file} could not be read (simulated failure on the first attempt)")
     facts = study((LIBRARY / file).read_bytes(), *module_of(file))
     return Done(facts, lines=facts["lines"])
 
 
-def _imports(lease: Lease) -> Act:
-    """A child with `after` sees the children it waited for as its dependencies."""
+def _imports(lease: Lease) -> Action:
+    """Build the import graph. The siblings listed in `after` arrive as the lease's dependencies."""
     return Done(graph(_outputs(lease.dependencies, "file"), lease.brief["package"]))
 
 
-def _report(lease: Lease) -> Act:
+def _report(lease: Lease) -> Action:
     return Done(report(_outputs(lease.dependencies, "package")))
 
 
 def _outputs(outcomes: Iterable[Outcome], kind: str) -> list[Any]:
-    """What succeeded. A dead child or dependency has no output, and the work goes on without it. (Outputs too
-    large for one lease are not carried either; the facts of the whole library stay far below that.)
+    """Return the outputs of the successful tasks of one kind.
+
+    Dead tasks have no output and are skipped. A lease also omits outputs that exceed its size limit, but the
+    statistics of the whole library are far smaller than that.
     """
-    return [one.output for one in outcomes if one.kind == kind and one.output is not None]
+    return [outcome.output for outcome in outcomes if outcome.kind == kind and outcome.output is not None]
 
 
-ACTS: Final[dict[str, Callable[[Lease], Act]]] = {
+ACTS: Final[dict[str, Callable[[Lease], Action]]] = {
     "package": _package,
     "file": _file,
     "imports": _imports,

@@ -1,5 +1,7 @@
-"""A worker process. `work.act` knows the work, `tessera.Worker` all the rest: claims, heartbeats, submits,
-retries, lost leases, the end.
+"""A worker process for the demo.
+
+`work.act` contains the task logic. `tessera.Worker` handles claims, heartbeats, submits, retries, lost leases
+and shutdown.
 
 python -m examples.stdlib_swarm.worker --store URL --name NAME
 """
@@ -10,27 +12,27 @@ import argparse
 from typing import Any, Final
 
 import tessera
-from examples.serving import end_with_stdin
+from examples.serving import exit_when_stdin_closes
 from examples.stdlib_swarm.work import ACTS, Done, act
 from tessera.library import Tessera
 from tessera.queue.models import Lease
 from tessera.worker import Context, Worker
 
 QUEUES: Final = ("study", "report")
-LINES_MIN: Final = 250  # a short file takes a moment too
+LINES_MIN: Final = 250  # minimum file length for the simulated work time
 
 
-def worker_at(store: Tessera, name: str, seconds_per_line: float = 0) -> Worker:
-    """A worker at the swarm's queues."""
+def create_worker(store: Tessera, name: str, seconds_per_line: float = 0) -> Worker:
+    """Create a worker for the demo's queues."""
     worker = Worker(QUEUES, store, name=name, grace_seconds=1)
 
     @worker.handles(*ACTS)
     def study(lease: Lease, context: Context) -> Any:
-        """An exception is a failed attempt, and a split or a park is an answer like any other."""
+        """Return the task's output, a `Split` or a `Park`. An exception fails the attempt."""
         outcome = act(lease)
         if not isinstance(outcome, Done):
             return outcome
-        if outcome.lines is not None:  # take the time over a file that an agent would
+        if outcome.lines is not None:  # simulate the time that an agent would spend on the file
             context.wait(max(outcome.lines, LINES_MIN) * seconds_per_line)
         return outcome.output
 
@@ -38,15 +40,15 @@ def worker_at(store: Tessera, name: str, seconds_per_line: float = 0) -> Worker:
 
 
 def main() -> None:
-    """Work at a service with the key in TESSERA_KEY, until SIGTERM or the end of standard input."""
+    """Process tasks using the API key in TESSERA_KEY, until SIGTERM or until standard input closes."""
     parser = argparse.ArgumentParser(description=main.__doc__)
     parser.add_argument("--store", required=True)
     parser.add_argument("--name", required=True)
-    parser.add_argument("--pace", type=float, default=0, help="seconds per thousand lines")
-    asked = parser.parse_args()
-    end_with_stdin()
-    with tessera.open(asked.store) as store:
-        worker_at(store, asked.name, asked.pace / 1000).run()
+    parser.add_argument("--pace", type=float, default=0, help="simulated seconds of work per 1,000 lines")
+    options = parser.parse_args()
+    exit_when_stdin_closes()
+    with tessera.open(options.store) as store:
+        create_worker(store, options.name, options.pace / 1000).run()
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-// A client of a Tessera service: paths, bodies and answers are typed by what the service says of itself.
+// A Tessera client whose paths, requests and responses are typed by the service's OpenAPI document.
 
 import createClient, { type Client } from "openapi-fetch";
 import type { components, paths } from "./tessera.js";
@@ -6,20 +6,20 @@ import type { components, paths } from "./tessera.js";
 export type Lease = components["schemas"]["Lease"];
 export type Problem = components["schemas"]["Problem"];
 
-/** What the service refused: `code` is for programs, `definite` says that nothing was changed. */
-export class Refused extends Error {
+/** An error response. `problem.code` is machine-readable; `problem.definite` means that nothing was changed. */
+export class TesseraError extends Error {
   constructor(readonly problem: Problem) {
     super(`${problem.code}: ${problem.detail}`);
-    this.name = "Refused";
+    this.name = "TesseraError";
   }
 }
 
-/** A client that throws `Refused`, so that an answer is always what was asked for. */
+/** Create a client that throws `TesseraError` on any error response. */
 export function connect(url: string, key: string): Client<paths> {
   const client = createClient<paths>({ baseUrl: url, headers: { authorization: `Bearer ${key}` } });
   client.use({
     async onResponse({ response }) {
-      if (!response.ok) throw new Refused((await response.json()) as Problem);
+      if (!response.ok) throw new TesseraError((await response.json()) as Problem);
       return response;
     },
   });

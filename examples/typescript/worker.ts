@@ -1,6 +1,6 @@
-// A worker of the queue that is named: claims its tasks, or those of the kinds that are named too, does them, hands in the
-// results, and ends when there are none.
-// The service's URL is in TESSERA_STORE, the key in TESSERA_KEY.
+// A worker that claims tasks, submits their results and exits when no task is available.
+// Arguments: QUEUE WORKER_NAME [KIND...]
+// Set TESSERA_STORE to the service's URL and TESSERA_KEY to an API key.
 
 import { connect, type Lease } from "./client.js";
 
@@ -8,18 +8,18 @@ const { TESSERA_STORE: url = "http://127.0.0.1:8787", TESSERA_KEY: key = "" } = 
 const [queue = "review", worker = "typescript", ...kinds] = process.argv.slice(2);
 const client = connect(url, key);
 
-/** The work itself: here, how many words the brief's text has. */
-function done(lease: Lease): { words: number } {
+/** Process a task: count the words in the brief's text. */
+function countWords(lease: Lease): { words: number } {
   const text = lease.brief["text"];
   if (typeof text !== "string") throw new Error("the brief has no text");
   return { words: text.split(/\s+/).filter(Boolean).length };
 }
 
-/** Hand in what came of a lease. Sent again under the same key, this gives the first receipt again. */
+/** Process a task and submit the outcome. A retry with the same idempotency key returns the same receipt. */
 async function submit(lease: Lease): Promise<string> {
   let outcome: { ok: boolean; output?: unknown; error?: string };
   try {
-    outcome = { ok: true, output: done(lease) };
+    outcome = { ok: true, output: countWords(lease) };
   } catch (error) {
     outcome = { ok: false, error: String(error) };
   }
@@ -30,10 +30,10 @@ async function submit(lease: Lease): Promise<string> {
   return data ? `${data.task_id} ${data.state} ${data.sha256}` : "no receipt";
 }
 
-// A queue may hold what others do: a worker that can do only some kinds says which.
-const ask = { queue, worker, ...(kinds.length ? { kinds } : {}) };
+// A queue may contain tasks for other workers, so claim only the kinds given on the command line, if any.
+const request = { queue, worker, ...(kinds.length ? { kinds } : {}) };
 for (;;) {
-  const { data: lease } = await client.POST("/v1/tasks/claim", { body: { ...ask, wait_seconds: 1 } });
-  if (!lease) break; // 204: nothing to do
+  const { data: lease } = await client.POST("/v1/tasks/claim", { body: { ...request, wait_seconds: 1 } });
+  if (!lease) break; // 204: no task available
   console.log(await submit(lease));
 }
