@@ -1,1 +1,1 @@
-"""The conformance suite: what every backend of Tessera must do, as a specification and as tests of it."""
+"""The conformance suite: a specification and tests that every Tessera backend must pass."""

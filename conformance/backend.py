@@ -1,4 +1,4 @@
-"""What a backend offers the suite: a client, the passing of time, a restart, and clients under a key."""
+"""The protocol that a backend implements to be tested by the suite."""
 
 from __future__ import annotations
 
@@ -8,34 +8,34 @@ from tessera.library import Tessera
 
 
 class Backend(Protocol):
-    """One implementation under test. `client` has all rights and is safe to call from several threads.
+    """An implementation under test.
 
-    The methods of `Tessera` are the client's protocol: same names, same arguments, same models as answers,
-    and a `TesseraError` with a `code` as every refusal. A backend behind a wire gives `Tessera` a door of
-    its own.
+    `client` has all permissions and must be thread-safe. It has the methods, arguments and return models of
+    `Tessera`, and reports every error as a `TesseraError` with a `code`. A remote backend can reuse `Tessera`
+    by supplying its own transport.
     """
 
     client: Tessera
 
     def pass_seconds(self, seconds: float) -> None:
-        """Return when at least that much time has passed for the backend: by its script, or by waiting."""
+        """Advance the backend's clock by at least `seconds`, by moving a fake clock or by sleeping."""
 
     def restart(self) -> None:
-        """Stop the backend, start it again on what it had stored, and renew `client`."""
+        """Restart the backend on its stored data and replace `client`."""
 
     def close(self) -> None:
-        """Let go of everything; the session is over."""
+        """Release all resources at the end of the test session."""
 
     def keyed(self, **grant: Any) -> Tessera:
-        """A client that acts under a new key of this grant."""
+        """Return a client that uses a new API key with the given grant."""
         return self.client.as_key(self.client.issue_key(**grant).key)
 
 
 class ServiceBackend(Backend, Protocol):
-    """One that is a service: the suite also asks it without its client."""
+    """A backend that is an HTTP service. The suite also sends it raw requests, bypassing `client`."""
 
     url: str
-    key: str  # with all rights
+    key: str  # an API key with all permissions
 
     def said(self) -> str:
-        """All that it has logged."""
+        """Return everything that the service has logged."""

@@ -1,4 +1,4 @@
-"""Fixtures of the suite: the backend that `BACKEND` names, and each test's bench on it."""
+"""Fixtures: the backend that `BACKEND` selects, and a bench for each test."""
 
 from __future__ import annotations
 
@@ -13,26 +13,26 @@ from conformance.bench import Bench
 
 
 def pytest_configure() -> None:
-    """Refuse to judge anything by a suite that is not the locked one."""
+    """Exit if the suite's files do not match the lock file."""
     found = lock.drift()
     if found.refused:
-        pytest.exit(lock.refusal(found), returncode=1)
+        pytest.exit(lock.error_message(found), returncode=1)
 
 
 def pytest_ignore_collect(collection_path: Path) -> bool | None:
-    """What only a service can pass is asked of services alone."""
+    """Skip collecting the tests in `service/` unless the backend is a service."""
     only_services = collection_path.name == "service" and collection_path.parent == Path(__file__).parent
     return True if only_services and backends.name() not in backends.SERVICES else None
 
 
 def pytest_report_header() -> list[str]:
-    """Say which files the lock does not know; they run, but nothing vouches for them."""
+    """List the files that are not in the lock file. Their tests still run."""
     return [f"conformance, not locked: {path}" for path in lock.drift().added]
 
 
 @pytest.fixture(scope="session")
 def backend() -> Iterator[Backend]:
-    """One backend for the whole session: a test may not rely on an empty store."""
+    """Yield one backend for the whole session. Tests must not assume an empty store."""
     opened = backends.chosen()
     yield opened
     opened.close()
@@ -40,5 +40,5 @@ def backend() -> Iterator[Backend]:
 
 @pytest.fixture
 def bench(backend: Backend, request: pytest.FixtureRequest) -> Bench:
-    """This test's own queues on the backend."""
+    """Return a bench that creates this test's own queues on the backend."""
     return Bench(backend, label=request.path.name.split("_")[1])

@@ -1,4 +1,4 @@
-"""The words for blobs, buckets and objects, and what must hold of them at any instant."""
+"""Helpers and invariants for tests of blobs, buckets and objects."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ MIB = 1 << 20
 _PAGE = 1_000
 
 
-def some(size: int, seed: str) -> bytes:
-    """So many bytes that no other seed gives."""
+def random_bytes(size: int, seed: str) -> bytes:
+    """Return `size` pseudorandom bytes determined by `seed`."""
     return hashlib.shake_256(seed.encode()).digest(size)
 
 
@@ -22,46 +22,48 @@ def sha256(data: bytes) -> str:
 
 
 def bucket(bench: Bench) -> str:
-    """A new bucket."""
+    """Create a bucket and return its name."""
     name = bench.name("b")
-    made = bench.client.define_bucket(name)
-    assert (made.name, made.objects, made.bytes) == (name, 0, 0)
+    created = bench.client.define_bucket(name)
+    assert (created.name, created.objects, created.bytes) == (name, 0, 0)
     return name
 
 
-def lines(bench: Bench, kind: str, **data: object) -> list[Event]:
-    """What the log says since the test began, of one type, whose data has these members."""
+def find_events(bench: Bench, kind: str, **data: object) -> list[Event]:
+    """Return the events of type `kind` since the test began whose data contains the given items."""
     found: list[Event] = []
     page = bench.client.events(after=bench.began_after, limit=10_000)
     while page:
-        found += [line for line in page if line.type == kind and data.items() <= line.data.items()]
+        found += [event for event in page if event.type == kind and data.items() <= event.data.items()]
         page = bench.client.events(after=page[-1].seq, limit=10_000)
     return found
 
 
-def history(bench: Bench, where: str, key: str) -> list[ObjectMeta]:
-    """Every version of an object."""
-    return bench.client.object_history(where, key, limit=_PAGE).versions
+def history(bench: Bench, bucket_name: str, key: str) -> list[ObjectMeta]:
+    """Return all versions of an object."""
+    return bench.client.object_history(bucket_name, key, limit=_PAGE).versions
 
 
 def audit_files(bench: Bench, *buckets: str) -> None:
-    """Each object's versions are 1, 2, 3 and so on, all readable, with a line of the log each; each bucket's
-    totals are those of the latest versions.
+    """Check the invariants of the given buckets.
+
+    Each object's versions are numbered consecutively from 1, are readable and have one event each. Each
+    bucket's totals match the latest versions.
     """
-    totals = {one.name: (one.objects, one.bytes) for one in bench.client.buckets()}
+    totals = {item.name: (item.objects, item.bytes) for item in bench.client.buckets()}
     assert buckets
-    for where in buckets:
-        latest = bench.client.list_objects(where, limit=_PAGE).objects
+    for bucket_name in buckets:
+        latest = bench.client.list_objects(bucket_name, limit=_PAGE).objects
         assert [meta.key for meta in latest] == sorted(meta.key for meta in latest)
-        assert totals[where] == (len(latest), sum(meta.size for meta in latest))
+        assert totals[bucket_name] == (len(latest), sum(meta.size for meta in latest))
         for head in latest:
-            versions = history(bench, where, head.key)
+            versions = history(bench, bucket_name, head.key)
             assert [meta.version for meta in versions] == list(range(1, len(versions) + 1))
             assert versions[-1] == head
-            stored = lines(bench, "object_stored", bucket=where, key=head.key)
-            assert [(one.data["version"], one.data["sha256"]) for one in stored] == [
+            stored = find_events(bench, "object_stored", bucket=bucket_name, key=head.key)
+            assert [(item.data["version"], item.data["sha256"]) for item in stored] == [
                 (meta.version, meta.sha256) for meta in versions
             ]
             for meta in versions:
-                data = bench.client.get_object(where, head.key, meta.version)
+                data = bench.client.get_object(bucket_name, head.key, meta.version)
                 assert (sha256(data), len(data)) == (meta.sha256, meta.size)

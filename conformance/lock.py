@@ -1,7 +1,7 @@
-"""`python -m conformance.lock` records the hash of every file of the suite; `--check` compares them.
+"""Record the hashes of the suite's files with `python -m conformance.lock`, or verify them with `--check`.
 
-A backend is judged by the suite, so the suite must not change unnoticed with the code it judges. The lock's
-lines are those of `sha256sum`, which can check them too.
+The lock keeps the suite from changing unnoticed along with the code that it tests. The lock file is in
+`sha256sum` format.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 LOCK = "conformance.lock"
-MATTERS = ("*.py", "*.md", "*.json")
-ON_PURPOSE = "If that is on purpose, run `make lock-suite`."
+PATTERNS = ("*.py", "*.md", "*.json")
+HINT = "If the change is intended, run `make lock-suite`."
 
 
 @dataclass(frozen=True)
 class Drift:
-    """How the suite's files differ from the lock, as paths below the root."""
+    """The differences between the suite's files and the lock, as paths relative to the root."""
 
     changed: list[str]
     missing: list[str]
@@ -27,25 +27,25 @@ class Drift:
 
     @property
     def refused(self) -> bool:
-        """Whether the suite may not run. A file that was added takes no claim away, so it may."""
+        """True if files were changed or removed. Added files cannot weaken the suite, so they are allowed."""
         return bool(self.changed or self.missing)
 
     def lines(self) -> list[str]:
-        """One line for each difference."""
+        """Return one line for each difference."""
         kinds = (("changed", self.changed), ("missing", self.missing), ("added", self.added))
         return [f"{kind}: {path}" for kind, paths in kinds for path in paths]
 
 
 def hashes(root: Path = ROOT) -> dict[str, str]:
-    """The SHA-256 of every file of the suite that matters, by its path below the root."""
-    files = {file for pattern in MATTERS for file in (root / "conformance").rglob(pattern)}
+    """Return the SHA-256 of each Python, Markdown and JSON file in the suite, keyed by relative path."""
+    files = {file for pattern in PATTERNS for file in (root / "conformance").rglob(pattern)}
     return {
         file.relative_to(root).as_posix(): hashlib.sha256(file.read_bytes()).hexdigest() for file in files
     }
 
 
 def write(root: Path = ROOT) -> int:
-    """Lock the suite as it is. Returns how many files that are."""
+    """Write the lock file and return the number of files in it."""
     locked = hashes(root)
     lines = [f"{digest}  {path}\n" for path, digest in sorted(locked.items(), key=lambda pair: pair[0])]
     (root / LOCK).write_text("".join(lines), encoding="utf-8")
@@ -53,7 +53,7 @@ def write(root: Path = ROOT) -> int:
 
 
 def drift(root: Path = ROOT) -> Drift:
-    """Compare the suite with its lock. Without a lock the lock itself is what is missing."""
+    """Compare the suite with its lock file. If there is no lock file, report it as missing."""
     if not (root / LOCK).exists():
         return Drift(changed=[], missing=[LOCK], added=[])
     lines = (root / LOCK).read_text(encoding="utf-8").splitlines()
@@ -66,14 +66,14 @@ def drift(root: Path = ROOT) -> Drift:
     )
 
 
-def refusal(found: Drift) -> str:
-    """Why the suite will not run, for people."""
+def error_message(found: Drift) -> str:
+    """Return the error message for a suite that does not match its lock."""
     lines = "\n".join(f"  {line}" for line in found.lines())
-    return f"The conformance suite is not the one that was locked:\n{lines}\n{ON_PURPOSE}"
+    return f"The conformance suite does not match {LOCK}:\n{lines}\n{HINT}"
 
 
 def main(arguments: list[str]) -> int:
-    """Write the lock, or check it: 0 as locked, 1 changed, 2 wrong usage."""
+    """Write or check the lock. Return 0 on success, 1 on a mismatch and 2 on a usage error."""
     if arguments == []:
         sys.stdout.write(f"Locked {write()} files in {LOCK}.\n")
         return 0
@@ -82,9 +82,9 @@ def main(arguments: list[str]) -> int:
         return 2
     found = drift()
     if found.refused:
-        sys.stderr.write(refusal(found) + "\n")
+        sys.stderr.write(error_message(found) + "\n")
         return 1
-    sys.stdout.write("".join(f"{line}\n" for line in found.lines()) + "The suite is as it was locked.\n")
+    sys.stdout.write("".join(f"{line}\n" for line in found.lines()) + "The suite matches the lock.\n")
     return 0
 
 

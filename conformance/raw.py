@@ -1,4 +1,4 @@
-"""Requests as anybody can send them, without the client that is under test too."""
+"""Raw HTTP requests that bypass Tessera's client, which is itself under test."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ TIMEOUT_SECONDS = 60
 
 
 @dataclass(frozen=True)
-class Answer:
-    """What a service said."""
+class Response:
+    """An HTTP response."""
 
     status: int
     headers: Message
@@ -22,16 +22,16 @@ class Answer:
 
     @property
     def body(self) -> Any:
-        """The text as JSON."""
+        """The response body parsed as JSON."""
         return json.loads(self.text)
 
     @property
     def whole(self) -> str:
-        """Everything that travelled, to look for what must not be in it."""
+        """The headers and body as one string, to search for leaked secrets."""
         return f"{self.headers}{self.text}"
 
-    def refuses(self, status: int, code: str) -> bool:
-        """Whether this is the problem document of that refusal."""
+    def is_error(self, status: int, code: str) -> bool:
+        """Return True if this is a problem document with the given status and error code."""
         return (
             self.status == status
             and self.headers.get_content_type() == "application/problem+json"
@@ -40,21 +40,23 @@ class Answer:
         )
 
 
-def ask(url: str, method: str, path: str, key: str | None = None, body: Any = None, **headers: str) -> Answer:
-    """One request on a connection of its own. `headers` by their names with `_` for `-`."""
+def send_request(
+    url: str, method: str, path: str, key: str | None = None, body: Any = None, **headers: str
+) -> Response:
+    """Send one request on a new connection. Underscores in header names become hyphens."""
     parts = urlsplit(url)
-    kind = http.client.HTTPSConnection if parts.scheme == "https" else http.client.HTTPConnection
-    sent = {name.replace("_", "-"): value for name, value in headers.items()}
+    connection_class = http.client.HTTPSConnection if parts.scheme == "https" else http.client.HTTPConnection
+    request_headers = {name.replace("_", "-"): value for name, value in headers.items()}
     if key is not None:
-        sent["Authorization"] = f"Bearer {key}"
+        request_headers["Authorization"] = f"Bearer {key}"
     content = None
     if body is not None:
-        sent["Content-Type"] = "application/json"
+        request_headers["Content-Type"] = "application/json"
         content = json.dumps(body).encode()
-    connection = kind(parts.netloc, timeout=TIMEOUT_SECONDS)
+    connection = connection_class(parts.netloc, timeout=TIMEOUT_SECONDS)
     try:
-        connection.request(method, parts.path.rstrip("/") + path, content, sent)
-        got = connection.getresponse()
-        return Answer(got.status, got.headers, got.read().decode())
+        connection.request(method, parts.path.rstrip("/") + path, content, request_headers)
+        response = connection.getresponse()
+        return Response(response.status, response.headers, response.read().decode())
     finally:
         connection.close()

@@ -1,7 +1,7 @@
-"""Receipts recomputed from the specification alone, with nothing from the implementation under test.
+"""An independent implementation of receipts, written from the specification alone.
 
-A receipt is the SHA-256 of the canonical JSON (RFC 8785) of one outcome. RFC 8785 prints what JavaScript
-prints: keys in the order of their UTF-16 units, no spaces, numbers by ECMAScript's `Number::toString`.
+A receipt is the SHA-256 of an outcome's canonical JSON (RFC 8785). That format follows JavaScript: keys are
+sorted by UTF-16 code unit, there is no whitespace, and numbers use ECMAScript's `Number::toString`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any
 
 
 def receipt(task_id: str, fencing_token: int, ok: bool, output: Any, error: str | None) -> str:
-    """The hash that a submit of these five values must be answered with."""
+    """Return the expected receipt hash for a submit with these values."""
     document = {
         "task_id": task_id,
         "fencing_token": fencing_token,
@@ -25,7 +25,7 @@ def receipt(task_id: str, fencing_token: int, ok: bool, output: Any, error: str 
 
 
 def canonical(value: Any) -> str:
-    """The one canonical text of a JSON value."""
+    """Serialize a JSON value in canonical form."""
     if isinstance(value, dict):
         keys = sorted(value, key=lambda key: key.encode("utf-16-be"))
         return "{" + ",".join(f"{canonical(key)}:{canonical(value[key])}" for key in keys) + "}"
@@ -37,12 +37,12 @@ def canonical(value: Any) -> str:
 
 
 def _number(value: float) -> str:
-    """ECMAScript's text of a double: the shortest digits that read back as it, placed by their exponent."""
+    """Format a float as ECMAScript does, with the shortest digits that round-trip."""
     if value == 0:
         return "0"
     sign, digits, exponent = Decimal(repr(value)).normalize().as_tuple()
     text, minus = "".join(map(str, digits)), "-" if sign else ""
-    point = len(text) + int(exponent)  # how many digits stand before the decimal point
+    point = len(text) + int(exponent)  # number of digits before the decimal point
     if len(text) <= point <= 21:
         return minus + text + "0" * (point - len(text))
     if 0 < point <= 21:

@@ -1,7 +1,7 @@
-"""`python -m conformance.stub` runs the suite on a backend that does nothing. Every test must fail there.
+"""Check that every test fails on a backend that does nothing: `python -m conformance.stub`.
 
-A test that passes on nothing proves nothing, so the exit code is 0 only if each function fails in its own
-body: none passes, none is skipped, none breaks before it begins.
+A test that passes on the empty backend proves nothing. The exit code is 0 only if each test fails in its own
+body, with no passes, skips, or collection and setup errors.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import pytest
 
 @dataclass(eq=False)  # pytest looks plugins up by identity
 class Tally:
-    """A pytest plugin that notes what became of each test."""
+    """A pytest plugin that records each test's outcome."""
 
     collected: list[str] = field(default_factory=list)
     broken: list[str] = field(default_factory=list)
@@ -39,7 +39,7 @@ class Tally:
             self.broken.append(report.nodeid)
 
     def unproven(self) -> list[str]:
-        """One line for each test that did not fail as it must."""
+        """Return one line for each test that did not fail in its body."""
         lines = [f"broken before or after its body: {nodeid}" for nodeid in self.broken]
         for nodeid in self.collected:
             outcome = self.outcomes.get(nodeid, "not run")
@@ -49,15 +49,15 @@ class Tally:
 
 
 def main() -> int:
-    """Run the suite on nothing: 0 if every test fails, else 1 naming those that do not."""
+    """Run the suite on the empty backend. Return 0 if every test fails, or list the others and return 1."""
     os.environ["BACKEND"] = "empty"
     tally = Tally()
     suite = str(Path(__file__).resolve().parent)
-    said = io.StringIO()
-    with redirect_stdout(said):
+    output = io.StringIO()
+    with redirect_stdout(output):
         code = pytest.main([suite, "-p", "no:cacheprovider", "--tb=no"], plugins=[tally])
     if not tally.outcomes:
-        sys.stdout.write(said.getvalue())
+        sys.stdout.write(output.getvalue())
     unproven = tally.unproven()
     counted = Counter(tally.outcomes.values())
     sys.stdout.write("".join(f"{line}\n" for line in unproven))
@@ -65,7 +65,9 @@ def main() -> int:
         f"{counted['failed']} of {len(tally.collected)} tests fail on a backend that does nothing.\n"
     )
     proven = code == pytest.ExitCode.TESTS_FAILED and bool(tally.collected) and not unproven
-    sys.stdout.write("Every test notices.\n" if proven else "The suite proves nothing like this.\n")
+    sys.stdout.write(
+        "OK: every test failed as expected.\n" if proven else "FAILED: every test must fail in its body.\n"
+    )
     return 0 if proven else 1
 
 

@@ -1,4 +1,4 @@
-"""ST01: a record changes by compare-and-set only, and a comparison has one winner."""
+"""ST01: records change only by compare-and-set, and concurrent writes have exactly one winner."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from tessera.core.errors import TesseraError, VersionConflict
 from tessera.records.models import RecordVersion
 
 
-def test_a_comparison_has_one_winner(bench: Bench) -> None:
-    """Of 12 that expect the same latest version one writes the next; the others learn which it is now."""
+def test_concurrent_writes_have_one_winner(bench: Bench) -> None:
+    """Of 12 writers that expect the same version, one succeeds and the rest get the current version."""
     store, client = bench.name("s"), bench.client
     for expected in (None, 1, 2):
 
@@ -20,20 +20,20 @@ def test_a_comparison_has_one_winner(bench: Bench) -> None:
             except TesseraError as conflict:
                 return conflict
 
-        answers = together(12, put)
-        winners = [one for one in answers if isinstance(one, RecordVersion)]
-        refusals = [one for one in answers if isinstance(one, TesseraError)]
+        results = together(12, put)
+        winners = [record for record in results if isinstance(record, RecordVersion)]
+        errors = [record for record in results if isinstance(record, TesseraError)]
         version = (expected or 0) + 1
-        assert [one.version for one in winners] == [version]
-        assert [(one.code, one.extra["current_version"]) for one in refusals] == [
+        assert [record.version for record in winners] == [version]
+        assert [(record.code, record.extra["current_version"]) for record in errors] == [
             ("version_conflict", version)
         ] * 11
         assert client.get_record(store, "k") == winners[0]
-    assert [one.version for one in client.record_history(store, "k").versions] == [1, 2, 3]
+    assert [record.version for record in client.record_history(store, "k").versions] == [1, 2, 3]
 
 
-def test_nothing_is_lost_between_readers_and_writers(bench: Bench) -> None:
-    """Writers that read, add one and compare count every one of their additions."""
+def test_read_modify_write_loses_no_updates(bench: Bench) -> None:
+    """Concurrent increments that retry on conflict are all counted."""
     store, client = bench.name("s"), bench.client
     client.put_record(store, "sum", 0)
 
@@ -55,8 +55,8 @@ def test_nothing_is_lost_between_readers_and_writers(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize("expected", [1, 3, 7])
-def test_a_lost_comparison_changes_nothing(bench: Bench, expected: int) -> None:
-    """Another version than the latest is refused with the one that there is; so is none."""
+def test_version_conflict_changes_nothing(bench: Bench, expected: int) -> None:
+    """A wrong or missing expected version is rejected, and the error reports the current version."""
     store, client = bench.name("s"), bench.client
     with pytest.raises(TesseraError) as caught:
         client.put_record(store, "k", "new", expected)
@@ -70,8 +70,8 @@ def test_a_lost_comparison_changes_nothing(bench: Bench, expected: int) -> None:
     assert client.get_record(store, "k").version == 2
 
 
-def test_forms_and_rights(bench: Bench) -> None:
-    """Names, keys, versions and values have their forms; records need a scope; some stores are ours."""
+def test_validation_and_permissions(bench: Bench) -> None:
+    """Invalid input and reserved stores are rejected, and records require the `store` scope."""
     store, client = bench.name("s"), bench.client
     for bad in ("", "..", "a/b", "a\n", "é", "x" * 257):
         assert code_of(lambda bad=bad: client.put_record(store, bad, 1)) == "invalid_request"
@@ -79,9 +79,9 @@ def test_forms_and_rights(bench: Bench) -> None:
         assert code_of(lambda version=version: client.put_record(store, "k", 1, version)) == "invalid_request"
     assert code_of(lambda: client.put_record("Upper", "k", 1)) == "invalid_request"
     assert code_of(lambda: client.put_record(store, "k", "x" * (1 << 20))) == "invalid_request"
-    for ours in ("negative.knowledge", "tessera.other"):
-        assert code_of(lambda ours=ours: client.put_record(ours, "k", 1)) == "forbidden"
-    stranger = bench.backend.keyed(effect_classes=["read"])
-    assert code_of(lambda: stranger.put_record(store, "k", 1)) == "forbidden"
-    assert code_of(lambda: stranger.stores()) == "forbidden"
+    for reserved in ("negative.knowledge", "tessera.other"):
+        assert code_of(lambda reserved=reserved: client.put_record(reserved, "k", 1)) == "forbidden"
+    unauthorized = bench.backend.keyed(effect_classes=["read"])
+    assert code_of(lambda: unauthorized.put_record(store, "k", 1)) == "forbidden"
+    assert code_of(lambda: unauthorized.stores()) == "forbidden"
     assert client.put_record(store, "x" * 256, "x" * ((1 << 20) - 2)).version == 1

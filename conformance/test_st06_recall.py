@@ -1,4 +1,4 @@
-"""ST06: what is written is found by its words at once, in few tokens; what was learned is recalled."""
+"""ST06: full-text search sees writes immediately and returns short results, and reflexes are matched."""
 
 from __future__ import annotations
 
@@ -19,44 +19,44 @@ LANGUAGES = [
 ]
 
 
-def refs(client: Any, query: str, **how: Any) -> list[str]:
-    """What is found, the best first."""
-    return [one.ref for one in client.search_nouns(query, **how)]
+def refs(client: Any, query: str, **options: Any) -> list[str]:
+    """Return the references of the search results, best match first."""
+    return [item.ref for item in client.search_nouns(query, **options)]
 
 
-def test_found_from_the_commit_on(bench: Bench) -> None:
-    """Records and objects are found as they are now, also after a restart; what they said before is not."""
+def test_search_finds_the_latest_version(bench: Bench) -> None:
+    """Search matches only the current version of records and objects, also after a restart."""
     store, key, client = bench.name("s"), bench.name("k"), bench.client
-    where = bucket(bench)
+    bucket_name = bucket(bench)
     word, later = bench.name("early").replace("-", ""), bench.name("late").replace("-", "")
     client.put_record(store, key, {"title": "A record", "says": word})
-    client.put_object(where, key, f"# A file\n\nsays {word}".encode(), content_type="text/markdown")
-    assert sorted(refs(client, word)) == sorted([f"{store}/{key}", f"{where}/{key}"])
+    client.put_object(bucket_name, key, f"# A file\n\nsays {word}".encode(), content_type="text/markdown")
+    assert sorted(refs(client, word)) == sorted([f"{store}/{key}", f"{bucket_name}/{key}"])
     assert refs(client, word, store=store) == [f"{store}/{key}"]
-    assert refs(client, word, bucket=where) == [f"{where}/{key}"]
+    assert refs(client, word, bucket=bucket_name) == [f"{bucket_name}/{key}"]
     client.put_record(store, key, {"title": "A record", "says": later}, 1)
     bench.backend.restart()
-    assert refs(bench.client, word) == [f"{where}/{key}"]
+    assert refs(bench.client, word) == [f"{bucket_name}/{key}"]
     [found] = bench.client.search_nouns(later)
     assert (found.ref, found.title, found.version) == (f"{store}/{key}", "A record", 2)
-    audit_files(bench, where)
+    audit_files(bench, bucket_name)
 
 
 @pytest.mark.parametrize(("text", "query"), LANGUAGES)
-def test_in_any_language(bench: Bench, text: str, query: str) -> None:
-    """Words are found where they are separated, runs of characters where they are not."""
+def test_search_works_in_any_script(bench: Bench, text: str, query: str) -> None:
+    """Search matches words, or character sequences in scripts that do not separate words."""
     store = bench.name("s")
     bench.client.put_record(store, "k", {"text": text})
     bench.client.put_record(store, "other", {"text": "nothing of the kind"})
     assert refs(bench.client, query, store=store) == [f"{store}/k"]
 
 
-def test_in_few_tokens(bench: Bench) -> None:
-    """A scent has at most 150 tokens, the passage among them, and leads to the whole document."""
-    where, key, client = bucket(bench), bench.name("k"), bench.client
+def test_search_results_are_short(bench: Bench) -> None:
+    """A result has at most 150 tokens, includes the matching passage and refers to the full document."""
+    bucket_name, key, client = bucket(bench), bench.name("k"), bench.client
     text = "\n".join(f"line {n} of a long page" for n in range(500)) + "\nthe needle is down here\n"
-    client.put_object(where, key, text.encode(), content_type="text/plain")
-    [found] = client.search_nouns("needle", bucket=where)
+    client.put_object(bucket_name, key, text.encode(), content_type="text/plain")
+    [found] = client.search_nouns("needle", bucket=bucket_name)
     assert found.tokens == -(-len((found.title + found.summary).encode()) // 4) <= 150
     assert "the needle is down here" in found.summary
     assert 0 < found.score <= 1
@@ -66,20 +66,20 @@ def test_in_few_tokens(bench: Bench) -> None:
         part = client.read_noun(found.ref, first, 3_000)
         read, first = read + part.text, part.next
     assert read == text
-    audit_files(bench, where)
+    audit_files(bench, bucket_name)
 
 
 @pytest.mark.parametrize(
     "query", ["", '"', "a OR (b", "NEAR(x y)", "* ^ : { } - +", "\x00", "%_", "é\u0301東"]
 )
-def test_any_text_is_a_query(bench: Bench, query: str) -> None:
-    """No text is an error."""
+def test_any_text_is_a_valid_query(bench: Bench, query: str) -> None:
+    """No query text causes a syntax error."""
     assert isinstance(bench.client.search_nouns(query), list)
     assert isinstance(bench.client.match_reflex(query).matches, list)
 
 
-def test_reflexes_and_dead_ends(bench: Bench) -> None:
-    """A trigger is recalled exactly and nearly; a task that was given up warns by its kind."""
+def test_reflexes_and_dead_task_warnings(bench: Bench) -> None:
+    """A trigger matches exactly or approximately, and a dead task produces a warning for its kind."""
     key, client = bench.name("k"), bench.client
     trigger = f"rotate the keys of {key}"
     client.put_record("tessera.reflexes", key, {"trigger": trigger, "step": {"run": "rotate"}})
@@ -97,18 +97,18 @@ def test_reflexes_and_dead_ends(bench: Bench) -> None:
     audit(bench)
 
 
-def test_forms_and_rights(bench: Bench) -> None:
-    """Queries, limits and references have their forms; all of it needs the store scope."""
+def test_validation_and_permissions(bench: Bench) -> None:
+    """Invalid queries, limits and references are rejected, and every operation needs the `store` scope."""
     client = bench.client
     assert code_of(lambda: client.search_nouns("x" * 4_097)) == "invalid_request"
     assert code_of(lambda: client.search_nouns("x", limit=0)) == "invalid_request"
     assert code_of(lambda: client.noun("no-such/noun")) == "not_found"
     assert code_of(lambda: client.noun("noun")) == "invalid_request"
-    stranger = bench.backend.keyed(effect_classes=["read"])
-    for refused in (
-        lambda: stranger.search_nouns("x"),
-        lambda: stranger.match_reflex("x"),
-        lambda: stranger.noun("nouns/x"),
-        lambda: stranger.read_noun("nouns/x"),
+    unauthorized = bench.backend.keyed(effect_classes=["read"])
+    for operation in (
+        lambda: unauthorized.search_nouns("x"),
+        lambda: unauthorized.match_reflex("x"),
+        lambda: unauthorized.noun("nouns/x"),
+        lambda: unauthorized.read_noun("nouns/x"),
     ):
-        assert code_of(refused) == "forbidden"
+        assert code_of(operation) == "forbidden"

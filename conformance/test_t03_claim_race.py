@@ -1,4 +1,4 @@
-"""T03: no task is ever leased to two workers at once, however many ask."""
+"""T03: a task is never leased to two workers at once, however many claim concurrently."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ WORKERS = 8
 TASKS = 1_000
 
 
-def test_eight_workers_share_a_thousand_tasks_without_a_double(bench: Bench) -> None:
-    """8 workers race for 1,000 tasks: each task is leased exactly once, to the worker that got the answer."""
+def test_concurrent_claims_lease_each_task_once(bench: Bench) -> None:
+    """When 8 workers race for 1,000 tasks, each task is leased once, to the worker that received it."""
     queue = bench.queue()
 
     def fill(number: int) -> list[str]:
@@ -36,39 +36,39 @@ def test_eight_workers_share_a_thousand_tasks_without_a_double(bench: Bench) -> 
     assert {lease.fencing_token for lease in leases} == {1}
     assert all(lease.worker == f"worker-{number}" for number, share in enumerate(shares) for lease in share)
     assert bench.counts(queue) == {"leased": TASKS}
-    holders = {line.task_id: line.worker for line in bench.log() if line.type == "claimed"}
+    holders = {event.task_id: event.worker for event in bench.log() if event.type == "claimed"}
     assert holders == {lease.task_id: lease.worker for lease in leases}
     audit(bench)
 
 
-def test_one_task_has_one_winner_every_time(bench: Bench) -> None:
-    """8 workers race for a single task, 20 times over: one lease and seven empty answers each time."""
+def test_race_for_one_task_has_one_winner(bench: Bench) -> None:
+    """When 8 workers race for one task, exactly one gets a lease, in each of 20 rounds."""
     queue = bench.queue()
     for _ in range(20):
         task_id = bench.enqueue(queue)
-        answers = together(WORKERS, lambda number: bench.client.claim(queue, f"worker-{number}"))
-        leases = [answer for answer in answers if answer is not None]
+        results = together(WORKERS, lambda number: bench.client.claim(queue, f"worker-{number}"))
+        leases = [result for result in results if result is not None]
         assert [(lease.task_id, lease.fencing_token) for lease in leases] == [(task_id, 1)]
         assert bench.task(task_id).worker == leases[0].worker
         bench.ok(leases[0])
     audit(bench)
 
 
-def test_the_race_for_a_task_that_comes_back_gives_one_new_token(bench: Bench) -> None:
-    """A released task is raced for like a new one, and each of its leases has the next token."""
+def test_race_for_a_released_task_has_one_winner(bench: Bench) -> None:
+    """Each race for a released task produces one lease with the next fencing token."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     for token in range(1, 11):
-        answers = together(WORKERS, lambda number: bench.client.claim(queue, f"worker-{number}"))
-        tokens = [answer.fencing_token for answer in answers if answer is not None]
+        results = together(WORKERS, lambda number: bench.client.claim(queue, f"worker-{number}"))
+        tokens = [result.fencing_token for result in results if result is not None]
         assert tokens == [token]
         bench.client.release(task_id, token)
     assert bench.task(task_id).attempts == 10
     audit(bench)
 
 
-def test_claims_go_by_priority_then_by_age(bench: Bench) -> None:
-    """The highest priority is leased first; among equals the oldest task."""
+def test_claims_are_ordered_by_priority_then_age(bench: Bench) -> None:
+    """The highest priority is leased first, and ties go to the oldest task."""
     queue = bench.queue()
     low = [bench.enqueue(queue, priority=-5) for _ in range(2)]
     usual = [bench.enqueue(queue) for _ in range(3)]
@@ -80,8 +80,8 @@ def test_claims_go_by_priority_then_by_age(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_batch_goes_by_priority_then_by_age(bench: Bench) -> None:
-    """A batch is what as many claims would give, no more than asked for and no more than there is."""
+def test_batch_claims_are_ordered_by_priority_then_age(bench: Bench) -> None:
+    """A batch claim returns the same tasks as repeated single claims, up to its limit."""
     queue = bench.queue()
     low, high = ([bench.enqueue(queue, priority=priority) for _ in range(3)] for priority in (-5, 5))
     first = bench.client.claim_batch(queue, "worker", 4)
@@ -97,8 +97,8 @@ def test_a_batch_goes_by_priority_then_by_age(bench: Bench) -> None:
     audit(bench)
 
 
-def test_eight_workers_share_a_thousand_tasks_in_batches(bench: Bench) -> None:
-    """8 workers race in batches of up to 20 over two queues: again each task is leased exactly once."""
+def test_concurrent_batch_claims_lease_each_task_once(bench: Bench) -> None:
+    """When 8 workers claim batches of up to 20 from two queues, each task is leased exactly once."""
     queues = [bench.queue(), bench.queue(weight=9)]
     specs = [{"queue": queues[n % 2], "kind": "work", "brief": {"n": n}} for n in range(TASKS)]
     enqueued = bench.client.enqueue_batch(specs)
@@ -116,7 +116,9 @@ def test_eight_workers_share_a_thousand_tasks_in_batches(bench: Bench) -> None:
 
 
 def test_several_queues_are_served_by_weight(bench: Bench) -> None:
-    """Weights 1 and 4 give about one lease in five; empty and paused queues take no share."""
+    """With weights 1 and 4, the lighter queue gets about a fifth of the leases. Empty and paused queues get
+    none.
+    """
     light, heavy, empty, paused = (bench.queue(weight=weight) for weight in (1, 4, 1_000, 1_000))
     for queue in (light, heavy, paused):
         bench.client.enqueue_batch([{"queue": queue, "kind": "work", "brief": {}}] * 400)
@@ -133,8 +135,8 @@ def test_several_queues_are_served_by_weight(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_filtered_claim_takes_only_what_it_asks_for(bench: Bench) -> None:
-    """Filters by kind and effect class reach past everything that goes first and does not match."""
+def test_filtered_claim_skips_other_tasks(bench: Bench) -> None:
+    """Kind and effect class filters skip non-matching tasks, even those with higher priority."""
     queue = bench.queue()
     for _ in range(20):
         bench.enqueue(queue, kind="loud", priority=1_000)
@@ -147,8 +149,8 @@ def test_a_filtered_claim_takes_only_what_it_asks_for(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_filtered_claim_keeps_the_order(bench: Bench) -> None:
-    """Among the kinds that a claim asks for, priority goes first and then age, as without a filter."""
+def test_filtered_claim_keeps_the_order(bench: Bench) -> None:
+    """A claim filtered by kind still orders tasks by priority, then by age."""
     queue = bench.queue()
     low = bench.enqueue(queue, kind="b", priority=-5)
     usual = [bench.enqueue(queue, kind=kind) for kind in ("b", "a", "b")]
@@ -159,8 +161,8 @@ def test_a_filtered_claim_keeps_the_order(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_paused_queue_gives_no_lease_and_loses_none(bench: Bench) -> None:
-    """While a queue is paused its leases go on and new tasks come in, but nothing is claimed."""
+def test_pausing_a_queue_stops_only_claims(bench: Bench) -> None:
+    """A paused queue grants no new leases, but existing leases and enqueues still work."""
     queue = bench.queue()
     bench.enqueue(queue)
     lease = bench.claim(queue)
@@ -174,8 +176,8 @@ def test_a_paused_queue_gives_no_lease_and_loses_none(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_delayed_task_waits_its_time(bench: Bench) -> None:
-    """A task enqueued with a delay is not claimable before its time, and is claimable after it."""
+def test_delayed_task_is_claimable_after_its_delay(bench: Bench) -> None:
+    """A task enqueued with a delay becomes claimable only after the delay."""
     queue = bench.queue()
     task_id = bench.enqueue(queue, delay_seconds=2)
     not_before = bench.task(task_id).not_before
@@ -186,8 +188,8 @@ def test_a_delayed_task_waits_its_time(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_queue_that_is_defined_again_keeps_what_is_not_named(bench: Bench) -> None:
-    """Defining a queue again changes the settings that are named and no other; bounds are kept."""
+def test_redefining_a_queue_keeps_omitted_settings(bench: Bench) -> None:
+    """Redefining a queue changes only the given settings, and out-of-range values are rejected."""
     queue = bench.queue(max_attempts=7)
     assert bench.client.define_queue(queue, weight=5).max_attempts == 7
     stored = {config.name: config for config in bench.client.queues()}[queue]
@@ -205,8 +207,8 @@ def test_a_queue_that_is_defined_again_keeps_what_is_not_named(bench: Bench) -> 
 @pytest.mark.parametrize(
     "name", ["", "Upper", "-dash", "a" * 65, "line\n", "space here", "ünïcode"], ids=repr
 )
-def test_a_queue_needs_a_proper_name(bench: Bench, name: str) -> None:
-    """Names outside the pattern are refused and make no queue."""
+def test_invalid_queue_names_are_rejected(bench: Bench, name: str) -> None:
+    """An invalid name is rejected and creates no queue."""
     queues = [config.name for config in bench.client.queues()]
     with bench.refused("invalid_request"):
         bench.client.define_queue(name)

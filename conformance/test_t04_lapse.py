@@ -1,4 +1,4 @@
-"""T04: silence ends a lease, heartbeats keep it, and no heartbeat carries it past its hard deadline."""
+"""T04: a lease expires without heartbeats, and heartbeats extend it only up to its hard deadline."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from conformance.audit import audit
 from conformance.bench import PAST_SHORT, SHORT, Bench, seconds_between
 
 
-def test_a_lapsed_lease_returns_the_task_with_a_higher_token(bench: Bench) -> None:
-    """After missed heartbeats the next claim gets the task again, one failure and one token further."""
+def test_expired_lease_returns_the_task_with_a_higher_token(bench: Bench) -> None:
+    """After missed heartbeats, the next claim gets the task with one more failure and a higher token."""
     queue = bench.queue(**SHORT)
     task_id = bench.enqueue(queue, brief={"read": "me"})
     first = bench.claim(queue, "first")
@@ -37,8 +37,8 @@ def test_a_lapsed_lease_returns_the_task_with_a_higher_token(bench: Bench) -> No
     audit(bench)
 
 
-def test_the_reaper_settles_a_lapse_that_nobody_asks_about(bench: Bench) -> None:
-    """Without any claim, a reap returns the task of a silent worker to its queue, once."""
+def test_reaper_expires_a_lease_without_a_claim(bench: Bench) -> None:
+    """A reap returns an unresponsive worker's task to its queue exactly once."""
     queue = bench.queue(**SHORT)
     task_id = bench.enqueue(queue)
     bench.claim(queue)
@@ -52,8 +52,8 @@ def test_the_reaper_settles_a_lapse_that_nobody_asks_about(bench: Bench) -> None
     audit(bench)
 
 
-def test_heartbeats_keep_a_lease(bench: Bench) -> None:
-    """A worker that gives signs of life holds its lease for longer than the silence that would end it."""
+def test_heartbeats_extend_a_lease(bench: Bench) -> None:
+    """A worker that sends heartbeats keeps its lease beyond the original expiry time."""
     queue = bench.queue(heartbeat_seconds=1, miss_limit=3)
     task_id = bench.enqueue(queue)
     lease = bench.claim(queue)
@@ -74,8 +74,8 @@ def test_heartbeats_keep_a_lease(bench: Bench) -> None:
     audit(bench)
 
 
-def test_the_hard_deadline_holds_against_heartbeats(bench: Bench) -> None:
-    """Heartbeats move a lease's end up to its hard deadline, never past it; then the lease lapses."""
+def test_heartbeats_do_not_extend_the_hard_deadline(bench: Bench) -> None:
+    """Heartbeats extend a lease up to its hard deadline, and then it expires."""
     queue = bench.queue(heartbeat_seconds=1, miss_limit=3, lease_seconds=4)
     task_id = bench.enqueue(queue)
     lease = bench.claim(queue)
@@ -96,10 +96,10 @@ def test_the_hard_deadline_holds_against_heartbeats(bench: Bench) -> None:
     ("heartbeat", "misses", "cap", "ends_after"),
     [(60, 3, 600, 180), (60, 10, 300, 300), (1, 1, 3_600, 1), (600, 10, 1, 1)],
 )
-def test_a_lease_ends_at_the_earlier_of_silence_and_cap(
+def test_lease_expires_at_the_earlier_deadline(
     bench: Bench, heartbeat: int, misses: int, cap: int, ends_after: int
 ) -> None:
-    """A new lease ends after the allowed silence or at its hard deadline, whichever comes first."""
+    """A new lease expires at its heartbeat timeout or its hard deadline, whichever comes first."""
     queue = bench.queue(heartbeat_seconds=heartbeat, miss_limit=misses, lease_seconds=cap)
     bench.enqueue(queue)
     lease = bench.claim(queue)
@@ -108,8 +108,8 @@ def test_a_lease_ends_at_the_earlier_of_silence_and_cap(
     assert lease.heartbeat_seconds == heartbeat
 
 
-def test_a_lapse_is_the_lease_s_own_whoever_else_lives(bench: Bench) -> None:
-    """A worker that keeps one of its two leases alive loses the other; no life of the worker's counts."""
+def test_leases_of_one_worker_expire_independently(bench: Bench) -> None:
+    """A worker that sends heartbeats for only one of its two leases loses the other."""
     queue = bench.queue(heartbeat_seconds=1, miss_limit=3)
     forgotten, kept = bench.enqueue(queue), bench.enqueue(queue)
     leases = {lease.task_id: lease for lease in (bench.claim(queue, "twin"), bench.claim(queue, "twin"))}
@@ -122,13 +122,13 @@ def test_a_lapse_is_the_lease_s_own_whoever_else_lives(bench: Bench) -> None:
     audit(bench)
 
 
-@pytest.mark.parametrize("verb", ["heartbeat", "submit", "split", "park", "release"])
-def test_a_verb_that_finds_its_lease_lapsed_settles_it_and_is_refused(bench: Bench, verb: str) -> None:
-    """Whatever the late holder tries, the lapse is counted first and the answer is `stale_lease`."""
+@pytest.mark.parametrize("operation", ["heartbeat", "submit", "split", "park", "release"])
+def test_operation_on_an_expired_lease_is_rejected(bench: Bench, operation: str) -> None:
+    """Any operation on an expired lease records the expiry first and then fails with `stale_lease`."""
     queue = bench.queue(**SHORT)
     task_id = bench.enqueue(queue)
     token = bench.claim(queue).fencing_token
-    acts: dict[str, Callable[[], object]] = {
+    operations: dict[str, Callable[[], object]] = {
         "heartbeat": lambda: bench.client.heartbeat(task_id, token),
         "submit": lambda: bench.client.submit(task_id, token, {"late": True}, bench.name("k")),
         "split": lambda: bench.client.split(task_id, token, [{"brief": {}}]),
@@ -138,7 +138,7 @@ def test_a_verb_that_finds_its_lease_lapsed_settles_it_and_is_refused(bench: Ben
     bench.pass_seconds(PAST_SHORT)
     for _ in range(2):
         with bench.refused("stale_lease"):
-            acts[verb]()
+            operations[operation]()
     view = bench.task(task_id)
     assert (view.state, view.failures, view.parks, view.children) == ("ready", 1, 0, [])
     assert bench.client.results(task_id) == []
@@ -146,8 +146,8 @@ def test_a_verb_that_finds_its_lease_lapsed_settles_it_and_is_refused(bench: Ben
     audit(bench)
 
 
-def test_a_change_of_settings_reaches_a_lease_at_its_next_heartbeat(bench: Bench) -> None:
-    """Heartbeats go by the queue's settings of now, while the hard deadline stays as it was claimed."""
+def test_new_settings_apply_at_the_next_heartbeat(bench: Bench) -> None:
+    """A heartbeat uses the queue's current settings, but the hard deadline is fixed at claim time."""
     queue = bench.queue(heartbeat_seconds=60, miss_limit=1, lease_seconds=600)
     task_id = bench.enqueue(queue)
     lease = bench.claim(queue)

@@ -1,4 +1,4 @@
-"""T05: only the holder of the current token may act; whoever held an earlier one changes nothing."""
+"""T05: only the current fencing token can write, and a stale token changes nothing."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from conformance.bench import PAST_SHORT, SHORT, Bench
 from tessera.queue.models import Lease
 
 
-def late_acts(bench: Bench, task_id: str, token: int) -> dict[str, Callable[[], object]]:
-    """Everything a holder can do with a lease."""
+def lease_operations(bench: Bench, task_id: str, token: int) -> dict[str, Callable[[], object]]:
+    """Return a callable for each operation on a lease, keyed by name."""
     return {
         "heartbeat": lambda: bench.client.heartbeat(task_id, token),
         "submit": lambda: bench.client.submit(task_id, token, {"by": token}, bench.name("k")),
@@ -26,7 +26,7 @@ def late_acts(bench: Bench, task_id: str, token: int) -> dict[str, Callable[[], 
 
 
 def leased_again(bench: Bench) -> tuple[Lease, Lease]:
-    """A task whose first holder fell silent and whose second holds it now."""
+    """Let a task's lease expire, claim the task again, and return the old and the new lease."""
     queue = bench.queue(**SHORT)
     bench.enqueue(queue)
     old = bench.claim(queue, "old")
@@ -35,31 +35,31 @@ def leased_again(bench: Bench) -> tuple[Lease, Lease]:
     return old, bench.claim(queue, "new")
 
 
-def test_the_old_holder_is_refused_and_the_new_one_succeeds(bench: Bench) -> None:
-    """After a re-lease the old token is refused whatever it tries, and the new one's submit is stored."""
+def test_old_token_is_rejected_and_new_token_succeeds(bench: Bench) -> None:
+    """After a new claim, every operation with the old token is rejected and the new token can submit."""
     old, new = leased_again(bench)
-    for act in late_acts(bench, old.task_id, old.fencing_token).values():
+    for operation in lease_operations(bench, old.task_id, old.fencing_token).values():
         with bench.refused("stale_lease", old.task_id):
-            act()
+            operation()
     assert bench.ok(new, {"by": "new"}).state == "done"
     results = bench.client.results(new.task_id)
     assert [(result.fencing_token, result.worker) for result in results] == [(new.fencing_token, "new")]
     audit(bench)
 
 
-def test_the_old_holder_is_refused_after_the_new_one_is_done(bench: Bench) -> None:
-    """The order does not matter: once the new holder's result is stored, the old one's never is."""
+def test_old_token_is_rejected_after_completion(bench: Bench) -> None:
+    """The old token is still rejected after the new holder has submitted a result."""
     old, new = leased_again(bench)
     bench.ok(new, {"by": "new"})
-    for act in late_acts(bench, old.task_id, old.fencing_token).values():
+    for operation in lease_operations(bench, old.task_id, old.fencing_token).values():
         with bench.refused("stale_lease", old.task_id):
-            act()
+            operation()
     assert [result.output for result in bench.client.results(new.task_id)] == [{"by": "new"}]
     audit(bench)
 
 
-def test_a_refused_submit_leaves_its_key_unused(bench: Bench) -> None:
-    """The idempotency key of a refused submit was not spent; the new holder may still use it."""
+def test_rejected_submit_does_not_consume_its_key(bench: Bench) -> None:
+    """The new holder can use the idempotency key of a rejected submit."""
     old, new = leased_again(bench)
     key = bench.name("k")
     with bench.refused("stale_lease", old.task_id):
@@ -69,20 +69,20 @@ def test_a_refused_submit_leaves_its_key_unused(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_guessed_token_is_refused(bench: Bench) -> None:
-    """A token that was never handed out opens nothing, and the true holder does not notice."""
+def test_unissued_token_is_rejected(bench: Bench) -> None:
+    """A token that was never issued is rejected without affecting the lease holder."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     lease = bench.claim(queue)
-    for act in late_acts(bench, task_id, lease.fencing_token + 1).values():
+    for operation in lease_operations(bench, task_id, lease.fencing_token + 1).values():
         with bench.refused("stale_lease", task_id):
-            act()
+            operation()
     assert bench.ok(lease).state == "done"
     audit(bench)
 
 
-def test_a_token_is_the_right_not_the_worker_s_name(bench: Bench) -> None:
-    """A worker that lost its memory goes on with the token alone."""
+def test_token_is_enough_to_continue_a_lease(bench: Bench) -> None:
+    """A worker can heartbeat and submit with only the task id and the token, without its name."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     token = bench.claim(queue, "forgetful").fencing_token
@@ -92,41 +92,43 @@ def test_a_token_is_the_right_not_the_worker_s_name(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize("ending", ["submit", "failed submit", "split", "park", "release", "cancel"])
-def test_a_lease_that_was_ended_stays_ended(bench: Bench, ending: str) -> None:
-    """Whatever ended a lease, its token is stale from then on and nothing it tries takes effect."""
+def test_ended_lease_stays_ended(bench: Bench, ending: str) -> None:
+    """However a lease ends, its token is stale from then on."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     token = bench.claim(queue).fencing_token
-    acts = late_acts(bench, task_id, token)
+    operations = lease_operations(bench, task_id, token)
     if ending == "cancel":
         bench.client.cancel(task_id, "no longer wanted")
     else:
-        acts[ending]()
+        operations[ending]()
     failures = bench.task(task_id).failures
     assert failures == (1 if ending == "failed submit" else 0)
-    for act in acts.values():
+    for operation in operations.values():
         with bench.refused("stale_lease", task_id):
-            act()
+            operation()
     audit(bench)
 
 
 @pytest.mark.parametrize("before", ["ready", "dependencies"])
-def test_a_task_that_nobody_holds_takes_no_token(bench: Bench, before: str) -> None:
-    """A task that was never leased refuses every lease verb; an unknown one is not found."""
+def test_unleased_task_rejects_lease_operations(bench: Bench, before: str) -> None:
+    """Lease operations are `stale_lease` on a task that was never leased, and `not_found` on an unknown
+    task.
+    """
     queue = bench.queue()
     depends_on = [bench.enqueue(queue)] if before == "dependencies" else []
     task_id = bench.enqueue(queue, depends_on=depends_on)
-    for act in late_acts(bench, task_id, 1).values():
+    for operation in lease_operations(bench, task_id, 1).values():
         with bench.refused("stale_lease", task_id):
-            act()
-    for act in late_acts(bench, bench.name("nobody"), 1).values():
+            operation()
+    for operation in lease_operations(bench, bench.name("nobody"), 1).values():
         with bench.refused("not_found"):
-            act()
+            operation()
     audit(bench)
 
 
-def test_another_key_may_not_use_a_lease(bench: Bench) -> None:
-    """A lease belongs to the key that claimed it, even for one that covers the queue and knows its token."""
+def test_another_key_cannot_use_a_lease(bench: Bench) -> None:
+    """Only the API key that claimed a lease can use it, even if another key knows the token."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     mine, other = bench.backend.keyed(queues=[queue]), bench.backend.keyed(queues=[queue])

@@ -1,4 +1,4 @@
-"""T06: a failure is tried again after a bounded wait, and the last one ends the task for good."""
+"""T06: a failed task is retried after a bounded backoff, and is dead after its last attempt."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from conformance.bench import PAST_SHORT, SHORT, Bench, seconds_between
 MICROSECOND = 1e-6
 
 
-def waited(bench: Bench, task_id: str, failed_at: str) -> float:
-    """Seconds from a failure to the instant from which the task may be claimed again."""
+def backoff_seconds(bench: Bench, task_id: str, failed_at: str) -> float:
+    """Return the seconds from a failure until the task is claimable again."""
     not_before = bench.task(task_id).not_before
     return 0 if not_before is None else seconds_between(failed_at, not_before)
 
 
-def test_the_third_failure_is_the_last(bench: Bench) -> None:
-    """Two failures and a lapse exhaust three attempts: the task is dead, and every attempt is in the log."""
+def test_task_is_dead_after_max_attempts(bench: Bench) -> None:
+    """Two failures and an expired lease use up three attempts, and each is in the event log."""
     queue = bench.queue(**SHORT, max_attempts=3)
     task_id = bench.enqueue(queue)
     assert bench.fail(bench.claim(queue), "first").state == "ready"
@@ -50,8 +50,8 @@ def test_the_third_failure_is_the_last(bench: Bench) -> None:
     audit(bench)
 
 
-def test_silence_alone_can_exhaust_the_attempts(bench: Bench) -> None:
-    """A task whose holders only ever fall silent is dead too, though nobody ever submits."""
+def test_expired_leases_use_up_attempts(bench: Bench) -> None:
+    """A task whose leases keep expiring becomes dead without any submit."""
     queue = bench.queue(**SHORT, max_attempts=2)
     task_id = bench.enqueue(queue)
     for failures in (1, 2):
@@ -66,7 +66,7 @@ def test_silence_alone_can_exhaust_the_attempts(bench: Bench) -> None:
 
 
 def test_dead_is_final(bench: Bench) -> None:
-    """A dead task is never claimed, resumed or cancelled; its work returns only as a new task."""
+    """A dead task cannot be claimed, resumed or cancelled. Requeuing it creates a new task."""
     queue = bench.queue(max_attempts=1)
     task_id = bench.enqueue(queue, kind="fragile", priority=3, brief={"again": 1})
     lease = bench.claim(queue)
@@ -91,13 +91,13 @@ def test_dead_is_final(bench: Bench) -> None:
     audit(bench)
 
 
-def test_the_wait_doubles_up_to_its_cap(bench: Bench) -> None:
-    """The n-th failure waits between half and all of base * 2^(n - 1), or of the cap if that is less."""
+def test_backoff_doubles_up_to_its_cap(bench: Bench) -> None:
+    """The backoff after the n-th failure is 50% to 100% of min(base * 2^(n - 1), cap)."""
     queue = bench.queue(backoff_base_seconds=1, backoff_cap_seconds=2, max_attempts=4)
     task_id = bench.enqueue(queue)
     for ceiling in (1, 2, 2):
         receipt = bench.fail(bench.claim(queue))
-        wait = waited(bench, task_id, receipt.submitted_at)
+        wait = backoff_seconds(bench, task_id, receipt.submitted_at)
         assert ceiling / 2 - MICROSECOND <= wait <= ceiling + MICROSECOND
         bench.idle(queue)
         not_before = bench.task(task_id).not_before
@@ -111,22 +111,22 @@ def test_the_wait_doubles_up_to_its_cap(bench: Bench) -> None:
 @pytest.mark.parametrize(
     ("base", "cap", "ceiling"), [(30, 900, 30), (600, 90, 90), (2_592_000, 2_592_000, 2_592_000)]
 )
-def test_every_first_wait_is_within_its_bounds(bench: Bench, base: int, cap: int, ceiling: int) -> None:
-    """Thirty first failures wait between half the ceiling and the ceiling, and not all the same time."""
+def test_backoff_has_bounded_jitter(bench: Bench, base: int, cap: int, ceiling: int) -> None:
+    """Thirty first failures get varying backoffs between half the ceiling and the ceiling."""
     queue = bench.queue(backoff_base_seconds=base, backoff_cap_seconds=cap)
     for _ in range(30):
         bench.enqueue(queue)
     receipts = [bench.fail(bench.claim(queue)) for _ in range(30)]
-    waits = [waited(bench, receipt.task_id, receipt.submitted_at) for receipt in receipts]
+    waits = [backoff_seconds(bench, receipt.task_id, receipt.submitted_at) for receipt in receipts]
     assert all(ceiling / 2 - MICROSECOND <= wait <= ceiling + MICROSECOND for wait in waits)
-    assert len(set(waits)) > 1, "chance plays no part"
+    assert len(set(waits)) > 1, "the backoff has no jitter"
     bench.idle(queue)
     assert bench.counts(queue) == {"ready": 30}
     audit(bench)
 
 
-def test_without_backoff_a_failed_task_is_ready_at_once(bench: Bench) -> None:
-    """A base of zero means no wait."""
+def test_zero_backoff_retries_immediately(bench: Bench) -> None:
+    """With a backoff base of zero, a failed task is claimable immediately."""
     queue = bench.queue(backoff_base_seconds=0, backoff_cap_seconds=900)
     task_id = bench.enqueue(queue)
     bench.fail(bench.claim(queue))
@@ -134,8 +134,8 @@ def test_without_backoff_a_failed_task_is_ready_at_once(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_lapse_waits_like_a_failure(bench: Bench) -> None:
-    """A lapsed task waits out its backoff too; it is ready in the counts and yet not claimable."""
+def test_expired_lease_backs_off_like_a_failure(bench: Bench) -> None:
+    """After its lease expires, a task counts as ready but is not claimable until its backoff ends."""
     queue = bench.queue(**SHORT, backoff_base_seconds=600, backoff_cap_seconds=600)
     task_id = bench.enqueue(queue)
     bench.claim(queue)
@@ -143,13 +143,13 @@ def test_a_lapse_waits_like_a_failure(bench: Bench) -> None:
     bench.idle(queue)
     view = bench.task(task_id)
     assert (view.state, view.failures) == ("ready", 1)
-    assert 300 - MICROSECOND <= waited(bench, task_id, view.updated_at) <= 600 + MICROSECOND
+    assert 300 - MICROSECOND <= backoff_seconds(bench, task_id, view.updated_at) <= 600 + MICROSECOND
     assert bench.counts(queue) == {"ready": 1}
     audit(bench)
 
 
-def test_giving_a_lease_back_costs_nothing(bench: Bench) -> None:
-    """A release counts no failure, waits no backoff, and can ask for a delay of its own."""
+def test_release_does_not_count_as_a_failure(bench: Bench) -> None:
+    """A release counts no failure and has no backoff, but may specify a delay."""
     queue = bench.queue(backoff_base_seconds=600, backoff_cap_seconds=600, max_attempts=1)
     task_id = bench.enqueue(queue)
     first = bench.claim(queue)

@@ -1,4 +1,4 @@
-"""T07: trying again is safe. The same submit is stored once, and a key serves one task."""
+"""T07: requests are safe to retry. A repeated submit is stored once, and a key belongs to one task."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from tessera.core.errors import TesseraError
 from tessera.queue.models import Lease
 
 
-def test_the_same_submit_twice_stores_one_result(bench: Bench) -> None:
-    """A replay gets the first receipt, marked as replayed, and writes nothing."""
+def test_repeated_submit_stores_one_result(bench: Bench) -> None:
+    """A replay returns the original receipt, marked as replayed, and writes nothing."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     lease = bench.claim(queue)
@@ -28,8 +28,8 @@ def test_the_same_submit_twice_stores_one_result(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_replay_returns_the_first_receipt_whatever_it_says(bench: Bench) -> None:
-    """Another output, outcome or token under the same key changes nothing about the first receipt."""
+def test_replay_ignores_changed_arguments(bench: Bench) -> None:
+    """A replay with a different output, outcome or token still returns the original receipt."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     lease = bench.claim(queue)
@@ -43,8 +43,8 @@ def test_a_replay_returns_the_first_receipt_whatever_it_says(bench: Bench) -> No
     audit(bench)
 
 
-def test_a_failed_submit_replays_after_the_task_moved_on(bench: Bench) -> None:
-    """The receipt of a failure comes back while another worker holds the task, and takes nothing from it."""
+def test_failed_submit_replays_after_a_new_claim(bench: Bench) -> None:
+    """Replaying a failed submit returns its receipt and does not affect the task's new lease."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     lease = bench.claim(queue)
@@ -60,8 +60,8 @@ def test_a_failed_submit_replays_after_the_task_moved_on(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_replay_outlives_the_lease(bench: Bench) -> None:
-    """A worker that was answered nothing and comes back late still gets its receipt, not `stale_lease`."""
+def test_replay_works_after_the_lease_ends(bench: Bench) -> None:
+    """A late retry of a stored submit returns its receipt instead of `stale_lease`."""
     queue = bench.queue(**SHORT)
     task_id = bench.enqueue(queue)
     lease = bench.claim(queue)
@@ -76,8 +76,8 @@ def test_a_replay_outlives_the_lease(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_key_that_served_another_task_is_refused(bench: Bench) -> None:
-    """Keys are global: one used for another task, even on another queue, is a conflict that costs nothing."""
+def test_key_used_for_another_task_is_rejected(bench: Bench) -> None:
+    """Idempotency keys are global, so reuse for a task in any queue is a conflict that changes nothing."""
     queues = [bench.queue(), bench.queue()]
     first, second = (bench.enqueue(queue) for queue in queues)
     key = bench.name("k")
@@ -90,13 +90,13 @@ def test_a_key_that_served_another_task_is_refused(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_submit_needs_a_proper_key(bench: Bench) -> None:
-    """A key is one to 255 visible ASCII characters; anything else is refused and the lease lives on."""
+def test_invalid_idempotency_keys_are_rejected(bench: Bench) -> None:
+    """A key must be 1 to 255 visible ASCII characters. An invalid key leaves the lease intact."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     lease = bench.claim(queue)
-    improper: list[Any] = ["", "a b", "tab\t", "line\n", "x" * 256, "schlüssel", None]
-    for key in improper:
+    invalid_keys: list[Any] = ["", "a b", "tab\t", "line\n", "x" * 256, "schlüssel", None]
+    for key in invalid_keys:
         with bench.refused("invalid_request", task_id):
             bench.client.submit(task_id, lease.fencing_token, None, key)
     longest = bench.name("k").ljust(255, "~")
@@ -104,8 +104,8 @@ def test_a_submit_needs_a_proper_key(bench: Bench) -> None:
     audit(bench)
 
 
-def test_one_key_from_many_threads_is_stored_once(bench: Bench) -> None:
-    """8 identical submits at once: one is the first, seven are replays of it, one result is stored."""
+def test_concurrent_identical_submits_store_one_result(bench: Bench) -> None:
+    """Of 8 identical concurrent submits, one is stored and seven are replays."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     lease = bench.claim(queue)
@@ -117,8 +117,8 @@ def test_one_key_from_many_threads_is_stored_once(bench: Bench) -> None:
     audit(bench)
 
 
-def test_many_keys_on_one_lease_have_one_winner(bench: Bench) -> None:
-    """8 submits with keys of their own at once: the lease ends with one of them, the rest are stale."""
+def test_concurrent_distinct_submits_have_one_winner(bench: Bench) -> None:
+    """Of 8 concurrent submits with different keys, one succeeds and the rest are `stale_lease`."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     lease = bench.claim(queue)
@@ -134,8 +134,8 @@ def test_many_keys_on_one_lease_have_one_winner(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_claim_s_key_returns_the_same_lease_while_it_lives(bench: Bench) -> None:
-    """A claim that is asked again gets the lease it already has; after the lease has ended it claims anew."""
+def test_repeated_claim_returns_the_live_lease(bench: Bench) -> None:
+    """A repeated claim returns the same lease while it is live, and claims a new task afterwards."""
     queue = bench.queue()
     tasks = [bench.enqueue(queue) for _ in range(2)]
     key = bench.name("k")
@@ -148,8 +148,8 @@ def test_a_claim_s_key_returns_the_same_lease_while_it_lives(bench: Bench) -> No
     audit(bench)
 
 
-def test_a_claim_s_key_is_the_claimer_s_own(bench: Bench) -> None:
-    """The same idempotency key means another claim under another grant, or on another queue."""
+def test_claim_keys_are_scoped_to_api_key_and_queue(bench: Bench) -> None:
+    """The same idempotency key makes a separate claim with another API key or on another queue."""
     queue, other = bench.queue(), bench.queue()
     for name in (queue, queue, other):
         bench.enqueue(name)
@@ -166,8 +166,8 @@ def test_a_claim_s_key_is_the_claimer_s_own(bench: Bench) -> None:
     audit(bench)
 
 
-def test_enqueueing_a_known_id_changes_nothing(bench: Bench) -> None:
-    """The same id in the same queue is the same task, in whatever state; in another queue it is refused."""
+def test_enqueueing_an_existing_id_changes_nothing(bench: Bench) -> None:
+    """Enqueueing an existing id is a no-op in the same queue and a conflict in another queue."""
     queue, other = bench.queue(), bench.queue()
     task_id = bench.name("task")
     assert bench.enqueue(queue, task_id=task_id, brief={"v": 1}) == task_id
@@ -183,18 +183,18 @@ def test_enqueueing_a_known_id_changes_nothing(bench: Bench) -> None:
     audit(bench)
 
 
-def test_one_id_from_many_threads_is_one_task(bench: Bench) -> None:
-    """8 threads enqueue the same id at once: every one is answered with it, and one task exists."""
+def test_concurrent_enqueues_of_one_id_create_one_task(bench: Bench) -> None:
+    """When 8 threads enqueue the same id, all of them get that id and one task is created."""
     queue = bench.queue()
     task_id = bench.name("task")
-    answers = together(8, lambda _: bench.client.enqueue(queue=queue, kind="work", brief={}, task_id=task_id))
-    assert answers == [task_id] * 8
+    results = together(8, lambda _: bench.client.enqueue(queue=queue, kind="work", brief={}, task_id=task_id))
+    assert results == [task_id] * 8
     assert bench.counts(queue) == {"ready": 1}
     audit(bench)
 
 
-def test_a_batch_of_tasks_is_all_or_nothing(bench: Bench) -> None:
-    """A fault in one task refuses all; without it all are made, known ids once, and again changes nothing."""
+def test_batch_enqueue_is_atomic(bench: Bench) -> None:
+    """One invalid task rejects the whole batch. A valid batch creates each id once and can be repeated."""
     queue, other = bench.queue(), bench.queue()
     known, fresh = bench.enqueue(queue), bench.name("task")
     taken = bench.enqueue(other)
@@ -215,20 +215,20 @@ def test_a_batch_of_tasks_is_all_or_nothing(bench: Bench) -> None:
     for number in (0, 1_001):
         with bench.refused("invalid_request", known):
             bench.client.enqueue_batch([spec()] * number)
-    made = bench.client.enqueue_batch(good)
-    assert made[:3] == [known, fresh, fresh]
-    assert (bench.task(made[3]).state, bench.task(made[3]).pending_deps) == ("waiting", 2)
-    assert bench.client.enqueue_batch(good[:3]) == made[:3]
+    created = bench.client.enqueue_batch(good)
+    assert created[:3] == [known, fresh, fresh]
+    assert (bench.task(created[3]).state, bench.task(created[3]).pending_deps) == ("waiting", 2)
+    assert bench.client.enqueue_batch(good[:3]) == created[:3]
     assert bench.counts(queue) == {"ready": 2, "waiting": 1}
     audit(bench)
 
 
-def test_each_submit_of_a_batch_stands_alone(bench: Bench) -> None:
-    """Refused ones leave the others be, and an earlier one counts as stored; all of it can be sent again."""
+def test_batch_submits_are_independent(bench: Bench) -> None:
+    """Submits in a batch apply in order and fail independently, and the stored ones can be replayed."""
     queue = bench.queue(max_attempts=1)
     for _ in range(4):
         bench.enqueue(queue)
-    one, two, three, four = bench.client.claim_batch(queue, "worker", 4)
+    first, second, third, fourth = bench.client.claim_batch(queue, "worker", 4)
     keys = [bench.name("k") for _ in range(3)]
 
     def submit(lease: Lease, key: str, **fields: Any) -> dict[str, Any]:
@@ -236,17 +236,17 @@ def test_each_submit_of_a_batch_stands_alone(bench: Bench) -> None:
         return {**about, "idempotency_key": key, **fields}
 
     batch = [
-        submit(one, keys[0], output=1),
-        submit(two, keys[0]),
-        submit(two, keys[1], ok=False, error="no"),
-        submit(one, keys[0], output=2),
-        submit(one, bench.name("k")),
-        submit(three, keys[2], fencing_token=9),
-        submit(three, keys[2], output=3),
-        {**submit(four, bench.name("k")), "task_id": bench.name("nobody")},
+        submit(first, keys[0], output=1),
+        submit(second, keys[0]),
+        submit(second, keys[1], ok=False, error="no"),
+        submit(first, keys[0], output=2),
+        submit(first, bench.name("k")),
+        submit(third, keys[2], fencing_token=9),
+        submit(third, keys[2], output=3),
+        {**submit(fourth, bench.name("k")), "task_id": bench.name("nobody")},
     ]
     results = bench.client.submit_batch(batch)
-    assert [one.code if isinstance(one, TesseraError) else one.state for one in results] == [
+    assert [item.code if isinstance(item, TesseraError) else item.state for item in results] == [
         "done",
         "idempotency_conflict",
         "dead",
@@ -261,12 +261,12 @@ def test_each_submit_of_a_batch_stands_alone(bench: Bench) -> None:
     again = bench.client.submit_batch([batch[n] for n in stored])
     assert again == [replace(receipt, replayed=True) for receipt in stored.values()]
     assert bench.counts(queue) == {"done": 2, "dead": 1, "leased": 1}
-    bench.ok(four)
+    bench.ok(fourth)
     audit(bench)
 
 
-def test_a_batch_s_key_returns_its_leases_while_they_live(bench: Bench) -> None:
-    """A batch that is claimed again gives its leases, in their order; ended ones are left out."""
+def test_repeated_batch_claim_returns_its_live_leases(bench: Bench) -> None:
+    """A repeated batch claim returns the leases that are still live, in their original order."""
     queue = bench.queue()
     for priority in (0, 5, 0, 5, 0):
         bench.enqueue(queue, priority=priority)

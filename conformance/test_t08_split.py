@@ -1,4 +1,4 @@
-"""T08: a split parent waits for all its children, then comes back with what they produced."""
+"""T08: a split parent waits for all its children, then becomes claimable with their results."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ MIB = 1 << 20
 
 
 def split(bench: Bench, queue: str, *children: dict[str, Any]) -> tuple[str, list[str]]:
-    """Claim the queue's next task and split it; the parent's id and the children's."""
+    """Claim and split the queue's next task. Return the parent's id and the children's ids."""
     lease = bench.claim(queue, "splitter")
     return lease.task_id, bench.client.split(lease.task_id, lease.fencing_token, children)
 
 
-def test_a_parent_waits_and_returns_with_its_children_s_results(bench: Bench) -> None:
-    """While children are unfinished the parent is not claimable; then its lease lists them with outputs."""
+def test_parent_waits_for_children_and_gets_their_results(bench: Bench) -> None:
+    """The parent is not claimable until its children finish. Its next lease includes their outputs."""
     queue = bench.queue()
     root = bench.enqueue(queue, priority=1_000, brief={"whole": True})
     parent, children = split(bench, queue, *({"brief": {"part": n}, "priority": 0} for n in range(3)))
@@ -47,8 +47,8 @@ def test_a_parent_waits_and_returns_with_its_children_s_results(bench: Bench) ->
     audit(bench)
 
 
-def test_children_inherit_what_they_do_not_name(bench: Bench) -> None:
-    """Queue, kind, effect class and priority come from the parent unless the child names its own."""
+def test_children_inherit_omitted_fields(bench: Bench) -> None:
+    """A child inherits its parent's queue, kind, effect class and priority unless it sets its own."""
     queue, elsewhere = bench.queue(), bench.queue()
     bench.enqueue(queue, kind="whole", priority=7, effect_class="write-internal")
     chosen = bench.name("child")
@@ -79,8 +79,8 @@ def test_children_inherit_what_they_do_not_name(bench: Bench) -> None:
     audit(bench)
 
 
-def test_children_end_as_they_like_and_all_count(bench: Bench) -> None:
-    """Done, dead, lapsed and cancelled children all count as resolved; only success has an output."""
+def test_any_final_state_resolves_a_child(bench: Bench) -> None:
+    """Done, dead and cancelled children all unblock the parent. Only a done child has an output."""
     queue, fragile = bench.queue(), bench.queue(max_attempts=1, **SHORT)
     bench.enqueue(queue)
     parent, children = split(
@@ -110,22 +110,22 @@ def test_children_end_as_they_like_and_all_count(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_lease_carries_four_mebibytes_of_outputs(bench: Bench) -> None:
-    """Outputs that do not fit on the parent's lease are named by hash and result, to be read there."""
+def test_lease_includes_up_to_four_mebibytes_of_outputs(bench: Bench) -> None:
+    """Outputs that do not fit in the parent's lease are referenced by hash and result id."""
     queue = bench.queue()
     bench.enqueue(queue)
     _, children = split(bench, queue, *({"brief": {"n": n}} for n in range(5)))
     receipts = [bench.ok(bench.claim(queue), str(n) * (MIB - 2)) for n in range(5)]
     merge = bench.claim(queue)
     assert [child.output is None for child in merge.children] == [False] * 4 + [True]
-    assert [child.output_sha256 for child in merge.children] == [one.sha256 for one in receipts]
-    (unshown,) = bench.client.results(children[4])
-    assert (unshown.result_id, unshown.output) == (merge.children[4].result_id, "4" * (MIB - 2))
+    assert [child.output_sha256 for child in merge.children] == [item.sha256 for item in receipts]
+    (omitted,) = bench.client.results(children[4])
+    assert (omitted.result_id, omitted.output) == (merge.children[4].result_id, "4" * (MIB - 2))
     audit(bench)
 
 
-def test_a_retried_child_is_not_a_resolved_one(bench: Bench) -> None:
-    """A child that fails and is tried again keeps its parent waiting."""
+def test_retried_child_keeps_its_parent_waiting(bench: Bench) -> None:
+    """A child that failed but will be retried still blocks its parent."""
     queue = bench.queue()
     bench.enqueue(queue)
     parent, _ = split(bench, queue, {"brief": {}})
@@ -136,8 +136,8 @@ def test_a_retried_child_is_not_a_resolved_one(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_parent_may_split_again(bench: Bench) -> None:
-    """Back from one split a parent may split once more, and then sees all its children, oldest first."""
+def test_parent_can_split_again(bench: Bench) -> None:
+    """After a second split, the parent's lease lists the children of both splits, oldest first."""
     queue = bench.queue()
     bench.enqueue(queue)
     parent, first = split(bench, queue, {"brief": {}})
@@ -154,8 +154,8 @@ def test_a_parent_may_split_again(bench: Bench) -> None:
     audit(bench)
 
 
-def test_nesting_stops_at_the_fourth_generation(bench: Bench) -> None:
-    """Great-great-grandchildren exist; they cannot be split, and their ends travel up to the root."""
+def test_nesting_is_limited_to_depth_four(bench: Bench) -> None:
+    """A task at depth 4 cannot split, and completion propagates up to the root."""
     queue = bench.queue()
     root = bench.enqueue(queue)
     for depth in range(1, 5):
@@ -172,8 +172,8 @@ def test_nesting_stops_at_the_fourth_generation(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_split_is_all_or_nothing(bench: Bench) -> None:
-    """A fault in any child refuses the whole split: no child exists and the lease goes on."""
+def test_split_is_atomic(bench: Bench) -> None:
+    """One invalid child rejects the whole split, creates no children and leaves the lease intact."""
     queue = bench.queue()
     known, task_id = bench.enqueue(queue, priority=-1), bench.enqueue(queue)
     lease = bench.claim(queue)
@@ -200,7 +200,7 @@ def test_a_split_is_all_or_nothing(bench: Bench) -> None:
 
 
 def test_cancelling_a_parent_cancels_its_unfinished_descendants(bench: Bench) -> None:
-    """Children and grandchildren end with their ancestor, whatever state they are in; finished ones stay."""
+    """Cancelling a task cancels its unfinished descendants in any state, and leaves finished ones alone."""
     queue = bench.queue()
     root = bench.enqueue(queue)
     _, (finished, branch, ready) = split(bench, queue, *({"brief": {"n": n}} for n in range(3)))
@@ -219,24 +219,24 @@ def test_cancelling_a_parent_cancels_its_unfinished_descendants(bench: Bench) ->
     assert bench.counts(queue) == {"done": 1, "cancelled": 4}
     for task_id in (root, branch, ready, grandchild):
         assert bench.story(task_id).count("cancelled") == 1
-    line = bench.last(grandchild, "cancelled")
-    assert (line.worker, line.fencing_token) == (held.worker, held.fencing_token)
+    event = bench.last(grandchild, "cancelled")
+    assert (event.worker, event.fencing_token) == (held.worker, held.fencing_token)
     audit(bench)
 
 
-@pytest.mark.parametrize("verb", ["heartbeat", "submit", "split", "park", "resume"])
-def test_a_waiting_parent_takes_no_orders(bench: Bench, verb: str) -> None:
-    """While it waits for children a parent has no lease to act under, and no park to resume."""
+@pytest.mark.parametrize("operation", ["heartbeat", "submit", "split", "park", "resume"])
+def test_waiting_parent_rejects_lease_operations_and_resume(bench: Bench, operation: str) -> None:
+    """A parent that is waiting for children has no lease and is not parked."""
     queue = bench.queue()
     bench.enqueue(queue)
     parent, _ = split(bench, queue, {"brief": {}})
-    acts: dict[str, Callable[[], object]] = {
+    operations: dict[str, Callable[[], object]] = {
         "heartbeat": lambda: bench.client.heartbeat(parent, 1),
         "submit": lambda: bench.client.submit(parent, 1, None, bench.name("k")),
         "split": lambda: bench.client.split(parent, 1, [{"brief": {}}]),
         "park": lambda: bench.client.park(parent, 1, "why"),
         "resume": lambda: bench.client.resume(parent, {}),
     }
-    with bench.refused("invalid_state" if verb == "resume" else "stale_lease", parent):
-        acts[verb]()
+    with bench.refused("invalid_state" if operation == "resume" else "stale_lease", parent):
+        operations[operation]()
     audit(bench)

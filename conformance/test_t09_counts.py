@@ -1,4 +1,4 @@
-"""T09: counts are never a tally of their own; after whatever happened they equal a recount of the tasks."""
+"""T09: the stored counts always equal a recount of the tasks."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from conformance.bench import PAST_SHORT, SHORT, Bench
 OUTCOMES = 500
 
 
-class Mill:
-    """Ends 500 tasks in mixed ways and keeps its own tally of what must have become of them."""
+class Workload:
+    """A workload that drives tasks to mixed outcomes and tracks the expected counts."""
 
     def __init__(self, bench: Bench) -> None:
         self.bench = bench
@@ -96,25 +96,25 @@ class Mill:
         self.expected[self.silent]["ready"] += 1
         self.expected[self.sturdy]["waiting"] += 1
 
-    def agrees(self) -> None:
-        """Counts, recount (inside `counts`) and this mill's own tally are one."""
+    def assert_counts(self) -> None:
+        """Assert that the stored counts, a recount and the expected counts are equal."""
         for queue, tally in self.expected.items():
             assert self.bench.counts(queue) == tally
 
 
-def test_five_hundred_mixed_outcomes_leave_counts_that_equal_a_recount(bench: Bench) -> None:
-    """After 500 outcomes of every kind, and on the way, counts equal the recount and the test's own tally."""
-    mill, chance = Mill(bench), random.Random(9)
+def test_counts_match_a_recount_after_mixed_outcomes(bench: Bench) -> None:
+    """Counts match a recount and the expected values throughout 500 random outcomes."""
+    workload, rng = Workload(bench), random.Random(9)
     for number in range(1, OUTCOMES + 1):
-        chance.choice(mill.outcomes)()
+        rng.choice(workload.outcomes)()
         if number % 50 == 0:
-            mill.agrees()
+            workload.assert_counts()
     assert bench.client.counts(recount=True).agree is True
     audit(bench)
 
 
-def test_lapses_count_like_everything_else(bench: Bench) -> None:
-    """Forty silent workers lapse at once: half their tasks return, half of them die at the second silence."""
+def test_expired_leases_are_counted(bench: Bench) -> None:
+    """Forty expired leases return their tasks to ready. The twenty that expire again become dead."""
     queue = bench.queue(**SHORT, max_attempts=2)
     for _ in range(40):
         bench.enqueue(queue)
@@ -133,8 +133,8 @@ def test_lapses_count_like_everything_else(bench: Bench) -> None:
     audit(bench)
 
 
-def test_counts_change_with_each_step_of_one_task(bench: Bench) -> None:
-    """A task is in exactly one count at a time, and the count moves in the step that moves the task."""
+def test_counts_follow_each_state_change(bench: Bench) -> None:
+    """A task is in exactly one count, which changes in the same operation as the task's state."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     assert bench.counts(queue) == {"ready": 1}
@@ -153,8 +153,8 @@ def test_counts_change_with_each_step_of_one_task(bench: Bench) -> None:
     audit(bench)
 
 
-def test_pages_show_everything_once(bench: Bench) -> None:
-    """Tasks and log lines read in small pages are those read at once, each exactly once and in order."""
+def test_pagination_returns_everything_once(bench: Bench) -> None:
+    """Small pages return every task and event exactly once, in order."""
     queue = bench.queue()
     tasks = [bench.enqueue(queue) for _ in range(10)]
     paged, after = [], None
@@ -165,15 +165,15 @@ def test_pages_show_everything_once(bench: Bench) -> None:
         after = page.next
     assert (paged, after) == (tasks, None)
     log = bench.log()
-    assert [line.task_id for line in log if line.type == "enqueued"] == tasks
+    assert [event.task_id for event in log if event.type == "enqueued"] == tasks
     for earlier, later in pairwise(log):
         assert bench.client.events(after=later.seq - 1, limit=1) == [later]
         assert later in bench.client.events(after=earlier.seq, limit=10_000)
     audit(bench)
 
 
-def test_a_new_queue_is_counted_from_the_start(bench: Bench) -> None:
-    """A queue without tasks shows zeros, not nothing; counts say when they were taken."""
+def test_empty_queue_has_zero_counts(bench: Bench) -> None:
+    """An empty queue is listed with zero counts, and counts carry a timestamp."""
     queue = bench.queue()
     before = bench.client.counts()
     row = before.queues[queue]

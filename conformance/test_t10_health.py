@@ -1,4 +1,4 @@
-"""T10: health tells whether the database answers, when the reaper last ran, and how deep each queue is."""
+"""T10: health reports the database status, the reaper's last run and the depth of each queue."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from conformance.bench import PAST_SHORT, SHORT, Bench, seconds_between
 
 
 def test_health_reports_the_database_and_the_time(bench: Bench) -> None:
-    """A working store says so, names its version, and its clock goes forwards."""
+    """A working store reports `db_ok`, its version and an advancing clock."""
     first = bench.client.health()
     assert first.db_ok is True
     assert first.version
@@ -18,8 +18,8 @@ def test_health_reports_the_database_and_the_time(bench: Bench) -> None:
     assert len(later.time) == len("2026-01-01T00:00:00.000000Z")
 
 
-def test_health_reports_the_reaper_s_last_run(bench: Bench) -> None:
-    """After a reap the last run is no older than the reap, even if there was nothing to do."""
+def test_health_reports_the_last_reap(bench: Bench) -> None:
+    """Every reap updates `reaper_last_run`, even if there was nothing to reap."""
     before = bench.client.health().time
     bench.client.reap()
     first = bench.client.health().reaper_last_run
@@ -32,8 +32,8 @@ def test_health_reports_the_reaper_s_last_run(bench: Bench) -> None:
     assert second > first
 
 
-def test_health_reports_how_deep_each_queue_is(bench: Bench) -> None:
-    """The six counts of a queue are those of its tasks, and those that `counts` reports."""
+def test_health_reports_queue_depth(bench: Bench) -> None:
+    """A queue's six counts in health match its tasks and the result of `counts`."""
     queue = bench.queue(max_attempts=1)
     tasks = [bench.enqueue(queue, priority=-n) for n in range(7)]
     bench.ok(bench.claim(queue))
@@ -57,7 +57,7 @@ def test_health_reports_how_deep_each_queue_is(bench: Bench) -> None:
 
 
 def test_health_reports_the_age_of_the_oldest_claimable_task(bench: Bench) -> None:
-    """The age grows while a task could be claimed and is not; tasks that nobody could claim have none."""
+    """The age counts only tasks that are claimable now, and is None if there are none."""
     queue = bench.queue()
     assert bench.client.health().queues[queue].oldest_ready_age_seconds is None
     bench.enqueue(queue, delay_seconds=3_600)
@@ -75,7 +75,7 @@ def test_health_reports_the_age_of_the_oldest_claimable_task(bench: Bench) -> No
 
 
 def test_health_counts_leases_that_expired_and_were_not_reaped(bench: Bench) -> None:
-    """A lease past its end counts as expired until it is settled; a live one never does."""
+    """An overdue lease counts as expired until it is reaped. A live lease never does."""
     queue, steady = bench.queue(**SHORT), bench.queue()
     for _ in range(3):
         bench.enqueue(queue)
@@ -84,9 +84,9 @@ def test_health_counts_leases_that_expired_and_were_not_reaped(bench: Bench) -> 
     bench.claim(steady)
     bench.pass_seconds(PAST_SHORT)
     late = bench.client.health().queues[queue]
-    assert late.expired_leases == late.leased  # a service's own reaper may have been there before us
+    assert late.expired_leases == late.leased  # a service's own reaper may already have run
     bench.client.reap()
-    settled = bench.client.health().queues
-    assert (settled[queue].expired_leases, settled[queue].leased, settled[queue].ready) == (0, 0, 3)
-    assert (settled[steady].expired_leases, settled[steady].leased) == (0, 1)
+    reaped = bench.client.health().queues
+    assert (reaped[queue].expired_leases, reaped[queue].leased, reaped[queue].ready) == (0, 0, 3)
+    assert (reaped[steady].expired_leases, reaped[steady].leased) == (0, 1)
     audit(bench)

@@ -1,4 +1,4 @@
-"""T12: what may be said of a model job, by whom, and for how long."""
+"""T12: validation and permissions for registering and updating model jobs."""
 
 from __future__ import annotations
 
@@ -18,28 +18,28 @@ RUNNING = ["queued", "in_progress"]
 KIB = 1 << 10
 
 
-def noted(bench: Bench, lease: Lease) -> Job:
-    """A new job under a lease."""
+def register_job(bench: Bench, lease: Lease) -> Job:
+    """Register a new job under a lease."""
     job = bench.client.register_job(lease.task_id, lease.fencing_token, bench.name("job"), "muse")
     assert isinstance(job, Job)
     return job
 
 
 def leased(bench: Bench, queue: str) -> tuple[Lease, Job]:
-    """A new task, leased, and its job."""
+    """Enqueue and claim a task, register a job for it, and return the lease and the job."""
     bench.enqueue(queue)
     lease = bench.claim(queue)
-    return lease, noted(bench, lease)
+    return lease, register_job(bench, lease)
 
 
 def register(bench: Bench, client: Tessera, task_id: str, token: int) -> Callable[[], object]:
-    """The act of noting a new job."""
+    """Return a callable that registers a new job."""
     return lambda: client.register_job(task_id, token, bench.name("job"), "muse")
 
 
 @pytest.mark.parametrize("status", ENDED)
-def test_an_ended_job_stays_ended(bench: Bench, status: str) -> None:
-    """It takes no other status; what it used and cost may still be told."""
+def test_finished_job_keeps_its_status(bench: Bench, status: str) -> None:
+    """A finished job's status cannot change, but its usage and cost can still be updated."""
     queue = bench.queue()
     lease, job = leased(bench, queue)
     ended = bench.client.update_job(job.job_id, status)
@@ -52,8 +52,8 @@ def test_an_ended_job_stays_ended(bench: Bench, status: str) -> None:
     audit(bench)
 
 
-def test_a_job_needs_the_live_lease(bench: Bench) -> None:
-    """Guessed, spent and lapsed tokens, ready and unknown tasks register nothing."""
+def test_registering_a_job_requires_a_live_lease(bench: Bench) -> None:
+    """Registration fails for unissued, used and expired tokens, and for ready and unknown tasks."""
     queue = bench.queue()
     bench.enqueue(queue)
     lease = bench.claim(queue)
@@ -79,8 +79,8 @@ def test_a_job_needs_the_live_lease(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_job_belongs_to_the_key_that_claimed(bench: Bench) -> None:
-    """Another key may neither note a job under the lease nor speak of one, whatever else it may do."""
+def test_job_belongs_to_the_claiming_key(bench: Bench) -> None:
+    """Another API key cannot register or update a job under the lease, even with the `admin` scope."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     mine, other = bench.backend.keyed(queues=[queue]), bench.backend.keyed(queues=[queue], scopes=["admin"])
@@ -96,13 +96,13 @@ def test_a_job_belongs_to_the_key_that_claimed(bench: Bench) -> None:
     with bench.refused("forbidden"):
         outside.jobs(task_id)
     assert other.jobs(task_id).jobs == [job]
-    assert job.job_id not in [one.job_id for one in outside.jobs().jobs]
+    assert job.job_id not in [item.job_id for item in outside.jobs().jobs]
     assert mine.update_job(job.job_id, "completed").status == "completed"
     audit(bench)
 
 
-def test_a_job_may_be_noted_again(bench: Bench) -> None:
-    """The same job is answered as it has become, also after its lease; another under its id is refused."""
+def test_job_registration_is_idempotent(bench: Bench) -> None:
+    """Registering a job again returns its current state. A different job with the same id is rejected."""
     queue = bench.queue()
     lease, job = leased(bench, queue)
     task_id, token = lease.task_id, lease.fencing_token
@@ -124,20 +124,20 @@ def test_a_job_may_be_noted_again(bench: Bench) -> None:
     audit(bench)
 
 
-def test_one_job_id_from_many_threads_is_one_job(bench: Bench) -> None:
-    """8 threads note the same job at once: each is answered with it, and it exists once."""
+def test_concurrent_registrations_create_one_job(bench: Bench) -> None:
+    """When 8 threads register the same job, all of them get it and only one is created."""
     queue = bench.queue()
     bench.enqueue(queue)
     lease, job_id = bench.claim(queue), bench.name("job")
-    act = (lease.task_id, lease.fencing_token, job_id, "muse")
-    jobs = together(8, lambda _: bench.client.register_job(*act))
+    operation = (lease.task_id, lease.fencing_token, job_id, "muse")
+    jobs = together(8, lambda _: bench.client.register_job(*operation))
     assert bench.client.jobs(lease.task_id).jobs == [jobs[0]]
     assert jobs == [jobs[0]] * 8
     audit(bench)
 
 
-def test_what_a_job_is_and_has_used(bench: Bench) -> None:
-    """An id has a form, a model a name, usage is a small object, cost a number; all else is refused."""
+def test_job_validation(bench: Bench) -> None:
+    """Invalid job ids, model names, usage, costs and statuses are rejected."""
     queue = bench.queue()
     lease, job = leased(bench, queue)
     ids: list[Any] = ["", "a b", "line\n", "x" * 129, 7]
@@ -170,11 +170,11 @@ def test_what_a_job_is_and_has_used(bench: Bench) -> None:
     audit(bench)
 
 
-def test_jobs_are_listed_page_by_page(bench: Bench) -> None:
-    """A list is in the order of noting; `next` leads on until it is null."""
+def test_jobs_are_paginated(bench: Bench) -> None:
+    """Jobs are listed in registration order, and `next` is null on the last page."""
     queue = bench.queue()
     lease, first = leased(bench, queue)
-    jobs = [first] + [noted(bench, lease) for _ in range(6)]
+    jobs = [first] + [register_job(bench, lease) for _ in range(6)]
     found, after = [], None
     for _ in jobs:
         page = bench.client.jobs(lease.task_id, limit=3, after=after)
@@ -192,8 +192,8 @@ def test_jobs_are_listed_page_by_page(bench: Bench) -> None:
     audit(bench)
 
 
-def test_the_log_names_jobs_and_nothing_of_theirs(bench: Bench) -> None:
-    """A line about a job has its id, status, task, token and worker; model, usage and cost stay out."""
+def test_job_events_omit_model_usage_and_cost(bench: Bench) -> None:
+    """A job event has the job id, status, task, token and worker, but no model, usage or cost."""
     queue, secret = bench.queue(), bench.name("confidential")
     bench.enqueue(queue)
     lease = bench.claim(queue)
@@ -201,8 +201,8 @@ def test_the_log_names_jobs_and_nothing_of_theirs(bench: Bench) -> None:
     bench.client.register_job(lease.task_id, lease.fencing_token, job_id, secret)
     bench.client.update_job(job_id, "completed", {"used": secret}, 0.12345)
     for kind, status in (("job_registered", "queued"), ("job_updated", "completed")):
-        line = bench.last(lease.task_id, kind)
-        assert (line.queue, line.worker, line.fencing_token) == (queue, lease.worker, lease.fencing_token)
-        assert line.data == {"job_id": job_id, "status": status}
-    assert not any(secret in repr(line) or "12345" in repr(line.data) for line in bench.log())
+        event = bench.last(lease.task_id, kind)
+        assert (event.queue, event.worker, event.fencing_token) == (queue, lease.worker, lease.fencing_token)
+        assert event.data == {"job_id": job_id, "status": status}
+    assert not any(secret in repr(event) or "12345" in repr(event.data) for event in bench.log())
     audit(bench)

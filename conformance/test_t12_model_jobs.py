@@ -1,4 +1,4 @@
-"""T12: model jobs carry cost; a cancelled one returns its task; a lost lease asks its jobs to stop."""
+"""T12: model jobs record cost, a cancelled job fails its attempt, and a lost lease stops its jobs."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from tessera.queue.models import Job, Lease
 
 
 def leased(bench: Bench, queue: str, jobs: int = 1) -> tuple[Lease, list[str]]:
-    """A new task, leased, and the ids of its jobs."""
+    """Enqueue and claim a task, register `jobs` jobs, and return the lease and the job ids."""
     task_id = bench.enqueue(queue)
     lease = bench.claim(queue)
     assert lease.task_id == task_id
-    return lease, [registered(bench, lease).job_id for _ in range(jobs)]
+    return lease, [register_job(bench, lease).job_id for _ in range(jobs)]
 
 
-def registered(bench: Bench, lease: Lease) -> Job:
-    """A new job under a lease."""
+def register_job(bench: Bench, lease: Lease) -> Job:
+    """Register a new job under a lease."""
     job = bench.client.register_job(lease.task_id, lease.fencing_token, bench.name("job"), "muse")
     assert isinstance(job, Job)
     return job
@@ -30,8 +30,8 @@ def statuses(bench: Bench, task_id: str) -> list[str]:
     return [job.status for job in bench.client.jobs(task_id).jobs]
 
 
-def test_a_job_carries_what_it_uses_and_costs(bench: Bench) -> None:
-    """Model, status, usage and cost are kept as reported; what a report leaves out stays."""
+def test_job_records_usage_and_cost(bench: Bench) -> None:
+    """Model, status, usage and cost are stored as reported. Omitted fields keep their values."""
     queue = bench.queue()
     lease, (job_id,) = leased(bench, queue)
     (job,) = bench.client.jobs(lease.task_id).jobs
@@ -49,8 +49,8 @@ def test_a_job_carries_what_it_uses_and_costs(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_cancelled_job_returns_its_task(bench: Bench) -> None:
-    """Under its live lease it is a failure: the lease is over, the task comes back with a higher token."""
+def test_cancelled_job_fails_the_attempt(bench: Bench) -> None:
+    """Cancelling a job of a live lease fails the attempt, and the task is retried with a higher token."""
     queue = bench.queue()
     lease, (first, second) = leased(bench, queue, jobs=2)
     assert bench.client.update_job(first, "cancelled").status == "cancelled"
@@ -77,8 +77,8 @@ def test_a_cancelled_job_returns_its_task(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_job_cancelled_at_the_last_attempt_is_the_end(bench: Bench) -> None:
-    """The task is dead, and whatever waits for it goes on, as after any last failure."""
+def test_cancelled_job_on_the_last_attempt_makes_the_task_dead(bench: Bench) -> None:
+    """Cancelling a job on the last attempt makes the task dead and unblocks its parent and dependents."""
     queue = bench.queue(max_attempts=1)
     bench.enqueue(queue)
     lease = bench.claim(queue)
@@ -86,15 +86,15 @@ def test_a_job_cancelled_at_the_last_attempt_is_the_end(bench: Bench) -> None:
     dependent = bench.enqueue(queue, depends_on=[child])
     held = bench.claim(queue)
     assert held.task_id == child
-    bench.client.update_job(registered(bench, held).job_id, "cancelled")
-    assert [bench.state(one) for one in (child, lease.task_id, dependent)] == ["dead", "ready", "ready"]
+    bench.client.update_job(register_job(bench, held).job_id, "cancelled")
+    assert [bench.state(item) for item in (child, lease.task_id, dependent)] == ["dead", "ready", "ready"]
     assert bench.story(child)[-2:] == ["job_updated", "dead_lettered"]
     assert bench.counts(queue) == {"ready": 2, "dead": 1}
     audit(bench)
 
 
-def test_one_cancelled_job_is_one_failure(bench: Bench) -> None:
-    """8 reports at once that both jobs of a lease were cancelled fail the task once."""
+def test_concurrent_job_cancellations_count_one_failure(bench: Bench) -> None:
+    """Eight concurrent cancellations of a lease's two jobs fail the task only once."""
     queue = bench.queue()
     lease, jobs = leased(bench, queue, jobs=2)
     codes = together(8, lambda n: code_of(lambda: bench.client.update_job(jobs[n % 2], "cancelled")))
@@ -106,16 +106,16 @@ def test_one_cancelled_job_is_one_failure(bench: Bench) -> None:
 
 
 def test_a_cancelled_job_and_a_submit_have_one_winner(bench: Bench) -> None:
-    """When a job is cancelled while its holder submits, the task is either done or failed, never both."""
+    """If a job is cancelled while the holder submits, the task either succeeds or fails, never both."""
     queue = bench.queue()
 
     def both(lease: Lease, job_id: str) -> list[str | None]:
         key = bench.name("k")
-        acts: list[Callable[[], object]] = [
+        operations: list[Callable[[], object]] = [
             lambda: bench.client.submit(lease.task_id, lease.fencing_token, "out", key),
             lambda: bench.client.update_job(job_id, "cancelled"),
         ]
-        return together(2, lambda n: code_of(acts[n]))
+        return together(2, lambda n: code_of(operations[n]))
 
     for _ in range(10):
         lease, (job_id,) = leased(bench, queue)
@@ -132,8 +132,8 @@ def test_a_cancelled_job_and_a_submit_have_one_winner(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize("status", ["completed", "failed", "incomplete"])
-def test_other_ends_of_a_job_leave_the_lease(bench: Bench, status: str) -> None:
-    """Only a cancelled job ends its lease; what a failed one means is for the holder to say."""
+def test_other_final_job_statuses_keep_the_lease(bench: Bench, status: str) -> None:
+    """Only a cancelled job ends its lease. The lease holder decides how to handle a failed job."""
     queue = bench.queue()
     lease, (job_id,) = leased(bench, queue)
     bench.client.update_job(job_id, status)
@@ -143,8 +143,8 @@ def test_other_ends_of_a_job_leave_the_lease(bench: Bench, status: str) -> None:
 
 
 @pytest.mark.parametrize("notice", ["claim", "reap", "heartbeat", "job"])
-def test_a_lapse_asks_jobs_to_stop(bench: Bench, notice: str) -> None:
-    """Running jobs of a lease that lapsed show `cancel_requested`, whoever notices; ended ones stay ended."""
+def test_lease_expiry_requests_job_cancellation(bench: Bench, notice: str) -> None:
+    """When a lease expires, its running jobs become `cancel_requested` and finished jobs are unchanged."""
     queue = bench.queue()
     lease, jobs = leased(bench, queue, jobs=3)
     bench.client.update_job(jobs[0], "in_progress")
@@ -163,13 +163,13 @@ def test_a_lapse_asks_jobs_to_stop(bench: Bench, notice: str) -> None:
     again = bench.claim(queue)
     assert (again.task_id, again.failures) == (task_id, 1)
     assert statuses(bench, task_id) == ["cancel_requested", "completed", "cancel_requested"]
-    line = bench.last(task_id, "jobs_cancel_requested")
-    assert (line.worker, line.fencing_token, line.data) == (lease.worker, token, {"jobs": 2})
+    event = bench.last(task_id, "jobs_cancel_requested")
+    assert (event.worker, event.fencing_token, event.data) == (lease.worker, token, {"jobs": 2})
     audit(bench)
 
 
-def test_a_job_cancelled_after_an_unnoticed_lapse(bench: Bench) -> None:
-    """The lapse is the failure, and the only one; the job is cancelled all the same."""
+def test_job_cancelled_after_an_unprocessed_expiry(bench: Bench) -> None:
+    """Cancelling a job of an overdue lease succeeds, and only the expiry counts as a failure."""
     queue = bench.queue()
     lease, (job_id,) = leased(bench, queue)
     bench.shorten(lease)
@@ -181,7 +181,7 @@ def test_a_job_cancelled_after_an_unnoticed_lapse(bench: Bench) -> None:
 
 
 def endings(bench: Bench, lease: Lease) -> dict[str, Callable[[], object]]:
-    """The ways in which a lease ends at once."""
+    """Return a callable for each way to end a lease immediately, keyed by name."""
     task_id, token = lease.task_id, lease.fencing_token
     return {
         "submit": lambda: bench.ok(lease),
@@ -199,32 +199,34 @@ ENDINGS = {
 
 
 @pytest.mark.parametrize("ending", ENDINGS)
-def test_after_its_lease_a_job_is_only_a_job(bench: Bench, ending: str) -> None:
-    """Some ends of a lease ask its jobs to stop; after any of them a cancelled job changes nothing else."""
+def test_cancelling_a_job_after_its_lease_does_not_affect_the_task(bench: Bench, ending: str) -> None:
+    """Park, release and cancel request job cancellation. Once a lease has ended, its jobs cannot fail the
+    task.
+    """
     queue = bench.queue()
     lease, (first, second) = leased(bench, queue, jobs=2)
     endings(bench, lease)[ending]()
-    asked = "cancel_requested" if ENDINGS[ending] else "queued"
-    assert statuses(bench, lease.task_id) == [asked] * 2
+    expected_status = "cancel_requested" if ENDINGS[ending] else "queued"
+    assert statuses(bench, lease.task_id) == [expected_status] * 2
     assert bench.story(lease.task_id).count("jobs_cancel_requested") == ENDINGS[ending]
     before = bench.task(lease.task_id)
     assert bench.client.update_job(first, "cancelled").status == "cancelled"
     assert bench.task(lease.task_id) == before
-    assert statuses(bench, lease.task_id) == ["cancelled", asked]
+    assert statuses(bench, lease.task_id) == ["cancelled", expected_status]
     assert bench.last(lease.task_id, "job_updated").worker is None
     assert bench.client.update_job(second, "completed", {"n": 1}).usage == {"n": 1}
     audit(bench)
 
 
-def test_a_cancelled_family_is_asked_to_stop(bench: Bench) -> None:
-    """Cancelling a task asks the jobs of all that is cancelled with it, and of nothing else."""
+def test_cancelling_a_task_stops_jobs_of_cancelled_descendants(bench: Bench) -> None:
+    """Cancelling a task requests cancellation of its jobs and those of its cancelled descendants only."""
     queue = bench.queue()
     lease, (own,) = leased(bench, queue)
     root = lease.task_id
     finished, busy, idle = bench.client.split(root, lease.fencing_token, [{"brief": {}}] * 3)
-    held = {one.task_id: one for one in (bench.claim(queue, f"worker-{n}") for n in range(2))}
+    held = {item.task_id: item for item in (bench.claim(queue, f"worker-{n}") for n in range(2))}
     for task_id in (finished, busy):
-        registered(bench, held[task_id])
+        register_job(bench, held[task_id])
     bench.ok(held[finished])
     bench.client.cancel(root, "why")
     assert [statuses(bench, task_id) for task_id in (root, finished, busy, idle)] == [
@@ -233,14 +235,14 @@ def test_a_cancelled_family_is_asked_to_stop(bench: Bench) -> None:
         ["cancel_requested"],
         [],
     ]
-    line = bench.last(busy, "jobs_cancel_requested")
-    assert (line.worker, line.fencing_token) == (held[busy].worker, held[busy].fencing_token)
+    event = bench.last(busy, "jobs_cancel_requested")
+    assert (event.worker, event.fencing_token) == (held[busy].worker, held[busy].fencing_token)
     assert bench.client.update_job(own, "incomplete").status == "incomplete"
     audit(bench)
 
 
-def test_a_job_that_should_stop_shows_it_until_it_ends(bench: Bench) -> None:
-    """Reports of progress do not hide the wish that it stop, and no report can pretend it."""
+def test_cancel_requested_persists_until_the_job_ends(bench: Bench) -> None:
+    """Progress updates do not clear `cancel_requested`, and a client cannot set that status itself."""
     queue = bench.queue()
     lease, (job_id,) = leased(bench, queue)
     with bench.refused("invalid_request", lease.task_id):

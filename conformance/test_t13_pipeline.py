@@ -1,4 +1,4 @@
-"""T13: several workers move work through several queues; nothing is lost, doubled or left without receipt."""
+"""T13: concurrent workers process a multi-queue pipeline without losing or duplicating tasks."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from conformance.receipts import receipt
 
 WORKERS = 4
 TASKS = 50
-ROUNDS = 5_000  # far more than it takes; a backend that never gets done must not hang the suite
+ROUNDS = 5_000  # a generous bound, so that a broken backend cannot hang the suite
 
 
 def test_four_workers_move_fifty_tasks_through_two_queues(bench: Bench) -> None:
-    """4 workers draft and polish 50 tasks: every task is done once in each queue, with a receipt for each."""
+    """Four workers draft and polish 50 tasks. Each is done once per queue and has a receipt."""
     drafts, polish = bench.queue(), bench.queue()
     for n in range(TASKS):
         bench.enqueue(drafts, brief={"n": n}, task_id=f"{drafts}.{n}")
@@ -26,7 +26,7 @@ def test_four_workers_move_fifty_tasks_through_two_queues(bench: Bench) -> None:
             if bench.client.counts().queues[polish].done == TASKS:
                 break
             if lease := bench.client.claim(drafts, worker):
-                # The next step is named after this one, so taking the step twice would make it once.
+                # The next task's id derives from this task, so repeating the enqueue creates no duplicate.
                 bench.enqueue(polish, brief=lease.brief, task_id=f"{polish}.{brief_of(lease)['n']}")
                 receipts.append(bench.ok(lease, {"draft": brief_of(lease)["n"]}).sha256)
             if lease := bench.client.claim(polish, worker):
@@ -45,8 +45,8 @@ def test_four_workers_move_fifty_tasks_through_two_queues(bench: Bench) -> None:
     audit(bench)
 
 
-def test_unreliable_workers_lose_and_double_nothing(bench: Bench) -> None:
-    """4 workers that fail, give back and park at random still finish every task exactly once."""
+def test_unreliable_workers_finish_each_task_once(bench: Bench) -> None:
+    """Four workers that also fail, release and park tasks still finish every task exactly once."""
     queue = bench.queue(max_attempts=20)
     tasks = [bench.enqueue(queue, brief={"n": n}) for n in range(TASKS)]
 
@@ -76,8 +76,8 @@ def test_unreliable_workers_lose_and_double_nothing(bench: Bench) -> None:
     audit(bench)
 
 
-def test_the_log_never_holds_what_the_work_is_about(bench: Bench) -> None:
-    """Briefs, outputs, inputs, errors and reasons stay out of the log; it only names things."""
+def test_event_log_contains_no_task_content(bench: Bench) -> None:
+    """Briefs, outputs, inputs, errors and reasons never appear in the event log."""
     queue = bench.queue()
     secret = bench.name("confidential")
     bench.enqueue(queue, brief={"brief": secret})
@@ -89,7 +89,7 @@ def test_the_log_never_holds_what_the_work_is_about(bench: Bench) -> None:
     bench.client.cancel(bench.enqueue(queue), secret)
     log = bench.log()
     assert {"enqueued", "claimed", "parked", "resumed", "submitted", "cancelled"} <= {
-        line.type for line in log
+        event.type for event in log
     }
-    assert not any(secret in repr(line) for line in log)
+    assert not any(secret in repr(event) for event in log)
     audit(bench)

@@ -1,4 +1,4 @@
-"""T14: a restart in the middle of a run loses nothing and doubles nothing."""
+"""T14: a restart in the middle of a run neither loses nor duplicates anything."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from conformance.bench import PAST_SHORT, SHORT, Bench
 TASKS = 24
 
 
-def seen(bench: Bench) -> list[Any]:
-    """Everything that can be read of the bench's queues."""
+def snapshot(bench: Bench) -> list[Any]:
+    """Return the counts, tasks, results and events of the bench's queues."""
     return [
         (
             queue,
@@ -27,7 +27,7 @@ def seen(bench: Bench) -> list[Any]:
 
 
 def test_a_restart_mid_run_loses_and_doubles_nothing(bench: Bench) -> None:
-    """With tasks done, failed, leased and ready, a restart changes nothing answered, and all get done."""
+    """A restart preserves done, failed, leased and ready tasks, and all of them finish afterwards."""
     queue = bench.queue()
     tasks = [bench.enqueue(queue, brief={"n": n}) for n in range(TASKS)]
     for n in range(8):
@@ -35,9 +35,9 @@ def test_a_restart_mid_run_loses_and_doubles_nothing(bench: Bench) -> None:
     for lease in [bench.claim(queue) for _ in range(3)]:
         bench.fail(lease)
     held = [bench.claim(queue, "survivor") for _ in range(5)]
-    before = seen(bench)
+    before = snapshot(bench)
     bench.backend.restart()
-    assert seen(bench) == before
+    assert snapshot(bench) == before
     for lease in held:
         assert bench.client.heartbeat(lease.task_id, lease.fencing_token).worker == "survivor"
         bench.ok(lease, {"across": True})
@@ -49,8 +49,8 @@ def test_a_restart_mid_run_loses_and_doubles_nothing(bench: Bench) -> None:
     audit(bench)
 
 
-def test_leases_that_end_over_a_restart_return_with_higher_tokens(bench: Bench) -> None:
-    """A lease whose time runs out across a restart lapses; its old token stays refused afterwards."""
+def test_leases_expire_across_a_restart(bench: Bench) -> None:
+    """A lease from before a restart still expires, and its token is rejected afterwards."""
     queue = bench.queue(**SHORT)
     for _ in range(4):
         bench.enqueue(queue)
@@ -70,8 +70,8 @@ def test_leases_that_end_over_a_restart_return_with_higher_tokens(bench: Bench) 
     audit(bench)
 
 
-def test_a_submit_whose_answer_was_lost_replays_after_a_restart(bench: Bench) -> None:
-    """Receipts are stored: the same submit after a restart is a replay, with the same hash."""
+def test_submit_replays_after_a_restart(bench: Bench) -> None:
+    """Repeating a submit after a restart returns the original receipt."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     lease = bench.claim(queue)
@@ -84,8 +84,8 @@ def test_a_submit_whose_answer_was_lost_replays_after_a_restart(bench: Bench) ->
     audit(bench)
 
 
-def test_everything_that_waits_still_waits_after_a_restart(bench: Bench) -> None:
-    """Parks, splits, dependencies, delays, pauses and settings survive, and end as they would have."""
+def test_waiting_tasks_survive_a_restart(bench: Bench) -> None:
+    """Parks, splits, dependencies, delays, pauses and settings work as before after a restart."""
     queue, slow = bench.queue(), bench.queue(max_attempts=7)
     parked = bench.enqueue(queue, kind="asks")
     lease = bench.claim(queue, kinds=["asks"])
@@ -110,8 +110,8 @@ def test_everything_that_waits_still_waits_after_a_restart(bench: Bench) -> None
     audit(bench)
 
 
-def test_keys_and_sequence_numbers_go_on_after_a_restart(bench: Bench) -> None:
-    """The log continues where it stood, without a number used twice, and idempotency keys stay spent."""
+def test_keys_and_sequence_numbers_survive_a_restart(bench: Bench) -> None:
+    """After a restart, event sequence numbers continue and used idempotency keys stay used."""
     queue = bench.queue()
     first, second = bench.enqueue(queue), bench.enqueue(queue)
     key = bench.name("k")
@@ -123,6 +123,6 @@ def test_keys_and_sequence_numbers_go_on_after_a_restart(bench: Bench) -> None:
         bench.client.submit(second, lease.fencing_token, None, key)
     after = bench.log()
     assert after[: len(before)] == before
-    assert [line.type for line in after[len(before) :]] == ["claimed"]
+    assert [event.type for event in after[len(before) :]] == ["claimed"]
     assert after[-1].seq > before[-1].seq
     audit(bench)

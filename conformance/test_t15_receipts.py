@@ -1,4 +1,4 @@
-"""T15: every receipt is the hash of what is stored, by a formula that anybody can compute anywhere."""
+"""T15: every receipt is a hash of the stored outcome that any client can recompute."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tessera.queue.models import Receipt
 VECTORS = Path(__file__).parent / "canonical_vectors.json"
 MIB = 1 << 20
 
-# A value as a worker may hand it in, and the one text it has. (RFC 8785 and ECMAScript's Number::toString.)
+# Values and their canonical JSON, according to RFC 8785 and ECMAScript's Number::toString.
 TRICKY: list[tuple[Any, str]] = [
     (1.0, "1"),
     (-0.0, "0"),
@@ -36,14 +36,14 @@ TRICKY: list[tuple[Any, str]] = [
     ({"\ufb33": 1, "\U0001f600": 2, "\u20ac": 3}, '{"\u20ac":3,"\U0001f600":2,"\ufb33":1}'),
     ({"10": 1, "9": 2, "a": 3, "A": 4}, '{"10":1,"9":2,"A":4,"a":3}'),
 ]
-# Values that JSON or JavaScript cannot hold.
-FORMLESS: list[Any] = [
+# Values that JSON or JavaScript cannot represent.
+UNREPRESENTABLE: list[Any] = [
     float("nan"), float("inf"), -float("inf"), "\ud800", {"\udfff": 1}, 2**53, [-(2**53)], {"n": 1e16},
 ]  # fmt: skip
 
 
 def shared_vectors(part: str) -> list[dict[str, Any]]:
-    """The documents that the implementations of canonical JSON share, if they are here."""
+    """Return one section of the shared canonical JSON test vectors, or [] if the file is missing."""
     if not VECTORS.exists():
         return []
     vectors: list[dict[str, Any]] = json.loads(VECTORS.read_text(encoding="utf-8"))[part]
@@ -51,7 +51,7 @@ def shared_vectors(part: str) -> list[dict[str, Any]]:
 
 
 def parsed(vector: dict[str, Any]) -> list[Any]:
-    """A refused document's value, if it has one: most fail as text, before anybody could hand them in."""
+    """Return an invalid vector's value as a one-item list, or [] if it is invalid only as text."""
     if "document" not in vector or vector.get("seen_by_value") is False:
         return []
     try:
@@ -61,17 +61,17 @@ def parsed(vector: dict[str, Any]) -> list[Any]:
 
 
 def submitted(bench: Bench, queue: str, output: Any) -> Receipt:
-    """The receipt of one task that succeeds with an output."""
+    """Run one task to success with `output` and return its receipt."""
     bench.enqueue(queue)
     return bench.ok(bench.claim(queue), output)
 
 
-def by_hand(got: Receipt, output: str, error: str = "null") -> str:
-    """A receipt's hash from the texts of its parts, put together without any encoder."""
-    ok = "true" if got.ok else "false"
+def expected_hash(receipt: Receipt, output: str, error: str = "null") -> str:
+    """Compute a receipt's hash by string concatenation, without a JSON encoder."""
+    ok = "true" if receipt.ok else "false"
     text = (
-        f'{{"error":{error},"fencing_token":{got.fencing_token},"ok":{ok},'
-        f'"output":{output},"task_id":"{got.task_id}"}}'
+        f'{{"error":{error},"fencing_token":{receipt.fencing_token},"ok":{ok},'
+        f'"output":{output},"task_id":"{receipt.task_id}"}}'
     )
     return hashlib.sha256(text.encode()).hexdigest()
 
@@ -82,25 +82,25 @@ def by_hand(got: Receipt, output: str, error: str = "null") -> str:
 def test_a_receipt_is_the_hash_of_its_outcome(bench: Bench, output: Any) -> None:
     """The receipt, the stored result and a recomputation from plain JSON all have the same hash."""
     queue = bench.queue()
-    got = submitted(bench, queue, output)
+    receipt = submitted(bench, queue, output)
     plain = json.dumps(output, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
-    assert got.sha256 == by_hand(got, plain)
-    (result,) = bench.client.results(got.task_id)
-    assert (result.sha256, result.output, result.error, result.ok) == (got.sha256, output, None, True)
-    assert (result.idempotency_key, result.submitted_at) == (got.idempotency_key, got.submitted_at)
+    assert receipt.sha256 == expected_hash(receipt, plain)
+    (result,) = bench.client.results(receipt.task_id)
+    assert (result.sha256, result.output, result.error, result.ok) == (receipt.sha256, output, None, True)
+    assert (result.idempotency_key, result.submitted_at) == (receipt.idempotency_key, receipt.submitted_at)
     audit(bench)
 
 
 def test_failures_have_receipts_too(bench: Bench) -> None:
-    """A failed submit is hashed with its error and whatever output it brought, under its own token."""
+    """A failed submit's receipt covers its error, output and fencing token."""
     queue = bench.queue(max_attempts=3)
     bench.enqueue(queue)
     first = bench.fail(bench.claim(queue), 'line one\nline "two"')
-    assert first.sha256 == by_hand(first, "null", '"line one\\nline \\"two\\""')
+    assert first.sha256 == expected_hash(first, "null", '"line one\\nline \\"two\\""')
     second = bench.fail(bench.claim(queue), "", {"partial": [1.0]})
-    assert second.sha256 == by_hand(second, '{"partial":[1]}', '""')
+    assert second.sha256 == expected_hash(second, '{"partial":[1]}', '""')
     third = bench.ok(bench.claim(queue), {"partial": [1.0]})
-    assert third.sha256 == by_hand(third, '{"partial":[1]}')
+    assert third.sha256 == expected_hash(third, '{"partial":[1]}')
     assert len({first.sha256, second.sha256, third.sha256}) == 3
     audit(bench)
 
@@ -108,30 +108,32 @@ def test_failures_have_receipts_too(bench: Bench) -> None:
 def test_tricky_documents_hash_as_in_any_other_language(bench: Bench) -> None:
     """Numbers, escapes and key order follow RFC 8785, so a receipt computed elsewhere matches."""
     queue = bench.queue()
-    shared = [(json.loads(one["document"]), one["canonical"]) for one in shared_vectors("valid")]
+    shared = [(json.loads(vector["document"]), vector["canonical"]) for vector in shared_vectors("valid")]
     for output, text in TRICKY + shared:
         assert canonical(output) == text
-        got = submitted(bench, queue, output)
-        assert got.sha256 == by_hand(got, text), text
-        (result,) = bench.client.results(got.task_id)
+        receipt = submitted(bench, queue, output)
+        assert receipt.sha256 == expected_hash(receipt, text), text
+        (result,) = bench.client.results(receipt.task_id)
         assert canonical(result.output) == text
     audit(bench)
 
 
-def test_what_has_no_canonical_form_is_refused(bench: Bench) -> None:
-    """NaN, infinities, lone surrogates and integers that JavaScript cannot hold store nothing."""
+def test_values_without_a_canonical_form_are_rejected(bench: Bench) -> None:
+    """NaN, infinities, lone surrogates and integers outside JavaScript's safe range are rejected."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     lease = bench.claim(queue)
-    for output in FORMLESS + [value for one in shared_vectors("refused") for value in parsed(one)]:
+    for output in UNREPRESENTABLE + [
+        value for vector in shared_vectors("refused") for value in parsed(vector)
+    ]:
         with bench.refused("invalid_request", task_id):
             bench.client.submit(task_id, lease.fencing_token, output, bench.name("k"))
     assert bench.ok(lease, str(2**53)).state == "done"
     audit(bench)
 
 
-def test_an_output_may_be_one_mebibyte_and_no_more(bench: Bench) -> None:
-    """The limit counts canonical UTF-8 bytes; one above it is refused and the lease lives on."""
+def test_output_is_limited_to_one_mebibyte(bench: Bench) -> None:
+    """The limit counts canonical UTF-8 bytes. A larger output is rejected and leaves the lease intact."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     lease = bench.claim(queue)
@@ -141,18 +143,18 @@ def test_an_output_may_be_one_mebibyte_and_no_more(bench: Bench) -> None:
     with bench.refused("invalid_request", task_id):
         bench.client.submit(task_id, lease.fencing_token, None, bench.name("k"), ok=False, error="x" * 8_193)
     largest = "x" * (MIB - 2)
-    got = bench.ok(lease, largest)
-    assert got.sha256 == by_hand(got, f'"{largest}"')
+    receipt = bench.ok(lease, largest)
+    assert receipt.sha256 == expected_hash(receipt, f'"{largest}"')
     audit(bench)
 
 
-def test_what_comes_back_is_what_was_hashed(bench: Bench) -> None:
-    """A parent reads its child's output under the same hash that the child was given as a receipt."""
+def test_parent_sees_the_hash_from_the_child_receipt(bench: Bench) -> None:
+    """The output hash in a parent's lease equals the hash in the child's receipt."""
     queue = bench.queue()
     bench.enqueue(queue)
     lease = bench.claim(queue)
     bench.client.split(lease.task_id, lease.fencing_token, [{"brief": {}}])
-    got = bench.ok(bench.claim(queue), {"deep": [{"é": 0.5}]})
+    receipt = bench.ok(bench.claim(queue), {"deep": [{"é": 0.5}]})
     (child,) = bench.claim(queue).children
-    assert (child.output, child.output_sha256) == ({"deep": [{"é": 0.5}]}, got.sha256)
+    assert (child.output, child.output_sha256) == ({"deep": [{"é": 0.5}]}, receipt.sha256)
     audit(bench)

@@ -1,4 +1,4 @@
-"""T17: a task waits for every task it depends on, then sees what became of each."""
+"""T17: a task waits for all its dependencies and then receives their outcomes."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from conformance.receipts import receipt
 from tessera.queue.models import Lease
 
 
-def test_a_dependent_waits_for_every_dependency_and_carries_their_results(bench: Bench) -> None:
-    """It is claimable only when the last dependency has ended, and lists them all, oldest first."""
+def test_dependent_waits_for_all_dependencies_and_gets_their_results(bench: Bench) -> None:
+    """A dependent is claimable once its last dependency ends. Its lease lists them all, oldest first."""
     queue = bench.queue()
     first, second = bench.enqueue(queue, priority=-1), bench.enqueue(queue, priority=-1)
     dependent = bench.enqueue(queue, depends_on=[second, first], priority=1_000)
@@ -23,19 +23,21 @@ def test_a_dependent_waits_for_every_dependency_and_carries_their_results(bench:
     bench.ok(lease, {"from": "second"})
     assert (bench.state(dependent), bench.task(dependent).pending_deps) == ("ready", 0)
     lease = bench.claim(queue)
-    assert [(one.task_id, one.state, one.output) for one in lease.dependencies] == [
+    assert [
+        (dependency.task_id, dependency.state, dependency.output) for dependency in lease.dependencies
+    ] == [
         (first, "done", {"from": "first"}),
         (second, "done", {"from": "second"}),
     ]
-    for one in lease.dependencies:
-        assert one.output_sha256 == receipt(one.task_id, 1, True, one.output, None)
+    for dependency in lease.dependencies:
+        assert dependency.output_sha256 == receipt(dependency.task_id, 1, True, dependency.output, None)
     bench.ok(lease)
     assert bench.story(dependent) == ["enqueued", "dependencies_met", "claimed", "submitted"]
     audit(bench)
 
 
 def test_dead_and_cancelled_dependencies_release_their_dependent(bench: Bench) -> None:
-    """Failure does not hold work back: the dependent starts, sees what happened, and decides."""
+    """Dead and cancelled dependencies unblock a dependent, whose lease shows their states."""
     queue, fragile = bench.queue(), bench.queue(max_attempts=1, **SHORT)
     dead, lapsed = bench.enqueue(fragile), bench.enqueue(fragile)
     cancelled = bench.enqueue(queue, delay_seconds=3_600)
@@ -48,7 +50,9 @@ def test_dead_and_cancelled_dependencies_release_their_dependent(bench: Bench) -
     bench.client.reap()
     lease = bench.claim(queue)
     assert lease.task_id == dependent
-    assert [(one.state, one.output, one.output_sha256) for one in lease.dependencies] == [
+    assert [
+        (dependency.state, dependency.output, dependency.output_sha256) for dependency in lease.dependencies
+    ] == [
         ("dead", None, None),
         ("dead", None, None),
         ("cancelled", None, None),
@@ -57,8 +61,8 @@ def test_dead_and_cancelled_dependencies_release_their_dependent(bench: Bench) -
     audit(bench)
 
 
-def test_a_dependency_that_is_tried_again_still_holds(bench: Bench) -> None:
-    """A failure that is not the last one resolves nothing; neither does a park."""
+def test_retried_or_parked_dependency_still_blocks(bench: Bench) -> None:
+    """A dependency that is parked or will be retried still blocks its dependent."""
     queue = bench.queue()
     dependency = bench.enqueue(queue)
     dependent = bench.enqueue(queue, depends_on=[dependency])
@@ -74,8 +78,8 @@ def test_a_dependency_that_is_tried_again_still_holds(bench: Bench) -> None:
     audit(bench)
 
 
-def test_unknown_dependencies_are_refused(bench: Bench) -> None:
-    """One unknown id among known ones refuses the whole task; nothing is created."""
+def test_unknown_dependencies_are_rejected(bench: Bench) -> None:
+    """One unknown dependency id rejects the task, and nothing is created."""
     queue = bench.queue()
     known, fresh = bench.enqueue(queue), bench.name("task")
     for depends_on in ([bench.name("nobody")], [known, bench.name("nobody")], [fresh]):
@@ -87,8 +91,8 @@ def test_unknown_dependencies_are_refused(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_task_may_have_a_hundred_dependencies_and_no_more(bench: Bench) -> None:
-    """A dependency named twice counts once; the hundred-and-first name is refused."""
+def test_dependencies_are_limited_to_one_hundred(bench: Bench) -> None:
+    """A duplicate dependency counts once, and a list of more than 100 ids is rejected."""
     queue = bench.queue()
     tasks = [bench.enqueue(queue) for _ in range(100)]
     with bench.refused("invalid_request"):
@@ -102,8 +106,8 @@ def test_a_task_may_have_a_hundred_dependencies_and_no_more(bench: Bench) -> Non
     audit(bench)
 
 
-def test_dependencies_that_have_ended_already_do_not_hold(bench: Bench) -> None:
-    """Only open dependencies are pending; with none open the task is ready at once and carries them all."""
+def test_finished_dependencies_do_not_block(bench: Bench) -> None:
+    """A task whose dependencies have all finished is ready immediately and receives their outcomes."""
     queue = bench.queue(max_attempts=1)
     done, dead, cancelled = (bench.enqueue(queue) for _ in range(3))
     bench.ok(bench.claim(queue), "there")
@@ -115,7 +119,7 @@ def test_dependencies_that_have_ended_already_do_not_hold(bench: Bench) -> None:
     free = bench.enqueue(queue, depends_on=[done, dead, cancelled])
     assert (bench.state(free), bench.task(free).pending_deps) == ("ready", 0)
     lease = bench.claim(queue)
-    assert [(one.state, one.output) for one in lease.dependencies] == [
+    assert [(dependency.state, dependency.output) for dependency in lease.dependencies] == [
         ("done", "there"),
         ("dead", None),
         ("cancelled", None),
@@ -123,8 +127,8 @@ def test_dependencies_that_have_ended_already_do_not_hold(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_delay_and_a_dependency_both_hold(bench: Bench) -> None:
-    """A delayed dependent is not claimable when its dependency ends before its time."""
+def test_delay_and_dependency_both_apply(bench: Bench) -> None:
+    """A dependent still waits for its delay if its dependency finishes earlier."""
     queue = bench.queue()
     dependency = bench.enqueue(queue)
     dependent = bench.enqueue(queue, depends_on=[dependency], delay_seconds=2)
@@ -138,36 +142,36 @@ def test_a_delay_and_a_dependency_both_hold(bench: Bench) -> None:
     audit(bench)
 
 
-def test_dependencies_that_end_at_once_release_once(bench: Bench) -> None:
-    """5 dependencies end at the same moment while the dependent is being enqueued: it starts exactly once."""
+def test_concurrently_finishing_dependencies_unblock_once(bench: Bench) -> None:
+    """A task enqueued while its 5 dependencies finish concurrently becomes ready exactly once."""
     queue = bench.queue()
     for _ in range(10):
         for _ in range(5):
             bench.enqueue(queue, kind="first")
         leases = [bench.claim(queue, kinds=["first"]) for _ in range(5)]
-        view = bench.task(_enqueued_while_they_end(bench, leases))
+        view = bench.task(_enqueue_during_submits(bench, leases))
         assert (view.state, view.pending_deps) == ("ready", 0)
         assert bench.story(view.task_id).count("dependencies_met") <= 1
         bench.ok(bench.claim(queue, kinds=["then"]))
     audit(bench)
 
 
-def _enqueued_while_they_end(bench: Bench, leases: list[Lease]) -> str:
-    """The id of a task that depends on all these, enqueued while threads of their own hand them in."""
+def _enqueue_during_submits(bench: Bench, leases: list[Lease]) -> str:
+    """Enqueue a task that depends on the leased tasks while other threads submit them. Return its id."""
     names = [lease.task_id for lease in leases]
 
-    def act(number: int) -> str:
+    def operation(number: int) -> str:
         if number < len(leases):
             return bench.ok(leases[number]).state
         return bench.enqueue(leases[0].queue, kind="then", depends_on=names)
 
-    *states, task_id = together(len(leases) + 1, act)
+    *states, task_id = together(len(leases) + 1, operation)
     assert states == ["done"] * len(leases)
     return task_id
 
 
 def test_a_key_needs_the_queue_of_every_dependency(bench: Bench) -> None:
-    """Depending on a task of a queue outside the grant is forbidden, whatever else the key may do."""
+    """An API key cannot add a dependency on a task in a queue outside its grant."""
     queue, other = bench.queue(), bench.queue()
     theirs = bench.enqueue(other)
     narrow = bench.backend.keyed(queues=[queue])

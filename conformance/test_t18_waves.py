@@ -1,4 +1,4 @@
-"""T18: children of a split may follow one another, so a split can run in waves."""
+"""T18: children of a split can depend on earlier siblings, so a split can run in waves."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from conformance.bench import Bench, brief_of
 
 
 def wave(bench: Bench, queue: str) -> list[str]:
-    """Finish everything that can be claimed now; the names of the parts, in the order of their leases."""
+    """Claim and finish all currently claimable parts, and return their names in claim order."""
     leases = []
     while (lease := bench.client.claim(queue, "surfer", kinds=["part"])) is not None:
         leases.append(lease)
@@ -25,7 +25,9 @@ def parts(*names_and_afters: tuple[str, list[int]]) -> list[dict[str, Any]]:
 
 
 def test_children_run_in_waves(bench: Bench) -> None:
-    """A child with `after` waits for those children and carries their outputs; then the parent merges all."""
+    """A child with `after` waits for those siblings and gets their outputs. The parent then merges them
+    all.
+    """
     queue = bench.queue()
     bench.enqueue(queue, kind="whole")
     lease = bench.claim(queue)
@@ -39,7 +41,7 @@ def test_children_run_in_waves(bench: Bench) -> None:
     assert sorted(wave(bench, queue)) == ["a", "b"]
     assert sorted(wave(bench, queue)) == ["c", "d"]
     last = bench.claim(queue, kinds=["part"])
-    assert [(one.task_id, one.output) for one in last.dependencies] == [
+    assert [(dependency.task_id, dependency.output) for dependency in last.dependencies] == [
         (children[2], {"did": "c"}),
         (children[3], {"did": "d"}),
     ]
@@ -51,8 +53,8 @@ def test_children_run_in_waves(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_chain_runs_one_by_one(bench: Bench) -> None:
-    """Ten children in a row are never claimable two at a time."""
+def test_chained_children_run_one_at_a_time(bench: Bench) -> None:
+    """In a chain of ten children, only one is claimable at a time."""
     queue = bench.queue()
     bench.enqueue(queue, kind="whole")
     lease = bench.claim(queue)
@@ -63,8 +65,8 @@ def test_a_chain_runs_one_by_one(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_wave_goes_on_after_a_dead_or_cancelled_child(bench: Bench) -> None:
-    """What comes after a child that did not succeed still runs, and sees how it ended."""
+def test_wave_continues_after_a_dead_or_cancelled_child(bench: Bench) -> None:
+    """A child still runs after an earlier sibling is dead or cancelled, and sees that sibling's state."""
     queue = bench.queue(max_attempts=1)
     bench.enqueue(queue, kind="whole")
     lease = bench.claim(queue)
@@ -73,14 +75,17 @@ def test_a_wave_goes_on_after_a_dead_or_cancelled_child(bench: Bench) -> None:
     bench.fail(bench.claim(queue, kinds=["part"]))
     bench.client.cancel(children[1], "superfluous")
     last = bench.claim(queue, kinds=["part"])
-    assert [(one.state, one.output) for one in last.dependencies] == [("dead", None), ("cancelled", None)]
+    assert [(dependency.state, dependency.output) for dependency in last.dependencies] == [
+        ("dead", None),
+        ("cancelled", None),
+    ]
     bench.ok(last)
     assert [child.state for child in bench.claim(queue).children] == ["dead", "cancelled", "done"]
     audit(bench)
 
 
-def test_an_index_named_twice_counts_once(bench: Bench) -> None:
-    """A child that names the same earlier child twice waits for it once."""
+def test_duplicate_index_counts_once(bench: Bench) -> None:
+    """A child that lists the same sibling twice in `after` has one pending dependency."""
     queue = bench.queue()
     bench.enqueue(queue, kind="whole")
     lease = bench.claim(queue)
@@ -93,8 +98,8 @@ def test_an_index_named_twice_counts_once(bench: Bench) -> None:
 @pytest.mark.parametrize(
     "afters", [[[0]], [[], [1]], [[], [2], []], [[], [-1]], [[1], [0]], [[], [0, 7]]], ids=str
 )
-def test_only_earlier_children_can_be_waited_for(bench: Bench, afters: list[list[int]]) -> None:
-    """An index that is not an earlier child's refuses the whole split, so no circle can arise."""
+def test_after_accepts_only_earlier_children(bench: Bench, afters: list[list[int]]) -> None:
+    """An index that is not an earlier sibling rejects the whole split, which rules out cycles."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     lease = bench.claim(queue)

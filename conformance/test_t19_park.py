@@ -1,4 +1,4 @@
-"""T19: a park gives a lease back while the task waits for input; it costs nothing and is never lost."""
+"""T19: parking ends a lease without a failure, and the task waits for input."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def park(bench: Bench, queue: str, resume_within: float | None = None) -> TaskVi
 
 
 def test_a_park_ends_the_lease_without_a_failure(bench: Bench) -> None:
-    """The task waits for input, the token is spent, and nothing is counted against the task."""
+    """A parked task waits for input, its token is stale, and no failure is counted."""
     queue = bench.queue(max_attempts=1)
     task_id = bench.enqueue(queue)
     view = park(bench, queue)
@@ -34,8 +34,8 @@ def test_a_park_ends_the_lease_without_a_failure(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_resume_brings_the_task_back_with_its_input(bench: Bench) -> None:
-    """The next lease has a new token and carries the input; a lease that follows carries it again."""
+def test_resume_makes_the_task_ready_with_its_input(bench: Bench) -> None:
+    """After a resume, the next lease has a new token, and every later lease includes the input."""
     queue = bench.queue()
     task_id = bench.enqueue(queue, brief={"ask": True})
     park(bench, queue)
@@ -44,31 +44,31 @@ def test_a_resume_brings_the_task_back_with_its_input(bench: Bench) -> None:
     lease = bench.claim(queue)
     assert (lease.fencing_token, lease.attempts, lease.failures, lease.parks) == (2, 2, 0, 1)
     assert lease.brief == {"ask": True}
-    assert [(given.park, given.input) for given in lease.inputs] == [(1, {"choice": [1, "b"]})]
+    assert [(entry.park, entry.input) for entry in lease.inputs] == [(1, {"choice": [1, "b"]})]
     bench.fail(lease)
     assert bench.claim(queue).inputs == lease.inputs
     assert bench.story(task_id)[:4] == ["enqueued", "claimed", "parked", "resumed"]
     audit(bench)
 
 
-def test_each_park_counts_and_keeps_its_own_input(bench: Bench) -> None:
-    """After several parks the lease carries every input in order, each with the number of its park."""
+def test_each_park_keeps_its_own_input(bench: Bench) -> None:
+    """After several parks, the lease includes every input in order with its park number."""
     queue = bench.queue(max_attempts=1)
     task_id = bench.enqueue(queue)
     inputs = [None, False, "three", {"four": 4}]
-    for number, given in enumerate(inputs, start=1):
+    for number, entry in enumerate(inputs, start=1):
         assert park(bench, queue).parks == number
-        bench.client.resume(task_id, given)
+        bench.client.resume(task_id, entry)
     lease = bench.claim(queue)
     assert (lease.parks, lease.attempts, lease.failures) == (4, 5, 0)
-    assert [(given.park, given.input) for given in lease.inputs] == list(enumerate(inputs, start=1))
-    assert lease.inputs == sorted(lease.inputs, key=lambda given: given.resumed_at)
+    assert [(entry.park, entry.input) for entry in lease.inputs] == list(enumerate(inputs, start=1))
+    assert lease.inputs == sorted(lease.inputs, key=lambda entry: entry.resumed_at)
     assert bench.ok(lease).state == "done"
     audit(bench)
 
 
-def test_a_resume_that_names_an_older_park_is_refused(bench: Bench) -> None:
-    """An answer to an earlier question is never taken for the answer to a later one."""
+def test_resume_for_another_park_is_rejected(bench: Bench) -> None:
+    """An answer to an earlier park is never accepted for a later one."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     park(bench, queue)
@@ -80,12 +80,12 @@ def test_a_resume_that_names_an_older_park_is_refused(bench: Bench) -> None:
     bench.client.resume(task_id, "second", park=2)
     with bench.refused("invalid_state", task_id):
         bench.client.resume(task_id, "twice", park=2)
-    assert [given.input for given in bench.claim(queue).inputs] == ["first", "second"]
+    assert [entry.input for entry in bench.claim(queue).inputs] == ["first", "second"]
     audit(bench)
 
 
 def test_only_a_parked_task_can_be_resumed(bench: Bench) -> None:
-    """Ready, leased, depending and finished tasks refuse an input; an unknown one is not found."""
+    """Resume is `invalid_state` for a task that is not parked, and `not_found` for an unknown task."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     depending = bench.enqueue(queue, depends_on=[task_id])
@@ -103,8 +103,8 @@ def test_only_a_parked_task_can_be_resumed(bench: Bench) -> None:
     audit(bench)
 
 
-def test_only_the_live_lease_may_park(bench: Bench) -> None:
-    """A guessed token, a lapsed lease and an ended one park nothing."""
+def test_parking_requires_a_live_lease(bench: Bench) -> None:
+    """An unissued token, an expired lease and an ended lease cannot park a task."""
     queue = bench.queue(**SHORT)
     task_id = bench.enqueue(queue)
     token = bench.claim(queue).fencing_token
@@ -123,8 +123,8 @@ def test_only_the_live_lease_may_park(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize("notice", ["claim", "reap", "resume"])
-def test_a_parked_task_wakes_when_its_time_is_up(bench: Bench, notice: str) -> None:
-    """With `resume_within` the task comes back by itself, told that it timed out, with no failure counted."""
+def test_park_times_out(bench: Bench, notice: str) -> None:
+    """With `resume_within`, the task resumes itself with a `timed_out` input and no failure."""
     queue = bench.queue(max_attempts=1)
     task_id = bench.enqueue(queue)
     resume_at = park(bench, queue, resume_within=1).resume_at
@@ -139,13 +139,13 @@ def test_a_parked_task_wakes_when_its_time_is_up(bench: Bench, notice: str) -> N
     assert notices[notice]() in (None, "invalid_state") or notice == "reap"
     lease = bench.claim(queue)
     assert (lease.task_id, lease.failures, lease.parks) == (task_id, 0, 1)
-    assert [(given.park, given.input) for given in lease.inputs] == [(1, {"timed_out": True})]
+    assert [(entry.park, entry.input) for entry in lease.inputs] == [(1, {"timed_out": True})]
     assert bench.story(task_id) == ["enqueued", "claimed", "parked", "park_expired", "claimed"]
     audit(bench)
 
 
-def test_an_answer_in_time_stops_the_timer(bench: Bench) -> None:
-    """A task that was resumed before its time is not woken again when that time comes."""
+def test_resume_cancels_the_timeout(bench: Bench) -> None:
+    """A task that was resumed in time is unaffected when its park timeout passes."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     resume_at = park(bench, queue, resume_within=2).resume_at
@@ -155,13 +155,13 @@ def test_an_answer_in_time_stops_the_timer(bench: Bench) -> None:
     bench.pass_until(resume_at)
     bench.client.reap()
     assert bench.state(task_id) == "leased"
-    assert [given.input for given in lease.inputs] == ["in time"]
+    assert [entry.input for entry in lease.inputs] == ["in time"]
     bench.ok(lease)
     audit(bench)
 
 
-def test_a_park_without_a_time_waits_for_ever(bench: Bench) -> None:
-    """No reap and no claim wakes a task that was parked without `resume_within`."""
+def test_park_without_a_timeout_waits_indefinitely(bench: Bench) -> None:
+    """Neither a reap nor a claim resumes a task that was parked without `resume_within`."""
     queue = bench.queue(**SHORT)
     task_id = bench.enqueue(queue)
     park(bench, queue)
@@ -172,19 +172,19 @@ def test_a_park_without_a_time_waits_for_ever(bench: Bench) -> None:
     audit(bench)
 
 
-def test_many_answers_at_once_have_one_winner(bench: Bench) -> None:
-    """8 resumes at the same moment: one input is stored, seven are refused."""
+def test_concurrent_resumes_have_one_winner(bench: Bench) -> None:
+    """Of 8 concurrent resumes, one stores its input and seven are rejected."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     park(bench, queue)
     codes = together(8, lambda n: code_of(lambda: bench.client.resume(task_id, n)))
     assert sorted(map(str, codes)) == ["None"] + ["invalid_state"] * 7
-    assert [given.input for given in bench.claim(queue).inputs] == [codes.index(None)]
+    assert [entry.input for entry in bench.claim(queue).inputs] == [codes.index(None)]
     audit(bench)
 
 
-def test_an_input_that_its_schema_forbids_is_refused(bench: Bench) -> None:
-    """A park may say what its input must look like; anything else leaves the task parked."""
+def test_input_must_match_the_schema(bench: Bench) -> None:
+    """Input that violates the park's schema is rejected, and the task stays parked."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     lease = bench.claim(queue)
@@ -194,5 +194,5 @@ def test_an_input_that_its_schema_forbids_is_refused(bench: Bench) -> None:
         with bench.refused("invalid_request", task_id):
             bench.client.resume(task_id, wrong)
     bench.client.resume(task_id, {"n": 1})
-    assert [given.input for given in bench.claim(queue).inputs] == [{"n": 1}]
+    assert [entry.input for entry in bench.claim(queue).inputs] == [{"n": 1}]
     audit(bench)

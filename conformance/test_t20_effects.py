@@ -1,4 +1,4 @@
-"""T20: splitting never widens what work may change."""
+"""T20: a split never gives a child a broader effect class than its parent."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ EFFECTS = ["read", "write-internal", "write-repo", "public"]
 
 @pytest.mark.parametrize("parent_effect", EFFECTS)
 def test_a_child_is_at_most_as_broad_as_its_parent(bench: Bench, parent_effect: str) -> None:
-    """Narrower and equal children are made; a broader one refuses the whole split and the lease goes on."""
+    """Equal and narrower effect classes are allowed. A broader one rejects the split and keeps the lease."""
     queue = bench.queue()
     task_id = bench.enqueue(queue, effect_class=parent_effect)
     lease = bench.claim(queue)
@@ -25,13 +25,13 @@ def test_a_child_is_at_most_as_broad_as_its_parent(bench: Bench, parent_effect: 
             bench.client.split(task_id, lease.fencing_token, children)
     assert bench.counts(queue) == {"leased": 1}
     children = [{"brief": {}, "effect_class": effect} for effect in allowed] + [{"brief": {}}]
-    made = bench.client.split(task_id, lease.fencing_token, children)
-    assert [bench.task(child).effect_class for child in made] == [*allowed, parent_effect]
+    created = bench.client.split(task_id, lease.fencing_token, children)
+    assert [bench.task(child).effect_class for child in created] == [*allowed, parent_effect]
     audit(bench)
 
 
 def test_narrowing_holds_for_every_generation(bench: Bench) -> None:
-    """A grandchild cannot take back what its parent gave up, though the root had it."""
+    """A grandchild cannot be broader than its parent, even if the root task was."""
     queue = bench.queue()
     bench.enqueue(queue, effect_class="write-repo")
     root = bench.claim(queue)
@@ -47,8 +47,8 @@ def test_narrowing_holds_for_every_generation(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_key_makes_only_children_that_it_may_have_made_itself(bench: Bench) -> None:
-    """A key that holds the parent's effect class but not a narrower one cannot make children of that one."""
+def test_child_effect_class_must_be_in_the_grant(bench: Bench) -> None:
+    """An API key cannot create a child with an effect class that it lacks, even a narrower one."""
     queue = bench.queue()
     task_id = bench.enqueue(queue, effect_class="write-internal")
     key = bench.backend.keyed(queues=[queue], effect_classes=["write-internal"])
@@ -61,8 +61,8 @@ def test_a_key_makes_only_children_that_it_may_have_made_itself(bench: Bench) ->
     audit(bench)
 
 
-def test_a_child_stays_within_its_maker_s_queues_and_kinds(bench: Bench) -> None:
-    """A split reaches no queue and no kind that the key itself does not cover."""
+def test_child_queue_and_kind_must_be_in_the_grant(bench: Bench) -> None:
+    """A split cannot create children in a queue or of a kind that the API key does not cover."""
     queue, other = bench.queue(), bench.queue()
     task_id = bench.enqueue(queue, kind="known")
     key = bench.backend.keyed(queues=[queue], kinds=["known"])
@@ -77,8 +77,8 @@ def test_a_child_stays_within_its_maker_s_queues_and_kinds(bench: Bench) -> None
 
 
 @pytest.mark.parametrize("effect", ["", "READ", "write", "all", 1], ids=repr)
-def test_there_are_only_four_effect_classes(bench: Bench, effect: object) -> None:
-    """Anything else is refused, on a new task and on a child."""
+def test_unknown_effect_classes_are_rejected(bench: Bench, effect: object) -> None:
+    """Enqueue and split both reject an unknown effect class."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     lease = bench.claim(queue)

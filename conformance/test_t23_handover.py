@@ -1,4 +1,4 @@
-"""T23: what a holder says, asks and saves reaches the next one, and short lists tell what goes on."""
+"""T23: notes, answers, progress and checkpoints reach a task's next lease holder."""
 
 from __future__ import annotations
 
@@ -9,16 +9,14 @@ from conformance.bench import PAST_SHORT, Bench
 from tessera.models import Handover, Lease
 
 
-def passed_on(lease: Lease) -> Handover:
-    """What others pass on with a lease."""
+def handover_of(lease: Lease) -> Handover:
+    """Return a lease's handover, asserting that it has one."""
     assert isinstance(lease.handover, Handover)
     return lease.handover
 
 
-def test_a_lapsed_attempt_hands_over(bench: Bench) -> None:
-    """Notes, the answer to a question, the progress and the checkpoint of a lapsed attempt are on the next
-    lease.
-    """
+def test_next_lease_receives_the_handover(bench: Bench) -> None:
+    """After a lease expires, the next lease includes the notes, answers, progress and checkpoint."""
     queue = bench.queue()
     task_id = bench.enqueue(queue, brief={"subject": "Which file"})
     client = bench.client
@@ -27,8 +25,8 @@ def test_a_lapsed_attempt_hands_over(bench: Bench) -> None:
     question = client.ask(task_id, lease.fencing_token, "May I?", answer_schema={"type": "boolean"})
     checkpoint: dict[str, Any] = {"done": [1, 2]}
     client.heartbeat(task_id, lease.fencing_token, progress="halfway", fraction=0.5, checkpoint=checkpoint)
-    (line,) = client.overview(queue).tasks
-    assert (line.title, line.worker, line.open_question) == ("Which file", "first", "May I?")
+    (summary,) = client.overview(queue).tasks
+    assert (summary.title, summary.worker, summary.open_question) == ("Which file", "first", "May I?")
     bench.shorten(lease)
     bench.pass_seconds(PAST_SHORT)
     bench.lengthen(queue)
@@ -36,21 +34,23 @@ def test_a_lapsed_attempt_hands_over(bench: Bench) -> None:
         client.answer(question.question_id, "perhaps")
     client.answer(question.question_id, True, worker="ann")
 
-    told = passed_on(bench.claim(queue, "second", handover=True))
-    assert [note.text for note in told.notes] == ["It is b.py."]
-    assert [(one.question, one.asked_by, one.answer, one.answered_by) for one in told.questions] == [
+    received = handover_of(bench.claim(queue, "second", handover=True))
+    assert [note.text for note in received.notes] == ["It is b.py."]
+    assert [(item.question, item.asked_by, item.answer, item.answered_by) for item in received.questions] == [
         ("May I?", "first", True, "ann")
     ]
-    assert told.progress is not None
-    assert (told.progress.line, told.progress.fraction, told.checkpoint) == ("halfway", 0.5, checkpoint)
-    assert told == client.handover(task_id)
+    assert received.progress is not None
+    assert (received.progress.line, received.progress.fraction, received.checkpoint) == (
+        "halfway",
+        0.5,
+        checkpoint,
+    )
+    assert received == client.handover(task_id)
     audit(bench)
 
 
-def test_the_question_of_a_park_outlives_its_time(bench: Bench) -> None:
-    """A park whose time is up leaves its question open; an answer that comes late is there for every later
-    holder.
-    """
+def test_question_stays_open_after_its_park_times_out(bench: Bench) -> None:
+    """A timed-out park leaves its question open, and a late answer appears in the handover."""
     queue = bench.queue()
     task_id = bench.enqueue(queue)
     lease = bench.claim(queue, "asker")
@@ -66,14 +66,14 @@ def test_the_question_of_a_park_outlives_its_time(bench: Bench) -> None:
     audit(bench)
 
 
-def test_instructions_come_once(bench: Bench) -> None:
-    """A worker gets a queue's instructions with its first lease, and later ones only name their version."""
+def test_instructions_are_sent_once(bench: Bench) -> None:
+    """A worker's first lease includes the queue's instructions. Later leases include only their version."""
     queue = bench.queue()
     bench.client.set_instructions(queue, "Read first.")
     for _ in range(2):
         bench.enqueue(queue)
-    (first,) = passed_on(bench.claim(queue, handover=True)).instructions
+    (first,) = handover_of(bench.claim(queue, handover=True)).instructions
     bench.pass_seconds(0.01)
-    (again,) = passed_on(bench.claim(queue, handover=True)).instructions
+    (again,) = handover_of(bench.claim(queue, handover=True)).instructions
     assert (first.version, first.text, again.version, again.text) == (1, "Read first.", 1, None)
     audit(bench)

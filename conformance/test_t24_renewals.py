@@ -1,4 +1,4 @@
-"""T24: a holder goes on under a new lease, with nobody between and no failure counted."""
+"""T24: a holder can renew its lease atomically, without counting a failure."""
 
 from __future__ import annotations
 
@@ -6,9 +6,10 @@ from conformance.audit import audit
 from conformance.bench import PAST_SHORT, SHORT, Bench
 
 
-def test_work_goes_on_under_a_new_lease(bench: Bench) -> None:
-    """The new lease has a new token and a later hard deadline; task, attempt and checkpoint are the same. The
-    old token opens nothing any more.
+def test_renewal_continues_the_attempt_under_a_new_lease(bench: Bench) -> None:
+    """A renewal issues a new token and hard deadline, and keeps the attempt and the checkpoint.
+
+    The old token becomes stale.
     """
     queue = bench.queue(heartbeat_seconds=2, miss_limit=1, lease_seconds=3)
     task_id = bench.enqueue(queue)
@@ -26,10 +27,8 @@ def test_work_goes_on_under_a_new_lease(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_renewal_whose_answer_was_lost_is_answered_again(bench: Bench) -> None:
-    """The same request gives the same new lease, also when it comes twice more. Once that lease is over, it
-    gives none.
-    """
+def test_renewal_is_idempotent(bench: Bench) -> None:
+    """Repeating a renewal returns the same new lease until that lease ends."""
     queue = bench.queue(**SHORT)
     task_id = bench.enqueue(queue)
     old = bench.claim(queue)

@@ -1,4 +1,4 @@
-"""T26: what a store holds goes into another one, with ids, receipts and idempotency keys."""
+"""T26: export and import move a store's contents, including ids, receipts and idempotency keys."""
 
 from __future__ import annotations
 
@@ -17,33 +17,33 @@ from tessera.queue.models import Lease, Receipt
 KEPT = ("task", "result", "question", "note", "record")
 
 
-def claimed(store: Tessera, queue: str) -> Lease:
-    """The next lease, with what others pass on."""
+def claim(store: Tessera, queue: str) -> Lease:
+    """Claim the next task, including its handover."""
     lease = store.claim(queue, "w", handover=True)
     assert lease is not None
     return lease
 
 
-def filled(store: Tessera, queue: str) -> tuple[dict[str, str], Receipt]:
-    """Tasks in every state by what they are, and the receipt of the one that is done."""
+def populate(store: Tessera, queue: str) -> tuple[dict[str, str], Receipt]:
+    """Create a task in every state. Return their ids by role, and the done task's receipt."""
     store.define_queue(queue, **LONG, max_attempts=1)
     ids = {}
 
-    def one(name: str, **spec: Any) -> Lease:
+    def enqueue_and_claim(name: str, **spec: Any) -> Lease:
         ids[name] = store.enqueue(
             {"queue": queue, "kind": "k", "brief": {}, "task_id": f"{queue}-{name}", **spec}
         )
-        return claimed(store, queue)
+        return claim(store, queue)
 
-    lease = one("done", brief={"picture": store.put_blob(queue.encode())})
+    lease = enqueue_and_claim("done", brief={"picture": store.put_blob(queue.encode())})
     receipt = store.submit(lease.task_id, lease.fencing_token, {"n": 1}, f"{queue}-done")
-    lease = one("dead")
+    lease = enqueue_and_claim("dead")
     store.submit(lease.task_id, lease.fencing_token, None, f"{queue}-dead", ok=False, error="a bug")
-    lease = one("parked")
+    lease = enqueue_and_claim("parked")
     store.park(lease.task_id, lease.fencing_token, "Which one?", input_schema={"type": "integer"})
-    lease = one("parent")
+    lease = enqueue_and_claim("parent")
     (ids["child"],) = store.split(lease.task_id, lease.fencing_token, [{"brief": {"part": 1}}])
-    lease = claimed(store, queue)
+    lease = claim(store, queue)
     store.heartbeat(lease.task_id, lease.fencing_token, checkpoint={"page": 3})
     ids["after"] = store.enqueue(
         queue=queue, kind="k", brief={"title": "Then"}, depends_on=[ids["parent"]], uses=["api"]
@@ -56,17 +56,18 @@ def filled(store: Tessera, queue: str) -> tuple[dict[str, str], Receipt]:
 
 
 def kept(lines: Iterator[dict[str, Any]]) -> list[dict[str, Any]]:
-    """What is the same in every store: all but the state of a task whose lease did not travel."""
+    """Return the export lines that an import preserves, ignoring state because leases are not exported."""
     return [{**line, "state": None} for line in lines if line["type"] in KEPT]
 
 
-def test_work_goes_on_in_another_store(bench: Bench, tmp_path: Path) -> None:
-    """Replays are answered, questions too; a parent comes back when its child is done there. An import that
-    was cut short is begun again, and makes nothing twice.
+def test_work_continues_in_another_store(bench: Bench, tmp_path: Path) -> None:
+    """Replays, parks and splits keep working after an import.
+
+    An interrupted import can be repeated without creating duplicates.
     """
     queue = bench.name("moved")
     with tessera.open(str(tmp_path / "one.db")) as store:
-        ids, receipt = filled(store, queue)
+        ids, receipt = populate(store, queue)
         lines = list(store.export(blobs=True))
     with pytest.raises(InvalidRequest, match="before the export's end"):
         bench.client.import_lines(lines[: len(lines) // 2])
@@ -81,12 +82,12 @@ def test_work_goes_on_in_another_store(bench: Bench, tmp_path: Path) -> None:
     with tessera.open(str(tmp_path / "two.db")) as store:
         store.import_lines(bench.client.export([queue]))
         assert store.verify().findings == []
-    goes_on(bench.client, queue, ids, receipt)
+    finish_imported_work(bench.client, queue, ids, receipt)
     bench.counts(queue)
 
 
-def goes_on(store: Tessera, queue: str, ids: dict[str, str], receipt: Receipt) -> None:
-    """All that was left to do is done here."""
+def finish_imported_work(store: Tessera, queue: str, ids: dict[str, str], receipt: Receipt) -> None:
+    """Check that the imported tasks can be replayed, resumed and finished."""
     replay = store.submit(ids["done"], receipt.fencing_token, None, receipt.idempotency_key)
     assert (replay.sha256, replay.submitted_at, replay.replayed) == (
         receipt.sha256,
@@ -94,42 +95,42 @@ def goes_on(store: Tessera, queue: str, ids: dict[str, str], receipt: Receipt) -
         True,
     )
     assert store.get_blob(store.task(ids["done"]).brief["picture"]) == queue.encode()
-    child = claimed(store, queue)
+    child = claim(store, queue)
     assert (child.task_id, child.handover.checkpoint) == (ids["child"], {"page": 3})
     assert child.fencing_token > 1
     store.submit(child.task_id, child.fencing_token, "part", f"{queue}-child")
-    parent = claimed(store, queue)
+    parent = claim(store, queue)
     assert (parent.task_id, parent.children[0].output) == (ids["parent"], "part")
     store.submit(parent.task_id, parent.fencing_token, "whole", f"{queue}-parent")
-    after = claimed(store, queue)
+    after = claim(store, queue)
     assert (after.task_id, after.dependencies[0].output) == (ids["after"], "whole")
     assert {note.text for note in after.handover.notes} == {"It is b.py.", "Read first."}
     assert store.resume(ids["parked"], 7).state == "ready"
 
 
-def test_another_task_keeps_its_id(bench: Bench, tmp_path: Path) -> None:
-    """A task that only has the same id is told, and gets none of the other's results."""
+def test_import_skips_a_conflicting_task_id(bench: Bench, tmp_path: Path) -> None:
+    """An imported task whose id belongs to another task is reported and skipped, along with its results."""
     queue = bench.queue()
     own = bench.enqueue(queue, task_id=bench.name("t"))
     with tessera.open(str(tmp_path / "one.db")) as store:
         store.define_queue(queue)
         store.enqueue(queue=queue, kind="k", brief={"other": 1}, task_id=own)
-        store.submit(own, claimed(store, queue).fencing_token, 1, bench.name("k"))
+        store.submit(own, claim(store, queue).fencing_token, 1, bench.name("k"))
         done = bench.client.import_lines(store.export())
     assert done.passed_over[own] == "another task has this id"
     assert (bench.state(own), bench.client.results(own)) == ("ready", [])
     assert bench.claim(queue).task_id == own
 
 
-def test_settings_and_removed_tasks_arrive(bench: Bench, tmp_path: Path) -> None:
-    """A removed task's id stays taken. A replay gets the first receipt, also if the output was removed."""
+def test_settings_and_removed_tasks_are_imported(bench: Bench, tmp_path: Path) -> None:
+    """A removed task's id stays reserved, and replays return the original receipt even without the output."""
     removed, emptied = bench.name("removed"), bench.name("emptied")
     with tessera.open(str(tmp_path / "one.db")) as store:
         receipts = []
         for queue, task_id in ((removed, removed), (emptied, emptied), (emptied, bench.name("newest"))):
             store.define_queue(queue)
             store.enqueue(queue=queue, kind="k", brief={}, task_id=task_id)
-            receipts.append(store.submit(task_id, claimed(store, queue).fencing_token, 1, f"{task_id}-key"))
+            receipts.append(store.submit(task_id, claim(store, queue).fencing_token, 1, f"{task_id}-key"))
         store.put_record(removed, "k", 1)
         store.put_record(removed, "k", 2, 1)
         for what, name in (("tasks", removed), ("outputs", emptied), ("records", removed)):
@@ -160,23 +161,21 @@ def test_settings_and_removed_tasks_arrive(bench: Bench, tmp_path: Path) -> None
     assert [entry["type"] for entry in in_format_1] == ["task", "task"]
 
 
-def test_a_task_waits_for_a_successor_that_comes_later(bench: Bench, tmp_path: Path) -> None:
-    """After a requeue, a task can depend on a younger one."""
+def test_dependency_on_a_newer_successor_is_imported(bench: Bench, tmp_path: Path) -> None:
+    """A dependency on a newer task, which a requeue can create, survives an import."""
     queue = bench.name("lineage")
     first, second, total = (bench.name(name) for name in ("first", "second", "total"))
     with tessera.open(str(tmp_path / "one.db")) as store:
         store.define_queue(queue, **LONG, max_attempts=1)
         for task_id, depends_on in ((first, []), (second, []), (total, [first, second])):
             store.enqueue(queue=queue, kind="k", brief={}, task_id=task_id, depends_on=depends_on)
-        store.submit(
-            first, claimed(store, queue).fencing_token, None, f"{first}-key", ok=False, error="a bug"
-        )
+        store.submit(first, claim(store, queue).fencing_token, None, f"{first}-key", ok=False, error="a bug")
         successor = store.requeue(first)
-        store.submit(second, claimed(store, queue).fencing_token, 2, f"{second}-key")
+        store.submit(second, claim(store, queue).fencing_token, 2, f"{second}-key")
         assert bench.client.import_lines(store.export()).passed_over == {}
-    lease = claimed(bench.client, queue)
+    lease = claim(bench.client, queue)
     assert lease.task_id == successor
     bench.idle(queue)
     bench.client.submit(successor, lease.fencing_token, 1, f"{successor}-key")
-    assert [one.output for one in claimed(bench.client, queue).dependencies] == [1, 2]
+    assert [item.output for item in claim(bench.client, queue).dependencies] == [1, 2]
     bench.counts(queue)

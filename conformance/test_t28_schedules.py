@@ -1,4 +1,4 @@
-"""T28: a schedule makes one task for each of its slots, by the wall clock."""
+"""T28: a schedule creates one task for each of its wall-clock slots."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from datetime import datetime, timedelta
 from conformance.audit import audit
 from conformance.bench import Bench, code_of, together
 
-FAR = 10_000_000  # seconds between two slots, so that none comes during a test
+FAR = 10_000_000  # an interval in seconds so long that no slot is due during a test
 
 
-def test_each_slot_has_one_task_however_many_look(bench: Bench) -> None:
-    """Claims and reaps meet the slots of every second. Each slot has one task, under the slot's id."""
+def test_each_slot_creates_one_task(bench: Bench) -> None:
+    """Concurrent claims and reaps create exactly one task per slot, with the slot's id."""
     queue = bench.queue()
     task = {"queue": queue, "kind": "work", "brief": {"do": "it"}, "priority": 3}
     schedule = bench.client.define_schedule(
@@ -21,20 +21,20 @@ def test_each_slot_has_one_task_however_many_look(bench: Bench) -> None:
         bench.pass_seconds(1.3)
         together(4, lambda n: bench.client.claim(queue, "w") if n % 2 else bench.client.reap())
     bench.client.pause_schedule(schedule.name)
-    made = bench.tasks(queue)
-    ids = [task.task_id for task in made]
+    created = bench.tasks(queue)
+    ids = [task.task_id for task in created]
     assert schedule.next_at is not None
     first = datetime.fromisoformat(schedule.next_at)
     slots = [first + timedelta(seconds=number) for number in range(len(ids))]
     assert sorted(ids) == [f"{schedule.name}:{slot:%Y-%m-%dT%H:%M:%SZ}" for slot in slots]
     assert len(ids) >= 2
-    assert len([line for line in bench.log() if line.type == "enqueued"]) == len(ids)
-    assert (made[0].brief, made[0].priority) == ({"do": "it"}, 3)
+    assert len([event for event in bench.log() if event.type == "enqueued"]) == len(ids)
+    assert (created[0].brief, created[0].priority) == ({"do": "it"}, 3)
     audit(bench)
 
 
-def test_a_run_that_has_not_ended(bench: Bench) -> None:
-    """The next task waits for its end, is not made, takes its place, or goes beside it, as is wished."""
+def test_overlap_policies(bench: Bench) -> None:
+    """If the previous run is unfinished, the next waits, is skipped, cancels it or runs alongside it."""
     queue = bench.queue()
     task = {"queue": queue, "kind": "work", "brief": {}}
     twice = {}
@@ -45,13 +45,13 @@ def test_a_run_that_has_not_ended(bench: Bench) -> None:
         twice[overlap] = [bench.client.run_schedule(name) for _ in range(2)]
     assert bench.task(twice["wait"][1]).depends_on == [twice["wait"][0]]
     assert twice["skip"][0] == twice["skip"][1]
-    assert [bench.state(one) for one in twice["cancel"]] == ["cancelled", "ready"]
-    assert [bench.state(one) for one in twice["allow"]] == ["ready", "ready"]
+    assert [bench.state(item) for item in twice["cancel"]] == ["cancelled", "ready"]
+    assert [bench.state(item) for item in twice["allow"]] == ["ready", "ready"]
     audit(bench)
 
 
-def test_a_schedule_is_changed_in_part_and_removed(bench: Bench) -> None:
-    """What is left out stays. What cannot be is refused and changes nothing."""
+def test_schedule_can_be_updated_and_removed(bench: Bench) -> None:
+    """An update keeps omitted fields. An invalid update is rejected and changes nothing."""
     queue, other, name = bench.queue(), bench.queue(), bench.name("s")
     task = {"queue": queue, "kind": "work", "brief": {"do": "it"}, "priority": 3}
     bench.client.define_schedule(name, task=task, every_seconds=FAR, missed="none")
@@ -78,13 +78,13 @@ def test_a_schedule_is_changed_in_part_and_removed(bench: Bench) -> None:
     assert bench.client.pause_schedule(name).next_at is None
     assert bench.client.resume_schedule(name) == changed
     bench.client.remove_schedule(name)
-    assert name not in [one.name for one in bench.client.schedules()]
+    assert name not in [item.name for item in bench.client.schedules()]
     assert code_of(lambda: bench.client.run_schedule(name)) == "not_found"
     audit(bench)
 
 
-def test_what_overlaps_is_found_behind_cancelled_and_requeued_tasks(bench: Bench) -> None:
-    """However many there are."""
+def test_overlap_is_detected_past_cancelled_and_requeued_runs(bench: Bench) -> None:
+    """The unfinished run is found however many runs were cancelled or requeued since."""
     queue, name = bench.queue(), bench.name()
     bench.client.define_schedule(name, task={"queue": queue, "kind": "k", "brief": {}}, cron="0 0 29 2 *")
     first, *between = (bench.client.run_schedule(name) for _ in range(12))

@@ -1,4 +1,4 @@
-"""T29: what is older than its term goes, and what stays of it answers and proves."""
+"""T29: data is removed after its retention period, and removed tasks keep verifiable receipts."""
 
 from __future__ import annotations
 
@@ -11,25 +11,27 @@ from conformance.bench import Bench
 from tessera.retention.models import KeptReceipt, RemovedTaskView
 
 
-def root_by(task: RemovedTaskView, receipt: KeptReceipt) -> bytes:
-    """The root that a proof leads to, by RFC 9162 (section 2.1.3.2) alone."""
+def merkle_root(task: RemovedTaskView, receipt: KeptReceipt) -> bytes:
+    """Compute the Merkle root from an inclusion proof, following RFC 9162 section 2.1.3.2."""
     words = f"{task.task_id} {receipt.fencing_token} {receipt.state} {receipt.at} {receipt.sha256 or '-'}"
-    found, place, last = hashlib.sha256(b"\0" + words.encode()).digest(), receipt.leaf, task.size - 1
-    for one in map(bytes.fromhex, receipt.proof):
-        if place & 1 or place == last:
-            found = hashlib.sha256(b"\1" + one + found).digest()
-            while place and not place & 1:
-                place, last = place >> 1, last >> 1
+    found, index, last = hashlib.sha256(b"\0" + words.encode()).digest(), receipt.leaf, task.size - 1
+    for sibling in map(bytes.fromhex, receipt.proof):
+        if index & 1 or index == last:
+            found = hashlib.sha256(b"\1" + sibling + found).digest()
+            while index and not index & 1:
+                index, last = index >> 1, last >> 1
         else:
-            found = hashlib.sha256(b"\1" + found + one).digest()
-        place, last = place >> 1, last >> 1
+            found = hashlib.sha256(b"\1" + found + sibling).digest()
+        index, last = index >> 1, last >> 1
     assert last == 0
     return found
 
 
-def test_a_removed_task_still_answers(bench: Bench) -> None:
-    """A replay gets the first receipt, an id does not run twice, a late holder is refused, costs stay, and
-    the receipts lead to the signed root. What something unfinished needs, stays.
+def test_removed_task_keeps_its_guarantees(bench: Bench) -> None:
+    """A removed task still replays its receipt, reserves its id and rejects stale tokens.
+
+    Its costs are kept, and its receipts verify against the signed root. Tasks that unfinished work depends on
+    are not removed.
     """
     client, queue, other = bench.client, bench.queue(max_attempts=1), bench.queue()
     done, needed = bench.enqueue(queue), bench.enqueue(queue)
@@ -48,7 +50,7 @@ def test_a_removed_task_still_answers(bench: Bench) -> None:
         bench.ok(bench.claim(queue))
     newest = bench.enqueue(other, priority=-1)
     bench.enqueue(last := bench.queue())
-    bench.ok(bench.claim(last))  # the last result of all stays, for its number
+    bench.ok(bench.claim(last))  # the newest result is always kept, so that its id is not reused
     costs = client.costs(queue)
 
     assert client.expired("tasks", queue, 0).number == 5
@@ -68,8 +70,8 @@ def test_a_removed_task_still_answers(bench: Bench) -> None:
             client.submit(task_id, 1, None, f"another-{task_id}")
         view = client.removed_task(task_id)
         assert (view.task_id, view.queue) == (task_id, queue)
-        for one in view.receipts:
-            assert b64encode(root_by(view, one)).decode() == view.signed_root.splitlines()[2]
+        for item in view.receipts:
+            assert b64encode(merkle_root(view, item)).decode() == view.signed_root.splitlines()[2]
     bench.idle(queue)
     with bench.refused("idempotency_conflict", newest):
         client.submit(newest, 1, None, receipt.idempotency_key)
@@ -78,9 +80,10 @@ def test_a_removed_task_still_answers(bench: Bench) -> None:
     audit(bench)
 
 
-def test_each_sort_has_its_term(bench: Bench) -> None:
-    """Outputs, lines of the log, items of a feed and replaced versions go by terms of their own, and nothing
-    else does. Without a term all of it is kept.
+def test_each_data_type_has_its_own_retention(bench: Bench) -> None:
+    """Outputs, events, feed items and old versions each have their own retention period.
+
+    Nothing is removed unless a period is set.
     """
     client, queue, name = bench.client, bench.queue(), bench.name("kept")
     task_id = bench.enqueue(queue)
@@ -97,9 +100,9 @@ def test_each_sort_has_its_term(bench: Bench) -> None:
     assert client.remove_expired() == 0
 
     terms: list[tuple[str, str]] = [("outputs", queue), ("items", name), ("records", name), ("objects", name)]
-    for what, of in terms:
-        assert client.expired(what, of, 0).number > 0
-        client.set_retention(what, of, 0)
+    for what, target in terms:
+        assert client.expired(what, target, 0).number > 0
+        client.set_retention(what, target, 0)
     assert client.remove_expired() == 1 + 2 + 2 + 3
     (result,) = client.results(task_id)
     assert (result.output, result.sha256, result.error) == (
@@ -108,15 +111,15 @@ def test_each_sort_has_its_term(bench: Bench) -> None:
         "removed by retention: its receipt is kept",
     )
     assert [item.payload for item in client.poll_feed(name).items] == [2]
-    assert [one.version for one in client.record_history(name, "key").versions] == [3]
-    assert [one.version for one in client.object_history(name, "key").versions] == [4]
+    assert [entry.version for entry in client.record_history(name, "key").versions] == [3]
+    assert [entry.version for entry in client.object_history(name, "key").versions] == [4]
     assert client.get_blob(blob) == b"third"
     with bench.refused("not_found"):
         client.get_blob(first.sha256)
     client.set_retention("events", queue, 0)
     assert client.remove_expired() > 0
-    assert [line.type for line in bench.log() if line.queue == queue and line.task_id] == []
-    told: Any = {(one.what, one.name): one.days for one in client.retention().terms}
-    assert told["records", name] == 0
-    for what, of in [*terms, ("events", queue)]:
-        assert client.set_retention(what, of, None).days is None
+    assert [event.type for event in bench.log() if event.queue == queue and event.task_id] == []
+    periods: Any = {(entry.what, entry.name): entry.days for entry in client.retention().terms}
+    assert periods["records", name] == 0
+    for what, target in [*terms, ("events", queue)]:
+        assert client.set_retention(what, target, None).days is None

@@ -1,6 +1,4 @@
-"""T30: no more tasks start than limits allow, whoever asks and however leases end, and those that may start
-do.
-"""
+"""T30: limits are never exceeded, and they block only the tasks that they apply to."""
 
 from __future__ import annotations
 
@@ -18,15 +16,15 @@ ENDS = {"submitted", "released", "retry_scheduled", "dead_lettered", "cancelled"
 
 
 def work(client: Tessera, queue: str, worker: int) -> None:
-    """Claim, and end each lease in some way, until nothing is left."""
-    chance, misses = Random(worker), 0
+    """Claim tasks and end each lease in a random way until no work is left."""
+    rng, misses = Random(worker), 0
     while misses < 60 and client.backlog(queue).ready + client.backlog(queue).leased:
         lease = client.claim(queue, f"worker-{worker}")
         if lease is None:
             misses += 1
             continue
         task_id, token = lease.task_id, lease.fencing_token
-        match chance.randrange(12):
+        match rng.randrange(12):
             case 0 | 1:
                 client.release(task_id, token)
             case 2:
@@ -38,22 +36,23 @@ def work(client: Tessera, queue: str, worker: int) -> None:
 
 
 def most_leased(log: Iterable[Event], groups: Mapping[str, Sequence[str]]) -> Counter[str]:
-    """How many tasks of each group were leased at once, by the log; `groups` has those of each task."""
+    """Return each group's peak number of concurrent leases. `groups` maps task ids to their groups."""
     held: Counter[str] = Counter()
-    most: Counter[str] = Counter()
-    for line in log:
-        failed = line.type == "submitted" and line.data == {"ok": False}  # the next line tells what follows
-        ended = line.type in ENDS and line.fencing_token is not None and not failed
-        for name in groups.get(line.task_id or "", ()):
-            held[name] += (line.type == "claimed") - ended
-            most[name] = max(most[name], held[name])
+    peak: Counter[str] = Counter()
+    for event in log:
+        failed = event.type == "submitted" and event.data == {"ok": False}  # the next event ends the lease
+        ended = event.type in ENDS and event.fencing_token is not None and not failed
+        for name in groups.get(event.task_id or "", ()):
+            held[name] += (event.type == "claimed") - ended
+            peak[name] = max(peak[name], held[name])
     assert not +held
-    return most
+    return peak
 
 
 def test_limits_hold_while_workers_race(bench: Bench) -> None:
-    """8 workers claim and end 80 tasks of four accounts in every way. The log has no instant at which an
-    account, or the queue, had more leases than it may; and everything is done in the end.
+    """Queue and account concurrency limits hold while 8 workers process 80 tasks of four accounts.
+
+    Leases end in various ways, and every task finishes.
     """
     queue = bench.queue(max_attempts=20, backoff_base_seconds=0)
     bench.client.define_limit(queue, at_once=5)
@@ -64,15 +63,15 @@ def test_limits_hold_while_workers_race(bench: Bench) -> None:
         groups[bench.enqueue(queue, uses=[account])] = (queue, account)
     together(WORKERS, lambda worker: work(bench.client, queue, worker))
     work(bench.client, queue, WORKERS)
-    most = most_leased(bench.log(), groups)
-    assert most.pop(queue) <= 5
-    assert max(most.values()) <= 2
+    peak = most_leased(bench.log(), groups)
+    assert peak.pop(queue) <= 5
+    assert max(peak.values()) <= 2
     assert bench.counts(queue).keys() <= {"done", "cancelled"}
     audit(bench)
 
 
-def test_each_in_turn(bench: Bench) -> None:
-    """Among tasks of one priority those of one customer do not keep the others waiting."""
+def test_resources_are_served_round_robin(bench: Bench) -> None:
+    """At equal priority, one customer's backlog does not starve other customers."""
     queue = bench.queue()
     customers = {bench.enqueue(queue, uses=["customer:a"]): "a" for _ in range(6)}
     customers[bench.enqueue(queue, uses=["customer:b"])] = "b"
@@ -82,9 +81,10 @@ def test_each_in_turn(bench: Bench) -> None:
     audit(bench)
 
 
-def test_a_pause_and_a_minute(bench: Bench) -> None:
-    """What a provider refuses is paused by the worker that was refused; other tasks go on. An empty queue
-    says how many tasks are held back.
+def test_resource_pause_and_rate_limit(bench: Bench) -> None:
+    """A worker can pause a throttled resource while other tasks continue.
+
+    Tasks blocked by a pause or a rate limit are reported as held back.
     """
     queue = bench.queue()
     for _ in range(2):
@@ -107,14 +107,14 @@ def test_a_pause_and_a_minute(bench: Bench) -> None:
     audit(bench)
 
 
-def test_what_a_task_has_alone(bench: Bench) -> None:
-    """Nobody works in a folder that another task has alone, in one inside it, or in one around it."""
+def test_exclusive_lock_covers_parents_and_children(bench: Bench) -> None:
+    """An exclusive lock on a path blocks locks on its parent and child paths."""
     queue = bench.queue()
     names = {}
     for place in ("path:src/api", "path:src", "path:docs", "path:src/api/v1"):
         names[bench.enqueue(queue, alone=[place])] = place
     first, beside = bench.claim(queue), bench.claim(queue)
-    assert [names[one.task_id] for one in (first, beside)] == ["path:src/api", "path:docs"]
+    assert [names[item.task_id] for item in (first, beside)] == ["path:src/api", "path:docs"]
     bench.idle(queue)
     bench.ok(first)
     around = bench.claim(queue)
@@ -126,7 +126,7 @@ def test_what_a_task_has_alone(bench: Bench) -> None:
 
 
 def test_a_lock_excludes_what_is_used_inside(bench: Bench) -> None:
-    """A task that only uses something inside a locked path waits; one that uses a path around it does not."""
+    """A lock on a path blocks tasks that use a child path, but not tasks that use a parent path."""
     queue = bench.queue()
     bench.enqueue(queue, alone=["path:src/api"])
     lock = bench.claim(queue)
@@ -139,7 +139,7 @@ def test_a_lock_excludes_what_is_used_inside(bench: Bench) -> None:
 
 
 def test_a_waiting_lock_is_reserved(bench: Bench) -> None:
-    """No younger task starts inside a path that a task waits for, until that task has run or is gone."""
+    """A task waiting for a path lock blocks newer tasks inside that path until it runs or is cancelled."""
     queue = bench.queue()
     bench.enqueue(queue, alone=["path:src/a"])
     running = bench.claim(queue)
@@ -159,7 +159,7 @@ def test_a_waiting_lock_is_reserved(bench: Bench) -> None:
 
 
 def test_many_tasks_behind_one_lock(bench: Bench) -> None:
-    """300 blocked tasks do not keep a claim from the free one behind them."""
+    """A claim finds the one available task behind 300 blocked tasks."""
     queue = bench.queue()
     bench.enqueue(queue, alone=["path:src"])
     bench.claim(queue)

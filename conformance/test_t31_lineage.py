@@ -1,4 +1,4 @@
-"""T31: a requeued task keeps its place in the workflow. (spec.md §5, requeue.)"""
+"""T31: a requeued task keeps its place in the workflow (spec.md §5, requeue)."""
 
 from __future__ import annotations
 
@@ -10,30 +10,32 @@ from tessera.queue.models import Outcome
 
 
 def outcomes(listed: list[Outcome]) -> list[Any]:
-    """The output of each task that is done, and the state of any other."""
-    return [one.output if one.state == "done" else one.state for one in listed]
+    """Return the output of each done task, and the state of every other task."""
+    return [item.output if item.state == "done" else item.state for item in listed]
 
 
 def split(bench: Bench, queue: str, kinds: str) -> tuple[str, list[str]]:
-    """A task of kind `parent` that waits for one child of each one-letter kind."""
+    """Create a parent with one child per letter in `kinds`. Return the parent's id and the children's ids."""
     parent = bench.enqueue(queue, kind="parent")
     lease = bench.claim(queue, kinds=["parent"])
-    children = bench.client.split(parent, lease.fencing_token, [{"brief": {}, "kind": one} for one in kinds])
+    children = bench.client.split(
+        parent, lease.fencing_token, [{"brief": {}, "kind": item} for item in kinds]
+    )
     return parent, children
 
 
 def finish(bench: Bench, queue: str, kind: str) -> None:
-    """Complete the task of a kind, with the kind as its output."""
+    """Complete the next task of a kind, with the kind as its output."""
     bench.ok(bench.claim(queue, kinds=[kind]), kind)
 
 
 def kill(bench: Bench, queue: str, kind: str) -> None:
-    """Fail the task of a kind; the queue allows one attempt."""
+    """Fail the next task of a kind. In a queue that allows one attempt, the task becomes dead."""
     bench.fail(bench.claim(queue, kinds=[kind]))
 
 
 def test_a_successor_inherits_dependencies(bench: Bench) -> None:
-    """It gets their outputs through any number of requeues, and the dead task does not change."""
+    """A successor gets the dependencies' outputs after any number of requeues. The dead task is unchanged."""
     queue = bench.queue(max_attempts=1)
     inputs = [bench.enqueue(queue, kind=kind) for kind in "abc"]
     total = bench.enqueue(queue, kind="sum", depends_on=inputs)
@@ -54,7 +56,7 @@ def test_a_successor_inherits_dependencies(bench: Bench) -> None:
 
 
 def test_a_successor_inherits_children_inputs_and_checkpoint(bench: Bench) -> None:
-    """A parent that died at its merge resumes there. Only `from_scratch` starts it over."""
+    """A parent that died while merging resumes at the merge, unless it is requeued with `from_scratch`."""
     queue = bench.queue(max_attempts=1)
     parent, children = split(bench, queue, "ab")
     finish(bench, queue, "a")
@@ -72,7 +74,7 @@ def test_a_successor_inherits_children_inputs_and_checkpoint(bench: Bench) -> No
     bench.client.park(second, lease.fencing_token, "really?")
     bench.client.resume(second, "sure")
     lease = bench.claim(queue)
-    assert [(one.park, one.input) for one in lease.inputs] == [(1, "yes"), (2, "sure")]
+    assert [(item.park, item.input) for item in lease.inputs] == [(1, "yes"), (2, "sure")]
     bench.fail(lease)
 
     bench.client.requeue(second, from_scratch=True)
@@ -82,7 +84,7 @@ def test_a_successor_inherits_children_inputs_and_checkpoint(bench: Bench) -> No
 
 
 def test_a_successor_replaces_a_dead_child(bench: Bench) -> None:
-    """The waiting parent waits for it too, and finds it in the dead child's position."""
+    """A waiting parent waits for a dead child's successor, which takes that child's position."""
     queue = bench.queue(max_attempts=1)
     parent, (first, dead, last) = split(bench, queue, "abc")
     kill(bench, queue, "b")
@@ -99,7 +101,7 @@ def test_a_successor_replaces_a_dead_child(bench: Bench) -> None:
 
 
 def test_a_successor_replaces_a_dead_dependency(bench: Bench) -> None:
-    """A dependent that still waits now waits for it. One that was already released keeps the dead task."""
+    """A waiting dependent switches to the successor. An already unblocked dependent keeps the dead task."""
     queue = bench.queue(max_attempts=1)
     dead, other = bench.enqueue(queue, kind="a"), bench.enqueue(queue, kind="b")
     waiting = bench.enqueue(queue, kind="waiting", depends_on=[dead, other])
@@ -117,7 +119,7 @@ def test_a_successor_replaces_a_dead_dependency(bench: Bench) -> None:
 
 
 def test_a_parked_parent_waits_for_a_requeued_child(bench: Bench) -> None:
-    """The child's end does not end the park, and the answer does not end the wait for the child."""
+    """A parked parent with a requeued child needs both an answer and the child's result to become ready."""
     queue = bench.queue(max_attempts=1)
     parent, children = split(bench, queue, "ab")
     kill(bench, queue, "a")
@@ -132,12 +134,12 @@ def test_a_parked_parent_waits_for_a_requeued_child(bench: Bench) -> None:
     finish(bench, queue, "b")
 
     lease = bench.claim(queue)
-    assert (outcomes(lease.children), [one.input for one in lease.inputs]) == (["a", "b"], ["yes"])
+    assert (outcomes(lease.children), [item.input for item in lease.inputs]) == (["a", "b"], ["yes"])
     audit(bench)
 
 
 def test_a_dead_child_and_its_dead_parent_are_requeued_in_any_order(bench: Bench) -> None:
-    """Together, or the child first: the parent's successor waits for the child's."""
+    """The parent's successor waits for the child's, whether they are requeued together or child first."""
     for at_once in (True, False):
         queue = bench.queue(max_attempts=1)
         parent, (dead, _) = split(bench, queue, "ab")
@@ -155,7 +157,9 @@ def test_a_dead_child_and_its_dead_parent_are_requeued_in_any_order(bench: Bench
 
 
 def test_downstream_failures_are_requeued_on_request(bench: Bench) -> None:
-    """Dead parents and dependents follow, transitively; tasks that succeeded or were dismissed do not."""
+    """`downstream` also requeues dead parents and dependents, transitively, but not done or dismissed
+    tasks.
+    """
     queue = bench.queue(max_attempts=1)
     parent, (cause,) = split(bench, queue, "a")
     report = bench.enqueue(queue, kind="report", depends_on=[parent])
@@ -168,10 +172,10 @@ def test_downstream_failures_are_requeued_on_request(bench: Bench) -> None:
     kill(bench, queue, "unrelated")
     bench.client.dismiss_tasks([dismissed])
 
-    answer = bench.client.requeue_tasks([cause], downstream=True)
+    result = bench.client.requeue_tasks([cause], downstream=True)
 
-    assert (answer.requeued.keys(), answer.passed_over) == ({cause, parent, report}, {})
-    assert [bench.client.task(one, follow=True).task_id for one in (unrelated, dismissed)] == [
+    assert (result.requeued.keys(), result.passed_over) == ({cause, parent, report}, {})
+    assert [bench.client.task(item, follow=True).task_id for item in (unrelated, dismissed)] == [
         unrelated,
         dismissed,
     ]
@@ -185,7 +189,7 @@ def test_downstream_failures_are_requeued_on_request(bench: Bench) -> None:
 
 
 def test_undoing_a_cancel_brings_back_the_unfinished_children(bench: Bench) -> None:
-    """Finished children are not run again, and one that was cancelled on its own stays cancelled."""
+    """Undoing a cancel does not rerun finished children or children that were cancelled separately."""
     queue = bench.queue()
     parent, (_, _, unwanted) = split(bench, queue, "abc")
     finish(bench, queue, "a")
@@ -200,7 +204,7 @@ def test_undoing_a_cancel_brings_back_the_unfinished_children(bench: Bench) -> N
 
 
 def test_a_successor_needs_its_unique_key(bench: Bench) -> None:
-    """The requeue is refused while another task holds the key, and takes the key once it is free."""
+    """A requeue is rejected while another task holds the unique key, and takes the key once it is free."""
     queue, key = bench.queue(max_attempts=1), bench.name("unique")
     dead = bench.enqueue(queue, unique_key=key)
     kill(bench, queue, "work")
@@ -211,9 +215,9 @@ def test_a_successor_needs_its_unique_key(bench: Bench) -> None:
     assert holder in bench.client.requeue_tasks([dead]).passed_over[dead]
     kill(bench, queue, "work")
 
-    answer = bench.client.requeue_tasks([dead, holder])
-    assert answer.requeued[dead] in answer.passed_over[holder]
-    assert bench.enqueue(queue, unique_key=key) == answer.requeued[dead]
+    result = bench.client.requeue_tasks([dead, holder])
+    assert result.requeued[dead] in result.passed_over[holder]
+    assert bench.enqueue(queue, unique_key=key) == result.requeued[dead]
     audit(bench)
 
 
@@ -233,7 +237,7 @@ def test_a_lineage_has_one_unfinished_task(bench: Bench) -> None:
 
 
 def test_a_new_dependent_of_an_old_id_waits_for_the_successor(bench: Bench) -> None:
-    """The old id stays usable in `depends_on`."""
+    """A requeued task's old id in `depends_on` resolves to its successor."""
     queue = bench.queue(max_attempts=1)
     dead = bench.enqueue(queue, kind="a")
     kill(bench, queue, "a")

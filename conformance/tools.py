@@ -1,4 +1,4 @@
-"""The tools of a service, asked by the official MCP client, with the handshake and without."""
+"""Helpers that call a service's MCP tools through the official MCP client."""
 
 from __future__ import annotations
 
@@ -11,28 +11,28 @@ import httpx2
 from mcp import Client
 from mcp.client.streamable_http import streamable_http_client
 
-SEVEN = {"queues", "claim", "heartbeat", "submit", "split", "park", "resume"}
-REVISIONS = ("legacy", "2026-07-28")  # that of the handshake, and the stateless one
+TOOL_NAMES = {"queues", "claim", "heartbeat", "submit", "split", "park", "resume"}
+REVISIONS = ("legacy", "2026-07-28")  # the revision with a handshake, and the stateless revision
 
 
-def talk(url: str, key: str, revision: str, act: Callable[[Client], Awaitable[Any]]) -> Any:
-    """What comes of a conversation under a key."""
+def run_session(url: str, key: str, revision: str, act: Callable[[Client], Awaitable[Any]]) -> Any:
+    """Open an MCP session with an API key and return the result of `act(client)`."""
 
-    async def talking() -> Any:
+    async def run() -> Any:
         async with httpx2.AsyncClient(headers={"Authorization": f"Bearer {key}"}, timeout=60) as http:
             transport = streamable_http_client(f"{url.rstrip('/')}/mcp", http_client=http)
             async with Client(transport, mode=revision) as client:
                 return await act(client)
 
-    return asyncio.run(talking())
+    return asyncio.run(run())
 
 
-def use(url: str, key: str, revision: str, tool: str, **given: Any) -> Any:
-    """One tool's result, as the client checked it against what the tool promises."""
-    return talk(url, key, revision, lambda client: client.call_tool(tool, given))
+def call_tool(url: str, key: str, revision: str, tool: str, **given: Any) -> Any:
+    """Call one tool and return its result, which the client validates against the output schema."""
+    return run_session(url, key, revision, lambda client: client.call_tool(tool, given))
 
 
 def problem(result: Any) -> Any:
-    """The problem document of a refusal, which a model must be able to read."""
+    """Assert that a tool result is an error, and return its problem document."""
     assert result.is_error, result
     return json.loads(result.content[0].text)

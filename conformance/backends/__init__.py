@@ -1,4 +1,4 @@
-"""The backends that the suite knows, by the name that `BACKEND` gives. One line registers one."""
+"""The registry of backends, selected by the `BACKEND` environment variable."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ BACKENDS = {
     "empty": "conformance.backends.empty:EmptyBackend",
 }
 
-# Those that answer over HTTP; the empty one does so with nothing.
+# Backends that serve HTTP. The empty backend returns empty responses.
 SERVICES = {"http", "edge", "http-postgres", "http-d1", "empty"}
 
 
 def name() -> str:
-    """What the environment asks for; the in-process store when it asks for none."""
+    """Return the name of the selected backend. The default is the in-process store."""
     return os.environ.get("BACKEND", "store")
 
 
 def chosen() -> Backend:
-    """The backend that the environment asks for."""
+    """Create the backend that `BACKEND` selects."""
     if name() not in BACKENDS:
         raise LookupError(f"BACKEND={name()} is unknown; choose one of {', '.join(sorted(BACKENDS))}")
     module, _, factory = BACKENDS[name()].partition(":")

@@ -1,5 +1,6 @@
-"""The store on Cloudflare D1, in this process and behind `tessera serve`. The database Worker runs on this
-machine, under miniflare.
+"""Cloudflare D1 backends, in-process and behind `tessera serve`.
+
+The database Worker runs locally under Miniflare.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from tests.system.cloudflare.databases import SECRET, Databases
 
 
 class D1Backend(StoreBackend):
-    """The engine for threads, on a scripted clock."""
+    """An in-process D1 store with the threaded engine and a fake clock."""
 
     def __init__(self) -> None:
         self._databases = Databases()
@@ -27,7 +28,7 @@ class D1Backend(StoreBackend):
 
 
 class ServedD1Backend(HttpBackend):
-    """A service on a database, its clock pushed instead of slept through."""
+    """A service on a D1 database, with a clock that the suite advances instead of sleeping."""
 
     slowness = 20
     settings = {"TESSERA_D1_SECRET": SECRET}
@@ -42,5 +43,5 @@ class ServedD1Backend(HttpBackend):
 
     @property
     def store(self) -> str:
-        """What is served."""
+        """The URL of the database to serve."""
         return self._databases.urls[0]

@@ -1,4 +1,4 @@
-"""A service that answers only through its edge: the Cloudflare Worker of `deploy/cloudflare/edge`."""
+"""A service that is reachable only through the Cloudflare Worker in `deploy/cloudflare/edge`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ SECRET = "the secret of the suite's edge"
 
 
 class EdgeBackend(HttpBackend):
-    """The suite asks the Worker, and the Worker asks the service."""
+    """A service whose requests are all proxied by the edge Worker."""
 
     settings = {"TESSERA_EDGE_SECRET": SECRET}
 

@@ -1,4 +1,4 @@
-"""A backend that does nothing, to prove that the suite notices."""
+"""A backend that does nothing, used to verify that every test in the suite can fail."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from typing import Any, cast
 from conformance.backend import Backend
 from tessera.library import Tessera
 
-# Empty answers of the right shape are harder to tell from work than None is.
-ANSWERS: dict[str, Callable[[], Any]] = {
+# Empty values of the right type are harder for a test to detect than None.
+EMPTY_RESULTS: dict[str, Callable[[], Any]] = {
     "enqueue": str, "requeue": str, "split": list, "queues": list, "results": list, "events": list,
     "keys": list, "reap": int, "enqueue_batch": list, "claim_batch": list, "submit_batch": list,
     "run_schedule": str, "schedules": list, "put_blob": str, "get_blob": bytes,
@@ -19,18 +19,18 @@ ANSWERS: dict[str, Callable[[], Any]] = {
 }  # fmt: skip
 
 
-class Nothing:
-    """A client that takes every call, does nothing, and answers with nothing."""
+class EmptyClient:
+    """A client that accepts every call and returns an empty value."""
 
-    def __getattr__(self, verb: str) -> Callable[..., Any]:
-        return lambda *_arguments, **_fields: ANSWERS.get(verb, lambda: None)()
+    def __getattr__(self, operation: str) -> Callable[..., Any]:
+        return lambda *_arguments, **_fields: EMPTY_RESULTS.get(operation, lambda: None)()
 
 
-class Agreeable(BaseHTTPRequestHandler):
-    """Answers every request with 200 and an empty object."""
+class EmptyHandler(BaseHTTPRequestHandler):
+    """An HTTP handler that responds to every request with 200 and an empty JSON object."""
 
     def handle_one_request(self) -> None:
-        """Whatever was asked."""
+        """Respond with an empty object, regardless of method and path."""
         self.raw_requestline = self.rfile.readline(65_537)
         self.close_connection = True
         if not self.raw_requestline or not self.parse_request():
@@ -42,31 +42,31 @@ class Agreeable(BaseHTTPRequestHandler):
         self.wfile.write(b"{}")
 
     def log_message(self, *_: object) -> None:
-        """Nothing is logged."""
+        """Suppress request logging."""
 
 
 class EmptyBackend(Backend):
-    """Nothing is stored, no time passes, no key is needed."""
+    """A backend with no storage, clock or authentication."""
 
     def __init__(self) -> None:
-        self.client = cast(Tessera, Nothing())
-        self._server = ThreadingHTTPServer(("127.0.0.1", 0), Agreeable)
+        self.client = cast(Tessera, EmptyClient())
+        self._server = ThreadingHTTPServer(("127.0.0.1", 0), EmptyHandler)
         threading.Thread(target=self._server.serve_forever, daemon=True).start()
         self.url = f"http://127.0.0.1:{self._server.server_port}"
         self.key = "k" * 43
 
     def said(self) -> str:
-        """Nothing is logged."""
+        """Return an empty log."""
         return ""
 
     def pass_seconds(self, seconds: float) -> None:
-        """There is no clock."""
+        """Do nothing, because this backend has no clock."""
 
     def restart(self) -> None:
-        """There is nothing to restart."""
+        """Do nothing, because this backend has no state."""
 
     def close(self) -> None:
-        """Let go of the port."""
+        """Stop the HTTP server."""
         self._server.shutdown()
         self._server.server_close()
 

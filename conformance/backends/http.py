@@ -1,11 +1,11 @@
-"""A service, met through its client: one that the suite starts for itself, or the one at TESSERA_URL.
+"""HTTP backends: a service that the suite starts itself, or an existing one at TESSERA_URL.
 
-| Variable | Of the service to test |
-|---|---|
-| TESSERA_URL | its address; left out, the suite starts one on a fresh store |
-| TESSERA_KEY | a key with every queue, kind and effect class, and the scopes `admin` and `store` |
-| TESSERA_RESTART_CMD | what a shell runs to stop it and start it again; T14 needs it |
-| TESSERA_LOG_PATH | the file that it logs to; T16 reads it |
+These environment variables describe an existing service:
+
+- TESSERA_URL: its address. If unset, the suite starts a service on a new store.
+- TESSERA_KEY: an API key with every queue, kind and effect class, and the scopes `admin` and `store`.
+- TESSERA_RESTART_CMD: a shell command that restarts it. Required by T14.
+- TESSERA_LOG_PATH: its log file. Required by T16.
 """
 
 from __future__ import annotations
@@ -26,33 +26,33 @@ from tessera.core.errors import Unavailable
 from tessera.library import Tessera
 
 ROOT = Path(__file__).parents[2]
-EVERYTHING = {
+FULL_GRANT = {
     "effect_classes": ["read", "write-internal", "write-repo", "public"],
     "scopes": ["admin", "store"],
 }
-PATIENCE_SECONDS = 60.0
+TIMEOUT_SECONDS = 60.0
 
 
 class HttpBackend(ServiceBackend):
-    """A service on the loopback and a fresh store, its clock pushed instead of slept through."""
+    """A loopback service on a new store, with a clock that the suite advances instead of sleeping."""
 
-    settings: Mapping[str, str] = {}  # of the service, by their variables
-    slowness = 1  # of that clock
+    settings: Mapping[str, str] = {}  # environment variables for the service
+    slowness = 1  # factor by which the service's clock runs slower than real time
 
     def __init__(self) -> None:
         self._home = tempfile.TemporaryDirectory(prefix="tessera-conformance-")
-        self._folder = Path(self._home.name)
-        self._clock = Clock(self._folder / "clock")
-        self.log = self._folder / "log"
+        self._directory = Path(self._home.name)
+        self._clock = Clock(self._directory / "clock")
+        self.log = self._directory / "log"
         with tessera.open(self.store) as owner:
-            approval = owner.issue_approval(**EVERYTHING).approval
-            self.key = owner.issue_key(name="suite", approval=approval, **EVERYTHING).key
+            approval = owner.issue_approval(**FULL_GRANT).approval
+            self.key = owner.issue_key(name="suite", approval=approval, **FULL_GRANT).key
         self._start()
 
     @property
     def store(self) -> str:
-        """What is served."""
-        return str(self._folder / "tessera.db")
+        """The location of the store to serve."""
+        return str(self._directory / "tessera.db")
 
     def pass_seconds(self, seconds: float) -> None:
         self._clock.push(seconds)
@@ -66,7 +66,7 @@ class HttpBackend(ServiceBackend):
         self._home.cleanup()
 
     def said(self) -> str:
-        """All that the service has written: its log, its standard output."""
+        """Return the contents of the service's log file."""
         return self.log.read_text(encoding="utf-8")
 
     def _start(self) -> None:
@@ -75,7 +75,7 @@ class HttpBackend(ServiceBackend):
             "-m",
             "conformance.backends.served",
             self.store,
-            str(self._folder / "clock"),
+            str(self._directory / "clock"),
             str(self.slowness),
         ]
         env = {name: value for name, value in os.environ.items() if not name.startswith("TESSERA_")}
@@ -92,12 +92,12 @@ class HttpBackend(ServiceBackend):
     def _stop(self) -> None:
         self.client.close()
         self._service.terminate()
-        rest, _ = self._service.communicate(timeout=PATIENCE_SECONDS)
+        rest, _ = self._service.communicate(timeout=TIMEOUT_SECONDS)
         assert (self._service.returncode, rest) == (0, b""), self.said()
 
 
 class RemoteBackend(ServiceBackend):
-    """The service at TESSERA_URL, on its own clock."""
+    """The existing service at TESSERA_URL, which uses a real clock."""
 
     def __init__(self) -> None:
         self.url = os.environ["TESSERA_URL"]
@@ -111,21 +111,21 @@ class RemoteBackend(ServiceBackend):
         subprocess.run(os.environ["TESSERA_RESTART_CMD"], shell=True, check=True)
         self.client.close()
         self.client = tessera.Client(self.url, self.key)
-        end = time.monotonic() + PATIENCE_SECONDS
+        end = time.monotonic() + TIMEOUT_SECONDS
         while time.monotonic() < end:
             with suppress(Unavailable):
                 self.client.health()
                 return
-        raise TimeoutError(f"no service answers at {self.url} after the restart")
+        raise TimeoutError(f"the service at {self.url} did not respond after the restart")
 
     def close(self) -> None:
         self.client.close()
 
     def said(self) -> str:
-        """What it has logged."""
+        """Return the contents of the file at TESSERA_LOG_PATH."""
         return Path(os.environ["TESSERA_LOG_PATH"]).read_text(encoding="utf-8")
 
 
 def backend() -> ServiceBackend:
-    """The service that the environment names, or one of our own."""
+    """Return the service at TESSERA_URL if that is set, or start a new one."""
     return RemoteBackend() if os.environ.get("TESSERA_URL") else HttpBackend()

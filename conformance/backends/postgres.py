@@ -1,5 +1,6 @@
-"""The store on PostgreSQL, in this process and behind `tessera serve`: on a server of the suite's own, or on
-the one that TESSERA_TEST_DSN names.
+"""PostgreSQL backends, in-process and behind `tessera serve`.
+
+They use the server at TESSERA_TEST_DSN, or start a temporary one if that is unset.
 """
 
 from __future__ import annotations
@@ -15,13 +16,13 @@ from tessera.testing_postgres import Server, database
 
 
 def new_database(stack: ExitStack) -> str:
-    """The DSN of an empty database, there until the stack is closed."""
+    """Create an empty database that is dropped when `stack` closes, and return its DSN."""
     server = os.environ.get("TESSERA_TEST_DSN") or stack.enter_context(Server()).dsn
     return stack.enter_context(database(server))
 
 
 class PostgresBackend(StoreBackend):
-    """The engine for threads, on a scripted clock."""
+    """An in-process PostgreSQL store with the threaded engine and a fake clock."""
 
     def __init__(self) -> None:
         self._stack = ExitStack()
@@ -37,7 +38,7 @@ class PostgresBackend(StoreBackend):
 
 
 class ServedPostgresBackend(HttpBackend):
-    """A service on a database, its clock pushed instead of slept through."""
+    """A service on a PostgreSQL database, with a clock that the suite advances instead of sleeping."""
 
     def __init__(self) -> None:
         self._stack = ExitStack()
@@ -50,5 +51,5 @@ class ServedPostgresBackend(HttpBackend):
 
     @property
     def store(self) -> str:
-        """What is served."""
+        """The DSN of the database to serve."""
         return self._dsn

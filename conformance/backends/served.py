@@ -1,10 +1,10 @@
-"""A service for the suite: `tessera serve` as it is, on a wall clock that the suite may push forward.
+"""Run `tessera serve` with a wall clock that the suite can advance.
 
 python -m conformance.backends.served STORE CLOCK [SLOWNESS]
 
-Leases lapse by the wall clock, so pushing it is enough for every test that lets time pass; nothing has to
-sleep. CLOCK is a file of eight bytes, the microseconds to add, shared with whoever pushes. On a store that
-takes its time the clock goes so many times slower, so that short leases outlive the calls of a test.
+Leases expire by the wall clock, so tests can advance it instead of sleeping. CLOCK is a shared 8-byte file
+that holds the offset in microseconds. SLOWNESS slows the clock by that factor, so that on a slow store short
+leases outlast a test's calls.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from tessera.core.clock_and_chance import real_runtime
 
 
 class Clock:
-    """The file, in the memory of both processes."""
+    """A clock offset in a memory-mapped file, shared by the suite and the service."""
 
     def __init__(self, path: Path) -> None:
         if not path.exists():
@@ -29,16 +29,16 @@ class Clock:
 
     @property
     def ahead_us(self) -> int:
-        """How far the service's clock is ahead of the machine's."""
+        """The offset of the service's clock from the system clock, in microseconds."""
         return int.from_bytes(self._shared[:], "big", signed=True)
 
     def push(self, seconds: float) -> None:
-        """Put it further ahead; a negative number puts it back."""
+        """Advance the clock by `seconds`. A negative value moves it back."""
         self._shared[:] = (self.ahead_us + int(seconds * 1_000_000)).to_bytes(8, "big", signed=True)
 
 
 def main(store: str, clock: str, slowness: str = "1") -> None:
-    """Serve on a free port of the loopback until SIGTERM; the first line says where."""
+    """Serve on a free loopback port until SIGTERM. The first line of output is the URL."""
     pushed, real = Clock(Path(clock)), real_runtime()
     began, slower = real.now_us(), int(slowness)
 
@@ -47,11 +47,11 @@ def main(store: str, clock: str, slowness: str = "1") -> None:
 
     runtime = replace(real, now_us=now_us, elapsed_us=lambda: real.elapsed_us() // slower, scripted=True)
 
-    def say(url: str) -> None:
+    def print_url(url: str) -> None:
         sys.stdout.write(f"{url}\n")
         sys.stdout.flush()
 
-    app.serve(started=say, runtime=runtime, store=store, port=0)
+    app.serve(started=print_url, runtime=runtime, store=store, port=0)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The in-process store: one SQLite file, a clock that moves when the suite says so, repeatable chance."""
+"""The in-process backend: one SQLite file, a fake clock and seeded randomness."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from tessera.testing import World, open_on_loop
 
 
 class StoreBackend(Backend):
-    """A store in this process. Restarting it closes the file and opens it again at the same instant."""
+    """An in-process SQLite store. A restart reopens the file without advancing the clock."""
 
     def __init__(self) -> None:
         self._home = tempfile.TemporaryDirectory(prefix="tessera-conformance-")
         self._world = World()
-        # Waits must be seen to vary within their bounds, so chance is drawn here, and the same in every run.
+        # The retry tests need real backoff jitter. A fixed seed keeps runs reproducible.
         self._runtime = replace(self._world.runtime(), uniform=random.Random(6).uniform)
         self.client = self._opened()
 
@@ -44,7 +44,7 @@ class StoreBackend(Backend):
 
 
 class LoopBackend(StoreBackend):
-    """The same on the engine that serves event loops, where verbs share commits."""
+    """An in-process SQLite store with the event-loop engine, where operations share commits."""
 
     @staticmethod
     def _open(path: str, *, runtime: Runtime) -> Tessera:

@@ -1,1 +1,1 @@
-"""The tests that only a service can pass: what it answers over HTTP, and to whom."""
+"""Tests that apply only to services: HTTP responses, authentication and authorization."""

@@ -1,4 +1,4 @@
-"""A visitor of `/work` who knows no more than HTML: forms are filled in as they stand on the page."""
+"""A minimal browser for `/work` that fills in the forms it finds in the HTML."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ TIMEOUT_SECONDS = 60
 
 @dataclass
 class Form:
-    """A form of a page: where it goes, what it holds, and the names of its password and its long text."""
+    """An HTML form: its action, its input values, and the names of its password field and textarea."""
 
     action: str
     fields: dict[str, str] = field(default_factory=dict)
@@ -22,7 +22,7 @@ class Form:
 
 
 class _Forms(HTMLParser):
-    """Every form of a page."""
+    """An HTML parser that collects a page's forms."""
 
     def __init__(self, page: str) -> None:
         super().__init__()
@@ -31,24 +31,24 @@ class _Forms(HTMLParser):
         self.close()
 
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
-        """An element begins."""
-        given = {name: value or "" for name, value in attrs}
+        """Record a form or one of its fields."""
+        arguments = {name: value or "" for name, value in attrs}
         if tag == "form":
-            self.found.append(Form(given["action"]))
-        elif self.found and tag == "input" and given.get("type") == "password":
-            self.found[-1].password = given["name"]
+            self.found.append(Form(arguments["action"]))
+        elif self.found and tag == "input" and arguments.get("type") == "password":
+            self.found[-1].password = arguments["name"]
         elif self.found and tag == "input":
-            self.found[-1].fields[given["name"]] = given.get("value", "")
+            self.found[-1].fields[arguments["name"]] = arguments.get("value", "")
         elif self.found and tag == "textarea":
-            self.found[-1].text = given["name"]
+            self.found[-1].text = arguments["name"]
 
 
 class Visitor:
-    """Somebody signed in at `/work`."""
+    """A signed-in session at `/work`."""
 
     def __init__(self, url: str, key: str) -> None:
         self._http = httpx.Client(base_url=url, timeout=TIMEOUT_SECONDS, follow_redirects=True)
-        self._http.event_hooks = {"request": [self._give_cookies]}
+        self._http.event_hooks = {"request": [self._add_cookies]}
         (form,) = self.forms("/work")
         assert form.password is not None
         signed_in = self._http.post(urljoin("/work", form.action), data={**form.fields, form.password: key})
@@ -61,32 +61,32 @@ class Visitor:
         self._http.close()
 
     def status(self, path: str) -> int:
-        """How a page answers."""
+        """Return the HTTP status of a page."""
         return self._http.get(path).status_code
 
     def page(self, path: str) -> str:
-        """A page."""
+        """Return the HTML of a page."""
         return self._http.get(path).text
 
     def forms(self, path: str) -> list[Form]:
-        """The forms of a page."""
+        """Return the forms on a page."""
         return _Forms(self._http.get(path).text).found
 
     def answer_form(self, task_id: str) -> Form:
-        """The form that takes a parked task's answer."""
+        """Return the form for answering a parked task."""
         (form,) = [form for form in self.forms(f"/work/tasks/{task_id}") if form.text is not None]
         return form
 
     def send(self, form: Form, text: str) -> int:
-        """Fill in a form's text, send it under this visitor's own token, and return the status."""
-        own = {name: value for one in self.forms("/work") for name, value in one.fields.items()}
+        """Submit a form with `text` and this session's CSRF token, and return the HTTP status."""
+        own = {name: value for item in self.forms("/work") for name, value in item.fields.items()}
         assert form.text is not None
         fields = {name: own.get(name, value) for name, value in form.fields.items()}
         action = urljoin("/work", form.action)
         return self._http.post(action, data={**fields, form.text: text}).status_code
 
-    def _give_cookies(self, request: httpx.Request) -> None:
-        """Send all cookies, as browsers do to a loopback address; httpx keeps secure ones for TLS."""
-        held = "; ".join(f"{cookie.name}={cookie.value}" for cookie in self._http.cookies.jar)
-        if held:
-            request.headers["cookie"] = held
+    def _add_cookies(self, request: httpx.Request) -> None:
+        """Send all cookies, as browsers do on loopback. httpx would send secure cookies only over TLS."""
+        cookies_header = "; ".join(f"{cookie.name}={cookie.value}" for cookie in self._http.cookies.jar)
+        if cookies_header:
+            request.headers["cookie"] = cookies_header

@@ -1,4 +1,4 @@
-"""The paths of the service, as the specification lists them (§15)."""
+"""The service's HTTP paths, as listed in spec.md §15."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ LOOKS = (
     "/v1/buckets",
     "/v1/feeds",
 )
-READ_TOO = {  # a POST writes there, a GET looks
+ALSO_READABLE = {  # paths that accept GET as well as POST
     "/v1/tasks",
     "/v1/jobs",
     "/v1/admin/keys",

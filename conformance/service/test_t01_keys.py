@@ -1,4 +1,4 @@
-"""T01: keys are required, and open what they are for."""
+"""T01: requests require an API key, and a key gives access only to what its grant covers."""
 
 from __future__ import annotations
 
@@ -8,68 +8,68 @@ import pytest
 
 from conformance.audit import audit
 from conformance.bench import Bench
-from conformance.raw import ask
+from conformance.raw import send_request
 from conformance.service.paths import LOOKS, WRITES
 
 
 @pytest.mark.parametrize("path", [*WRITES, *LOOKS])
-def test_nothing_is_answered_without_a_key(bench: Bench, path: str) -> None:
-    """Without a key every path but health is 401."""
+def test_requests_require_a_key(bench: Bench, path: str) -> None:
+    """Every path except health returns 401 without an API key."""
     method, body = ("POST", {}) if path in WRITES else ("GET", None)
-    answer = ask(bench.backend.url, method, path, None, body)
-    assert answer.refuses(401, "unauthorized"), answer
-    assert ask(bench.backend.url, "GET", "/v1/health").status == 200
+    response = send_request(bench.backend.url, method, path, None, body)
+    assert response.is_error(401, "unauthorized"), response
+    assert send_request(bench.backend.url, "GET", "/v1/health").status == 200
 
 
-def test_a_wrong_key_is_no_key(bench: Bench) -> None:
-    """A key that nobody issued, one cut short and one of another scheme are 401."""
+def test_invalid_keys_are_rejected(bench: Bench) -> None:
+    """An unknown key, a truncated key and a non-Bearer scheme each return 401."""
     bench.queue()
     url, good = bench.backend.url, bench.backend.key
-    unknown = ask(url, "GET", "/v1/counts", secrets.token_urlsafe(32))
-    cut = ask(url, "GET", "/v1/counts", good[:-1])
-    basic = ask(url, "GET", "/v1/counts", Authorization=f"Basic {good}")
-    for answer in (unknown, cut, basic):
-        assert answer.refuses(401, "unauthorized"), answer
+    unknown = send_request(url, "GET", "/v1/counts", secrets.token_urlsafe(32))
+    cut = send_request(url, "GET", "/v1/counts", good[:-1])
+    basic = send_request(url, "GET", "/v1/counts", Authorization=f"Basic {good}")
+    for response in (unknown, cut, basic):
+        assert response.is_error(401, "unauthorized"), response
     audit(bench)
 
 
-def test_a_key_for_another_queue_is_refused(bench: Bench) -> None:
-    """A key opens its own queue; of another one it can neither make, see, claim nor end a task."""
+def test_key_for_another_queue_is_rejected(bench: Bench) -> None:
+    """A key cannot enqueue, read, claim or cancel tasks outside its own queues."""
     ours, theirs = bench.queue(), bench.queue()
     task_id = bench.enqueue(theirs)
     key = bench.client.issue_key(queues=[ours], effect_classes=["read"]).key
     url = bench.backend.url
     spec = {"queue": theirs, "kind": "work", "brief": {}}
-    for answer in (
-        ask(url, "POST", "/v1/tasks", key, spec),
-        ask(url, "GET", f"/v1/tasks/{task_id}", key),
-        ask(url, "GET", f"/v1/tasks/{task_id}/results", key),
-        ask(url, "POST", "/v1/tasks/claim", key, {"queue": theirs, "worker": "w"}),
-        ask(url, "POST", "/v1/tasks/cancel", key, {"task_id": task_id, "reason": "mine"}),
+    for response in (
+        send_request(url, "POST", "/v1/tasks", key, spec),
+        send_request(url, "GET", f"/v1/tasks/{task_id}", key),
+        send_request(url, "GET", f"/v1/tasks/{task_id}/results", key),
+        send_request(url, "POST", "/v1/tasks/claim", key, {"queue": theirs, "worker": "w"}),
+        send_request(url, "POST", "/v1/tasks/cancel", key, {"task_id": task_id, "reason": "mine"}),
     ):
-        assert answer.refuses(403, "forbidden"), answer
-    made = ask(url, "POST", "/v1/tasks", key, {**spec, "queue": ours})
-    assert made.status == 201
-    assert bench.state(made.body["task_id"]) == bench.state(task_id) == "ready"
+        assert response.is_error(403, "forbidden"), response
+    created = send_request(url, "POST", "/v1/tasks", key, {**spec, "queue": ours})
+    assert created.status == 201
+    assert bench.state(created.body["task_id"]) == bench.state(task_id) == "ready"
     audit(bench)
 
 
-def test_a_revoked_key_counts_no_more_at_once(bench: Bench) -> None:
-    """The first request after a revocation is 401, also where the key was good a moment ago."""
+def test_revocation_takes_effect_immediately(bench: Bench) -> None:
+    """The first request after a revocation returns 401, even if the key was just used."""
     issued = bench.client.issue_key(queues=[bench.queue()], effect_classes=["read"])
     url = bench.backend.url
-    assert ask(url, "GET", "/v1/counts", issued.key).status == 200
+    assert send_request(url, "GET", "/v1/counts", issued.key).status == 200
     bench.client.revoke_key(issued.grant.key_id)
-    assert ask(url, "GET", "/v1/counts", issued.key).refuses(401, "unauthorized")
+    assert send_request(url, "GET", "/v1/counts", issued.key).is_error(401, "unauthorized")
     audit(bench)
 
 
-def test_a_key_travels_in_its_header_alone(bench: Bench) -> None:
-    """A good key in the query string is 401, for it would end up in somebody's log."""
+def test_key_in_query_string_is_rejected(bench: Bench) -> None:
+    """A valid key in the query string returns 401, because URLs end up in logs."""
     queue = bench.queue()
     key = bench.client.issue_key(queues=[queue], effect_classes=["read"]).key
     url = bench.backend.url
     for name in ("key", "token", "api_key", "access_token"):
-        assert ask(url, "GET", f"/v1/counts?{name}={key}").refuses(401, "unauthorized")
-        assert ask(url, "GET", f"/v1/counts?{name}={key}", key).refuses(401, "unauthorized")
+        assert send_request(url, "GET", f"/v1/counts?{name}={key}").is_error(401, "unauthorized")
+        assert send_request(url, "GET", f"/v1/counts?{name}={key}", key).is_error(401, "unauthorized")
     audit(bench)
