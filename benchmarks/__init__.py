@@ -1,1 +1,1 @@
-"""Every claim of speed, as a script. Run one with `python -m benchmarks.NAME`."""
+"""The scripts behind every published performance figure. Run one with `python -m benchmarks.NAME`."""

@@ -1,10 +1,10 @@
-"""Claim admission under a crowd: 500 connections that claim as fast as they are answered, on a disk that a
-script makes slow, while one client sends heartbeats and another submits.
+"""Measure claim admission control under overload on an artificially slow disk.
 
     python -m benchmarks.admission [SYNC_MS...]
 
-For each disk: the limit as it adapts, beside fixed ones, each in a service of its own; then how soon the
-service is as it was once the crowd has gone. Needs `wrk` (Debian: apt install wrk).
+500 connections claim in a tight loop while one client sends heartbeats and another submits. For each sync
+delay, the adaptive limit is compared with fixed limits, each in its own service. The time to recover after
+the load ends is also reported. Requires `wrk` (Debian: apt install wrk).
 """
 
 from __future__ import annotations
@@ -17,32 +17,34 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import tessera
-from benchmarks.http import Served, seen, served, wrk
+from benchmarks.http import RunningService, read_results, served, wrk
 from benchmarks.queue import fill
 from benchmarks.waiting import Connection
 
-CROWD = 500
+CONNECTIONS = 500
 SECONDS = 8
-WARM_SECONDS = 4  # until the limit has settled
+WARM_SECONDS = 4  # time for the adaptive limit to converge
 FIXED = (24, 128, 500)
 TASKS = 60_000
 HELD = 600
-BACK_SECONDS_MAX = 30
+RECOVERY_SECONDS_MAX = 30
 
 
 @dataclass
 class Run:
-    """What one service did under the crowd."""
+    """The measurements of one service under load."""
 
-    claims: float  # a second
-    claim_ms: float  # the slowest but one in a hundred
-    beat_ms: tuple[float, float]  # idle, in the crowd: the same share
+    claims: float  # per second
+    claim_ms: float  # p99
+    beat_ms: tuple[float, float]  # p99 when idle and under load
     submit_ms: tuple[float, float]
-    back_seconds: float  # until heartbeats are as quick as idle ones again
+    recovery_seconds: float  # time until heartbeat latency returns to its idle level
 
 
-async def paced(service: Served, held: list[tuple[str, int]], seconds: float) -> tuple[list[float], ...]:
-    """Milliseconds of heartbeats and of submits that one client each sends, a pause apart."""
+async def paced(
+    service: RunningService, held: list[tuple[str, int]], seconds: float
+) -> tuple[list[float], ...]:
+    """Send paced heartbeats and submits on one connection each, and return their latencies in ms."""
     beats, submits = (
         await Connection.open(service.url, service.key),
         await Connection.open(service.url, service.key),
@@ -51,24 +53,24 @@ async def paced(service: Served, held: list[tuple[str, int]], seconds: float) ->
 
     async def beat() -> list[float]:
         task_id, token = held[0]
-        taken = []
+        latencies = []
         while (start := time.perf_counter()) < end:
             status, _ = await beats.post("/v1/tasks/heartbeat", task_id=task_id, fencing_token=token)
             assert status == 200
-            taken.append((time.perf_counter() - start) * 1e3)
+            latencies.append((time.perf_counter() - start) * 1e3)
             await asyncio.sleep(0.01)
-        return taken
+        return latencies
 
     async def submit() -> list[float]:
-        taken = []
+        latencies = []
         while (start := time.perf_counter()) < end and len(held) > 1:
             task_id, token = held.pop()
-            one = {"task_id": task_id, "fencing_token": token, "idempotency_key": f"{task_id}:{token}"}
-            status, _ = await submits.post("/v1/tasks/submit-batch", submits=[one])
+            request = {"task_id": task_id, "fencing_token": token, "idempotency_key": f"{task_id}:{token}"}
+            status, _ = await submits.post("/v1/tasks/submit-batch", submits=[request])
             assert status == 200
-            taken.append((time.perf_counter() - start) * 1e3)
+            latencies.append((time.perf_counter() - start) * 1e3)
             await asyncio.sleep(0.03)
-        return taken
+        return latencies
 
     try:
         return tuple(await asyncio.gather(beat(), submit()))
@@ -77,9 +79,9 @@ async def paced(service: Served, held: list[tuple[str, int]], seconds: float) ->
         submits.close()
 
 
-def under(folder: Path, sync_ms: float, fixed: int | None) -> Run:
-    """One service, idle and then in the crowd."""
-    store, disk = folder / f"{sync_ms}-{fixed}.db", folder / "disk"
+def measure_service(directory: Path, sync_ms: float, fixed: int | None) -> Run:
+    """Measure one service, first idle and then under load."""
+    store, disk = directory / f"{sync_ms}-{fixed}.db", directory / "disk"
     disk.write_text("0")
     fill(store, TASKS)
     disk.write_text(f"{sync_ms}" + ("" if fixed is None else f" {fixed}"))
@@ -87,62 +89,69 @@ def under(folder: Path, sync_ms: float, fixed: int | None) -> Run:
         with tessera.open(str(store)) as direct:
             claim = direct.as_key(service.key).claim_batch
             held = [
-                (one.task_id, one.fencing_token) for _ in range(HELD // 100) for one in claim("q", "h", 100)
+                (lease.task_id, lease.fencing_token)
+                for _ in range(HELD // 100)
+                for lease in claim("q", "h", 100)
             ]
         idle = asyncio.run(paced(service, held, 4))
-        wrk(service, CROWD, WARM_SECONDS, MODE="claims").communicate()
-        crowd = wrk(service, CROWD, SECONDS, MODE="claims")
+        wrk(service, CONNECTIONS, WARM_SECONDS, MODE="claims").communicate()
+        load = wrk(service, CONNECTIONS, SECONDS, MODE="claims")
         busy = asyncio.run(paced(service, held, SECONDS - 1))
-        loaded = seen(crowd, 0)
-        back = asyncio.run(_back(service, held[0], p99(idle[0])))
-    return Run(loaded.rate, loaded.p99_ms, (p99(idle[0]), p99(busy[0])), (p99(idle[1]), p99(busy[1])), back)
+        loaded = read_results(load, 0)
+        recovery = asyncio.run(_recovery_seconds(service, held[0], p99(idle[0])))
+    return Run(
+        loaded.rate, loaded.p99_ms, (p99(idle[0]), p99(busy[0])), (p99(idle[1]), p99(busy[1])), recovery
+    )
 
 
-async def _back(service: Served, lease: tuple[str, int], idle_ms: float) -> float:
-    """Seconds after which ten heartbeats in a row are slower than idle ones by no more than half."""
+async def _recovery_seconds(service: RunningService, lease: tuple[str, int], idle_ms: float) -> float:
+    """Return the seconds until ten consecutive heartbeats take at most 1.5 times the idle latency."""
     start, since, good = time.perf_counter(), 0.0, 0
     connection = await Connection.open(service.url, service.key)
-    while good < 10 and since < BACK_SECONDS_MAX:
-        one = time.perf_counter()
+    while good < 10 and since < RECOVERY_SECONDS_MAX:
+        sent_at = time.perf_counter()
         await connection.post("/v1/tasks/heartbeat", task_id=lease[0], fencing_token=lease[1])
         good += 1
-        if (time.perf_counter() - one) * 1e3 > 1.5 * idle_ms:
+        if (time.perf_counter() - sent_at) * 1e3 > 1.5 * idle_ms:
             good, since = 0, time.perf_counter() - start
     connection.close()
     return since
 
 
-def p99(taken: list[float]) -> float:
-    """What all but one in a hundred stay below."""
-    return sorted(taken)[int(len(taken) * 0.99)]
+def p99(latencies: list[float]) -> float:
+    """Return the 99th percentile."""
+    return sorted(latencies)[int(len(latencies) * 0.99)]
 
 
 def main(disks: list[float]) -> None:
-    """Measure, and print a table for each disk."""
-    say = sys.stdout.write
+    """Print a table of measurements for each sync delay."""
+    write = sys.stdout.write
     for sync_ms in disks:
-        say(f"\na sync takes {sync_ms:g} ms more; {CROWD} connections claim\n")
-        say(
-            "  limit     claims/s  claim p99 ms   heartbeat p99 ms, x idle   submit p99 ms, x idle   back s\n"
+        write(f"\nsync delay {sync_ms:g} ms, {CONNECTIONS} claiming connections\n")
+        write(
+            "  limit     claims/s  claim p99 ms   heartbeat p99 ms, x idle   submit p99 ms, x idle"
+            "   recovery s\n"
         )
-        best = polite = adapts = 0.0
+        best = responsive_max = adaptive = 0.0
         for fixed in (*FIXED, None):
-            with tempfile.TemporaryDirectory(prefix="tessera-admission-", dir=".") as folder:
-                run = under(Path(folder), sync_ms, fixed)
-            say(
-                f"  {fixed or 'adapts':6}  {run.claims:10,.0f}  {run.claim_ms:12.1f}   "
+            with tempfile.TemporaryDirectory(prefix="tessera-admission-", dir=".") as directory:
+                run = measure_service(Path(directory), sync_ms, fixed)
+            write(
+                f"  {fixed or 'auto':6}  {run.claims:10,.0f}  {run.claim_ms:12.1f}   "
                 f"{run.beat_ms[1]:12.1f} ({run.beat_ms[1] / run.beat_ms[0]:4.2f})        "
                 f"{run.submit_ms[1]:12.1f} ({run.submit_ms[1] / run.submit_ms[0]:4.2f})       "
-                f"{run.back_seconds:5.2f}\n"
+                f"{run.recovery_seconds:5.2f}\n"
             )
-            adapts = run.claims
+            adaptive = run.claims
             if fixed:
                 best = max(best, run.claims)
-                holds = run.beat_ms[1] <= 3 * run.beat_ms[0]
-                polite = max(polite, run.claims if holds else 0.0)
-        say(f"  adapting / best fixed: {adapts / best:.2f}   (goal: at least 0.9)\n")
-        if polite:
-            say(f"  adapting / best fixed that keeps heartbeats within 3 x idle: {adapts / polite:.2f}\n")
+                responsive = run.beat_ms[1] <= 3 * run.beat_ms[0]
+                responsive_max = max(responsive_max, run.claims if responsive else 0.0)
+        write(f"  adaptive / best fixed: {adaptive / best:.2f}   (goal: at least 0.9)\n")
+        if responsive_max:
+            write(
+                f"  adaptive / best fixed with heartbeats within 3 x idle: {adaptive / responsive_max:.2f}\n"
+            )
 
 
 if __name__ == "__main__":

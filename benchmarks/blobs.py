@@ -1,8 +1,8 @@
-"""What bytes cost: storing and reading 16 MiB against a plain file, and what that does to memory.
+"""Measure the time and memory needed to store and read a 16 MiB blob, compared with a plain file.
 
-The yardsticks are the least that would be safe: a file written and synced, with its SHA-256; a file read,
-with its SHA-256. Each round takes all in turns, so that a slow phase of the machine meets them all. Prints
-medians, means and ratios of both: a put in three has to copy the log into the store's file.
+The baselines write and sync a file, or read it, and compute its SHA-256. Measurements are interleaved so that
+machine noise affects all of them equally. Both medians and means are compared, because one put in three also
+checkpoints the WAL.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ MEMORY = {
     "put, from bytes": ("data = os.urandom(size)", "store.put_blob(data)"),
     "put, from a file": ("file = Limited(size)", "store.put_blob(file)"),
     "get, as bytes": ("name = stored()", "store.get_blob(name)"),
-    "get, in pieces": ("name = stored()", "store.blob_content(name)"),
+    "get, streamed": ("name = stored()", "store.blob_content(name)"),
     "get, a range of 64 KiB": ("name = stored()", "store.get_blob(name, -65536)"),
 }
 PROGRAM = """
@@ -56,20 +56,20 @@ store.get_blob(store.put_blob(b"warm"))
 with open("/proc/self/clear_refs", "w") as clear:
     clear.write("5")
 start = status("VmRSS")
-answer = {act}
+result = {operation}
 print((status("VmHWM") - start) / 1024)
 """
 
 
-def timed(act: Callable[[], object]) -> float:
-    """Seconds that something takes."""
+def timed(operation: Callable[[], object]) -> float:
+    """Return the duration of one call in seconds."""
     start = time.perf_counter()
-    act()
+    operation()
     return time.perf_counter() - start
 
 
 def plain_write(path: Path, data: bytes) -> None:
-    """Write a file so that it survives a power cut, and hash it."""
+    """Write, sync and hash a file."""
     with path.open("wb") as file:
         file.write(data)
         file.flush()
@@ -82,14 +82,14 @@ def plain_read(path: Path) -> None:
     hashlib.sha256(path.read_bytes()).hexdigest()
 
 
-def speed(folder: Path) -> None:
-    """Medians over the rounds, and ratios to the yardsticks."""
+def speed(directory: Path) -> None:
+    """Print median times and their ratios to the baselines."""
     took: dict[str, list[float]] = {}
-    with tessera.open(str(folder / "store.db")) as store:
+    with tessera.open(str(directory / "store.db")) as store:
         for number in range(ROUNDS):
-            data, plain = os.urandom(SIZE), folder / f"plain-{number}"
+            data, plain = os.urandom(SIZE), directory / f"plain-{number}"
             name = hashlib.sha256(data).hexdigest()
-            acts = {
+            operations = {
                 "plain write": lambda plain=plain, data=data: plain_write(plain, data),
                 "put": lambda data=data: store.put_blob(data),
                 "put again": lambda data=data: store.put_blob(data),
@@ -97,36 +97,36 @@ def speed(folder: Path) -> None:
                 "get": lambda name=name: store.get_blob(name),
                 "get 64 KiB": lambda name=name: store.get_blob(name, 5 * MIB, 5 * MIB + 65_536),
             }
-            for label, act in acts.items():
-                took.setdefault(label, []).append(timed(act))
+            for label, operation in operations.items():
+                took.setdefault(label, []).append(timed(operation))
             plain.unlink()
     for label, times in took.items():
-        yardstick = "plain write" if "put" in label or "write" in label else "plain read"
-        middle, middle_of_it = median(times), median(took[yardstick])
+        baseline = "plain write" if "put" in label or "write" in label else "plain read"
+        median_time, baseline_time = median(times), median(took[baseline])
         print(
-            f"  {label:12} {middle * 1e3:7.1f} ms   {middle / middle_of_it:5.2f} x {yardstick}"
-            f"   (mean {mean(times) / mean(took[yardstick]):5.2f} x)"
+            f"  {label:12} {median_time * 1e3:7.1f} ms   {median_time / baseline_time:5.2f} x {baseline}"
+            f"   (mean {mean(times) / mean(took[baseline]):5.2f} x)"
         )
 
 
-def memory(folder: Path) -> None:
-    """How much a fresh process grows, at its peak, by one put or get of 16 MiB. (Linux.)"""
-    for label, (before, act) in MEMORY.items():
-        program = PROGRAM.format(size=SIZE, before=before, act=act)
-        store = str(folder / f"{label}.db")
-        ran = subprocess.run(
+def memory(directory: Path) -> None:
+    """Print the peak memory growth of a new process during one 16 MiB put or get. Linux only."""
+    for label, (before, operation) in MEMORY.items():
+        program = PROGRAM.format(size=SIZE, before=before, operation=operation)
+        store = str(directory / f"{label}.db")
+        process = subprocess.run(
             [sys.executable, "-c", program, store], stdout=subprocess.PIPE, text=True, check=True
         )
-        print(f"  {label:24} {float(ran.stdout):5.1f} MiB")
+        print(f"  {label:24} {float(process.stdout):5.1f} MiB")
 
 
 def main() -> None:
-    """Speed, then memory."""
-    with tempfile.TemporaryDirectory(prefix="tessera-blobs-") as folder:
+    """Run the speed and memory benchmarks."""
+    with tempfile.TemporaryDirectory(prefix="tessera-blobs-") as directory:
         print(f"{SIZE // MIB} MiB, {ROUNDS} rounds")
-        speed(Path(folder))
-        print("growth of the process at its peak")
-        memory(Path(folder))
+        speed(Path(directory))
+        print("peak memory growth")
+        memory(Path(directory))
 
 
 if __name__ == "__main__":

@@ -1,9 +1,9 @@
--- Load for benchmarks/http.py: each free connection hands in a lease if one is waiting, else claims one. With
--- MODE=beat one connection of its own only sends heartbeats, PAUSE_MS apart on average. (wrk; one thread.)
+-- wrk script for benchmarks/http.py (one thread). Each idle connection submits a held lease, or claims a task if
+-- there is none. With MODE=beat the connection only sends heartbeats, on average PAUSE_MS apart.
 local mode, size = os.getenv("MODE") or "pairs", tonumber(os.getenv("SIZE") or "1")
 local output = os.getenv("OUTPUT")
 local task, token = os.getenv("TASK"), os.getenv("TOKEN")
-local held, n, wrong = {}, 0, 0
+local held, n, errors = {}, 0, 0
 local headers = { ["content-type"] = "application/json", ["authorization"] = "Bearer " .. os.getenv("TESSERA_KEY") }
 
 local function post(path, body, key)
@@ -15,7 +15,7 @@ local function submit(lease)
   return string.format('{"task_id":"%s","fencing_token":%s,"output":%s', lease[1], lease[2], output)
 end
 
-local function hand_in()
+local function submit_request()
   if size == 1 then
     local lease = table.remove(held)
     return post("/v1/tasks/submit", submit(lease) .. "}", lease[1] .. ":" .. lease[2])
@@ -34,7 +34,7 @@ function request()
   if mode == "beat" then
     return post("/v1/tasks/heartbeat", string.format('{"task_id":"%s","fencing_token":%s}', task, token))
   end
-  if #held > 0 and mode ~= "claims" then return hand_in() end
+  if #held > 0 and mode ~= "claims" then return submit_request() end
   if size == 1 then return post("/v1/tasks/claim", '{"queue":"q","worker":"w"}') end
   return post("/v1/tasks/claim-batch", string.format('{"queue":"q","worker":"w","limit":%d}', size))
 end
@@ -45,8 +45,8 @@ end
 
 function response(status, _, body)
   if status >= 300 then
-    wrong = wrong + 1
-    if wrong == 1 then io.stderr:write("answered ", status, ": ", body, "\n") end
+    errors = errors + 1
+    if errors == 1 then io.stderr:write("error response ", status, ": ", body, "\n") end
   elseif mode == "pairs" then
     for id, number in body:gmatch('"task_id":"([^"]+)","queue":.-"fencing_token":(%d+)') do
       held[#held + 1] = { id, number }

@@ -1,4 +1,7 @@
-"""The scenes that `benchmarks.against` counts. They use only what the library of every version has."""
+"""The scenarios that `benchmarks.against` counts.
+
+They also run against older commits, so they may use only API that every version has.
+"""
 
 from __future__ import annotations
 
@@ -12,20 +15,20 @@ from pathlib import Path
 
 import tessera
 
-MARK = "getloadavg"  # valgrind begins a new count at this function of libc, which nothing else calls
+MARK = "getloadavg"  # valgrind starts a new count at this libc function, which nothing else calls
 BRIEF = {"text": "x" * 280}
 
 
-def count(name: str, calls: int, act: Callable[[int], object]) -> None:
-    """Call it so often between two marks, with the call's number. Some calls before them warm it up."""
-    warming = max(2, calls // 10)
-    for number in range(warming):
-        act(number)
+def count(name: str, calls: int, operation: Callable[[int], object]) -> None:
+    """Warm up, then run `operation(number)` `calls` times between two valgrind marks."""
+    warmup = max(2, calls // 10)
+    for number in range(warmup):
+        operation(number)
     gc.collect()
     os.getloadavg()
-    before = _written()  # after the mark, at which valgrind writes too
-    for number in range(warming, warming + calls):
-        act(number)
+    before = _written()  # read after the mark, because valgrind itself writes there
+    for number in range(warmup, warmup + calls):
+        operation(number)
     written = _written() - before
     os.getloadavg()
     print(json.dumps([name, calls, written]), flush=True)
@@ -36,7 +39,7 @@ def _written() -> int:
 
 
 def tasks(store: tessera.Tessera) -> None:
-    """Single verbs and batches."""
+    """Count single and batch task operations."""
     task = {"queue": "q", "kind": "k", "brief": BRIEF}
     store.define_queue("q", heartbeat_seconds=600, lease_seconds=3_600)
 
@@ -47,18 +50,18 @@ def tasks(store: tessera.Tessera) -> None:
     def pairs(_: int) -> None:
         store.submit_batch(
             {
-                "task_id": one.task_id,
-                "fencing_token": one.fencing_token,
+                "task_id": lease.task_id,
+                "fencing_token": lease.fencing_token,
                 "output": BRIEF,
-                "idempotency_key": one.task_id,
+                "idempotency_key": lease.task_id,
             }
-            for one in store.claim_batch("q", "w", 100)
+            for lease in store.claim_batch("q", "w", 100)
         )
 
     count("enqueue", 200, lambda _: store.enqueue(task))
     count("enqueue_batch of 1,000", 4, lambda _: store.enqueue_batch([task] * 1_000))
     count("claim and submit", 400, pair)
-    count("the same in batches of 100", 20, pairs)
+    count("claim and submit in batches of 100", 20, pairs)
     held = store.claim("q", "w")
     count("heartbeat", 200, lambda _: store.heartbeat(held.task_id, held.fencing_token))
     parents = store.claim_batch("q", "w", 12)
@@ -69,10 +72,10 @@ def tasks(store: tessera.Tessera) -> None:
 
 
 def records(store: tessera.Tessera) -> None:
-    """Writes, and searches among them."""
-    chance = random.Random(1)
-    words = [f"{chance.getrandbits(32):x}" for _ in range(500)]
-    texts = [" ".join(chance.choices(words, k=30)) for _ in range(100)]
+    """Count record writes and searches."""
+    rng = random.Random(1)
+    words = [f"{rng.getrandbits(32):x}" for _ in range(500)]
+    texts = [" ".join(rng.choices(words, k=30)) for _ in range(100)]
 
     def reflexes(number: int) -> None:
         store.put_records(
@@ -87,7 +90,7 @@ def records(store: tessera.Tessera) -> None:
 
 
 def blobs(store: tessera.Tessera) -> None:
-    """Bytes in and out."""
+    """Count blob writes and reads."""
     contents = [random.Random(number).randbytes(4 << 20) for number in range(5)]
     hashes: list[str] = []
     count("put_blob of 4 MiB", 3, lambda n: hashes.append(store.put_blob(contents[n])))

@@ -1,9 +1,9 @@
-"""What verbs cost on Cloudflare D1: round trips, and the rows that the database reads and writes.
+"""Measure the round trips, rows read and rows written per operation on Cloudflare D1.
 
-python -m benchmarks.d1 [--write] --write: put the table into docs/guides/cloudflare.md
+python -m benchmarks.d1 [--write]
 
-The database runs on this machine, under miniflare (`make cloudflare`). The counts are those of the real one;
-times are not, so none is measured.
+`--write` updates the table in docs/guides/cloudflare.md. The database runs locally under Miniflare (`make
+cloudflare`). Its counts match real D1 but its timings do not, so no times are measured.
 """
 
 from __future__ import annotations
@@ -23,27 +23,27 @@ from tests.system.cloudflare.databases import Databases
 
 GUIDE = Path(__file__).parent.parent / "docs" / "guides" / "cloudflare.md"
 TABLE = re.compile(r"(?<=<!-- made by benchmarks/d1\.py -->\n)(\|.*\n)*")
-READY = 200  # tasks that stand in the queue
-# Dollars for a million, beyond what a month includes.
+READY = 200  # ready tasks in the queue
+# US dollars per million, beyond the monthly allowance.
 REQUESTS, ROWS_READ, ROWS_WRITTEN = 0.30, 0.001, 1.00
 
 Cost = tuple[int, int, int]  # round trips, rows read, rows written
 
 
 def measured(url: str) -> dict[str, Cost]:
-    """What each verb costs, on a database that has some tasks, once the queue's settings are known."""
+    """Return each operation's cost on a database with ready tasks and cached queue settings."""
     runtime = real_runtime()
     engine = D1Engine(url, runtime)
     costs: dict[str, Cost] = {}
 
-    def cost(verb: str, call: Callable[[], Any]) -> Any:
+    def cost(operation: str, call: Callable[[], Any]) -> Any:
         before = astuple(engine.database.spent)
-        answer = call()
+        result = call()
         trips, read, written = (
             now - then for now, then in zip(astuple(engine.database.spent), before, strict=True)
         )
-        costs[verb] = trips, read, written
-        return answer
+        costs[operation] = trips, read, written
+        return result
 
     with Tessera(DirectDoor(engine, runtime)) as store:
         store.define_queue("work")
@@ -76,21 +76,21 @@ def measured(url: str) -> dict[str, Cost]:
 
 
 def table(costs: dict[str, Cost]) -> str:
-    """The costs in Markdown, the price for a million calls with them."""
+    """Render the costs as a Markdown table, including the price of a million calls."""
     lines = ["| Verb | Round trips | Rows read | Rows written | A million calls |", "|---|---|---|---|---|"]
-    for verb, (trips, read, written) in costs.items():
+    for operation, (trips, read, written) in costs.items():
         dollars = trips * REQUESTS + read * ROWS_READ + written * ROWS_WRITTEN
-        lines.append(f"| {verb} | {trips} | {read} | {written} | ${dollars:.2f} |")
+        lines.append(f"| {operation} | {trips} | {read} | {written} | ${dollars:.2f} |")
     return "\n".join(lines)
 
 
 def main(*options: str) -> None:
-    """Print the table; write it into the guide if that is asked for."""
+    """Print the table. With `--write`, also update the guide."""
     with Databases() as databases:
-        made = table(measured(databases.urls[0]))
-    print(made)
+        markdown = table(measured(databases.urls[0]))
+    print(markdown)
     if "--write" in options:
-        page = TABLE.sub(lambda _: f"{made}\n", GUIDE.read_text(encoding="utf-8"))
+        page = TABLE.sub(lambda _: f"{markdown}\n", GUIDE.read_text(encoding="utf-8"))
         GUIDE.write_text(page, encoding="utf-8")
 
 

@@ -1,8 +1,8 @@
-"""How many requests idle processes send to a store on D1.
+"""Count the requests that idle processes send to a D1 store.
 
 python -m benchmarks.d1_idle
 
-Each case runs for two minutes against its own database under miniflare (`make cloudflare`).
+Each case runs for two minutes against its own database under Miniflare (`make cloudflare`).
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def running(*arguments: str, **environment: str) -> Iterator[subprocess.Popen[st
     ) as process:
         try:
             yield process
-            assert process.poll() is None, f"tessera {arguments[0]} ended early"
+            assert process.poll() is None, f"tessera {arguments[0]} exited early"
         finally:
             process.terminate()
 
@@ -55,7 +55,9 @@ def main() -> None:
         time.sleep(MEASURED_SECONDS)
         cases = ("tessera work", "tessera serve", "tessera serve with a waiting worker")
         for case, proxy, earlier in zip(cases, proxies, before, strict=True):
-            print(f"{case}: {(proxy.requests - earlier) * DAY_SECONDS // MEASURED_SECONDS:,} requests a day")
+            print(
+                f"{case}: {(proxy.requests - earlier) * DAY_SECONDS // MEASURED_SECONDS:,} requests per day"
+            )
 
 
 if __name__ == "__main__":

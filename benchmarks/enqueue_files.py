@@ -1,7 +1,8 @@
-"""How long `tessera enqueue-batch` takes for a file, and how much memory, as the file grows: into a store on
-SQLite, and into a service on such a store, whose memory is measured too.
+"""Measure the time and memory of `tessera enqueue-batch` for files of increasing size.
 
 python -m benchmarks.enqueue_files [LINES ...]
+
+The command runs against a SQLite store, and against a service whose memory is measured too.
 """
 
 from __future__ import annotations
@@ -24,11 +25,11 @@ from tessera.testing import serving
 TESSERA = str(Path(sys.executable).parent / "tessera")
 SIZES = (10_000, 100_000)
 RUNS = (("tasks.jsonl", "a store"), ("tasks.csv", "a store"), ("tasks.jsonl", "a service"))
-UNIT = 1 << 20 if sys.platform == "darwin" else 1 << 10  # of what `getrusage` tells, to a MiB
+UNIT = 1 << 20 if sys.platform == "darwin" else 1 << 10  # `ru_maxrss` units per MiB
 
 
 class Measured(NamedTuple):
-    """One run: its seconds, and peaks of memory in MiB."""
+    """One run's duration in seconds and peak memory in MiB."""
 
     seconds: float
     command: float
@@ -36,7 +37,7 @@ class Measured(NamedTuple):
 
 
 def write(path: Path, lines: int) -> None:
-    """A file of so many tasks, in the form that its name says."""
+    """Write a CSV or JSON Lines file with `lines` tasks, depending on the path's suffix."""
     with path.open("w") as file:
         if path.suffix == ".csv":
             file.write("queue,kind,thread,subject\n")
@@ -48,21 +49,21 @@ def write(path: Path, lines: int) -> None:
                 file.write(json.dumps({"queue": "mail", "kind": "read", "brief": brief}) + "\n")
 
 
-def run(folder: Path, name: str, lines: int, place: str) -> Measured:
-    """One command on a new store."""
-    write(folder / name, lines)
-    store = folder / "store.db"
+def run(directory: Path, name: str, lines: int, target: str) -> Measured:
+    """Measure one run of the command on a new store."""
+    write(directory / name, lines)
+    store = directory / "store.db"
     with tessera.open(str(store)) as opened:
         opened.define_queue("mail")
         key = opened.issue_key(queues=["mail"], effect_classes=["read"]).key
     with ExitStack() as stack:
-        service = stack.enter_context(serving(store)) if place == "a service" else None
+        service = stack.enter_context(serving(store)) if target == "a service" else None
         env = {**os.environ, "TESSERA_STORE": service.url if service else str(store)}
         if service:
             env["TESSERA_KEY"] = key
         start = time.perf_counter()
         process = subprocess.Popen(
-            [TESSERA, "enqueue-batch", str(folder / name)],
+            [TESSERA, "enqueue-batch", str(directory / name)],
             env=env,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
@@ -74,13 +75,13 @@ def run(folder: Path, name: str, lines: int, place: str) -> Measured:
         peak = _peak_of(service.process.pid) if service else 0.0
     with tessera.open(str(store)) as opened:
         assert opened.counts().queues["mail"].ready == lines
-    for file in folder.iterdir():
+    for file in directory.iterdir():
         file.unlink()
     return Measured(seconds, usage.ru_maxrss / UNIT, peak)
 
 
 def _peak_of(process: int) -> float:
-    """The most memory that a process has had, in MiB; where the system does not tell, what it has now."""
+    """Return a process's peak memory in MiB, or its current memory if the peak is unavailable."""
     status = Path(f"/proc/{process}/status")
     if status.exists():
         peak = next(line for line in status.read_text().splitlines() if line.startswith("VmHWM"))
@@ -89,24 +90,24 @@ def _peak_of(process: int) -> float:
 
 
 def main() -> None:
-    """Measure each form at each size; print the ratios to the smallest."""
+    """Measure each format at each size, and print the ratios to the smallest size."""
     sizes = [int(size) for size in sys.argv[1:]] or SIZES
-    with tempfile.TemporaryDirectory() as folder:
-        for name, place in RUNS:
+    with tempfile.TemporaryDirectory() as directory:
+        for name, target in RUNS:
             first: tuple[int, Measured] | None = None
             for lines in sizes:
-                found = run(Path(folder), name, lines, place)
+                found = run(Path(directory), name, lines, target)
                 first = first or (lines, found)
                 per_task = (found.seconds / lines) / (first[1].seconds / first[0])
-                told = (
-                    f"{name:11} into {place:9} {lines:9,} tasks {found.seconds:7.1f} s"
-                    f" {lines / found.seconds:7,.0f} a second ({per_task:4.2f} x a task)   command"
+                row = (
+                    f"{name:11} into {target:9} {lines:9,} tasks {found.seconds:7.1f} s"
+                    f" {lines / found.seconds:7,.0f} tasks/s ({per_task:4.2f} x per task)   command"
                     f" {found.command:4.0f} MiB ({found.command / first[1].command:4.2f} x)"
                 )
                 if found.service:
                     ratio = found.service / first[1].service
-                    told += f"   service {found.service:4.0f} MiB ({ratio:4.2f} x)"
-                sys.stdout.write(f"{told}\n")
+                    row += f"   service {found.service:4.0f} MiB ({ratio:4.2f} x)"
+                sys.stdout.write(f"{row}\n")
                 sys.stdout.flush()
 
 

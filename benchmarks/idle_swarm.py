@@ -1,9 +1,9 @@
-"""What twenty agents without a task cost, beside their own programs: Tessera's share of one core.
+"""Measure Tessera's CPU usage with twenty idle agents, excluding the agent programs themselves.
 
     python -m benchmarks.idle_swarm [SECONDS]
 
-It runs `tessera up` with the Claude Code of the tests (`make agent-programs`). Twenty live sessions take some
-6 GB of memory.
+Runs `tessera up` with the test suite's copy of Claude Code (`make agent-programs`). Twenty live sessions need
+about 6 GB of memory.
 """
 
 from __future__ import annotations
@@ -21,19 +21,20 @@ AGENTS = 20
 
 
 def used_seconds(swarm: psutil.Process) -> float:
-    """The processor time of `tessera up`, of its parts with their ended children, and of their terminals."""
+    """Return the CPU time of `tessera up`, its components, their exited children and the tmux servers."""
     ours = [swarm, *swarm.children()]
-    for one in swarm.children(recursive=True):
+    for process in swarm.children(recursive=True):
         with suppress(psutil.Error):
-            ours += [one] if one.name().startswith("tmux: server") else []
-    return sum(sum(one.cpu_times()[:4]) for one in ours)
+            ours += [process] if process.name().startswith("tmux: server") else []
+    return sum(sum(process.cpu_times()[:4]) for process in ours)
 
 
 def share(seconds: float, *options: str) -> float:
-    """The share of a core over so many seconds, after as many for the start."""
+    """Return the fraction of a core used over `seconds`, after an equally long warm-up."""
     with closing(Model()) as model, closing(Home(model)) as home:
         home.env["TESSERA_PORT"] = "0"
-        (home.path / ".config" / "gita" / "repos.csv").unlink()  # the wake service is no part of the agents
+        # exclude the wake service from the measurement
+        (home.path / ".config" / "gita" / "repos.csv").unlink()
         home.run("tessera", "init", "--agent", "claude", "--count", str(AGENTS), *options)
         swarm = psutil.Process(home.start("tessera", "up").pid)
         time.sleep(seconds)
@@ -45,8 +46,8 @@ def share(seconds: float, *options: str) -> float:
 
 
 def main(seconds: float = 60) -> None:
-    """Print both kinds."""
-    print(f"{AGENTS} agents, a process for each task  {share(seconds):6.2%} of a core   (below 2%)")
+    """Print the CPU usage with one process per task and with live sessions."""
+    print(f"{AGENTS} agents, a process for each task  {share(seconds):6.2%} of a core   (goal: below 2%)")
     print(f"{AGENTS} live sessions                    {share(seconds, '--live'):6.2%}")
 
 

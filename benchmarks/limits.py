@@ -1,11 +1,11 @@
-"""What limits cost a claim: a million ready tasks that use 10,000 accounts, each limited, against a million
-that use nothing.
+"""Measure how much concurrency limits slow down a claim.
 
 python -m benchmarks.limits [TASKS] [ACCOUNTS]
 
-First a claim as a program sees it, until it is on disk. Then the work of the claim alone, with no disk
-sync. The claims of each store are measured in turns, so that a slow phase of the machine meets them all. In
-the third store a tenth of the accounts are full, and claims pass over their tasks.
+A million ready tasks that use 10,000 limited accounts are compared with a million tasks without limits. In a
+third store, a tenth of the accounts are at their limit, so claims must skip their tasks. Claims are timed end
+to end, and then without the disk sync. Measurements are interleaved so that machine noise affects all stores
+equally.
 """
 
 from __future__ import annotations
@@ -43,9 +43,9 @@ STATES = """insert into limit_states (queue, resource, kind)
   select 1, substr(uses, 4, 13), '' from task_groups"""
 
 
-def store(folder: str, name: str, tasks: int, accounts: int, full: int = 0) -> Writer:
-    """A store with one queue of ready tasks that use some accounts, the first of which are `full`."""
-    path = str(Path(folder) / f"{name}.db")
+def store(directory: str, name: str, tasks: int, accounts: int, full: int = 0) -> Writer:
+    """Create a store of ready tasks spread over `accounts`, of which the first `full` are at their limit."""
+    path = str(Path(directory) / f"{name}.db")
     engine = DirectEngine(path, real_runtime())
     engine.submit(
         define_queue, OWNER, DefineQueue(name="q", lease_seconds=3_600, heartbeat_seconds=600)
@@ -75,10 +75,10 @@ def store(folder: str, name: str, tasks: int, accounts: int, full: int = 0) -> W
 
 
 def costs(writer: Writer) -> Iterator[float]:
-    """Microseconds of one claim after the other, each in a transaction of its own."""
-    ask = Claim(queue="q", worker="w")
+    """Yield the microseconds of successive claims, each in its own transaction."""
+    request = Claim(queue="q", worker="w")
     while True:
-        job = Job(claim, (OWNER, ask))
+        job = Job(claim, (OWNER, request))
         start = time.perf_counter()
         writer.begin()
         writer.attempt([job])
@@ -88,7 +88,7 @@ def costs(writer: Writer) -> Iterator[float]:
 
 
 def calls(store: Tessera) -> Iterator[float]:
-    """Microseconds of one claim after the other, from the call to the answer."""
+    """Yield the end-to-end microseconds of successive claims through the library."""
     while True:
         start = time.perf_counter()
         lease = store.claim("q", "w")
@@ -96,45 +96,46 @@ def calls(store: Tessera) -> Iterator[float]:
         assert lease is not None
 
 
-def measured(title: str, timed: dict[str, Iterator[float]]) -> None:
-    """Print what each costs, and how often what the first does."""
-    for one in timed.values():
-        list(islice(one, 20))  # to warm up: the first claims close the groups of what is full
+def compare(title: str, timed: dict[str, Iterator[float]]) -> None:
+    """Print each store's median claim time and its ratio to the first store's."""
+    for samples in timed.values():
+        list(islice(samples, 20))  # warm up: the first claims close the groups of full accounts
     found: dict[str, list[float]] = {name: [] for name in timed}
     for _ in range(ROUNDS):
-        for name, one in timed.items():
-            found[name] += islice(one, CLAIMS)
+        for name, samples in timed.items():
+            found[name] += islice(samples, CLAIMS)
     base = median(next(iter(found.values())))
     print(title)
-    for name, several in found.items():
-        print(f"  {name:35} {median(several):6.0f} µs  {median(several) / base:5.2f} times")
+    for name, times in found.items():
+        print(f"  {name:35} {median(times):6.0f} µs  {median(times) / base:5.2f} times")
 
 
 def main(tasks: int = 1_000_000, accounts: int = 10_000) -> None:
     """Build the stores, and print two tables."""
-    scenes = {
+    scenarios = {
         "no limits": (0, 0),
         f"{accounts:,} limited accounts": (accounts, 0),
-        "the same, a tenth of them full": (accounts, accounts // 10),
+        "limited accounts, a tenth full": (accounts, accounts // 10),
     }
-    with tempfile.TemporaryDirectory(prefix="tessera-limits-") as folder:
-        for name, (used, full) in scenes.items():
-            store(folder, name, tasks, used, full).close()
-        os.sync()  # else the disk is still at work for the building
-        for name in scenes:  # and has to be asked for what nobody has read yet
-            with open(f"{folder}/{name}.db", "rb") as file:
+    with tempfile.TemporaryDirectory(prefix="tessera-limits-") as directory:
+        for name, (used, full) in scenarios.items():
+            store(directory, name, tasks, used, full).close()
+        os.sync()  # flush the writes from building the stores
+        for name in scenarios:  # load the files into the page cache
+            with open(f"{directory}/{name}.db", "rb") as file:
                 while file.read(1 << 20):
                     pass
-        opened = {name: tessera.open(f"{folder}/{name}.db") for name in scenes}
-        measured(
-            f"One claim among {tasks:,} ready tasks:", {name: calls(one) for name, one in opened.items()}
+        opened = {name: tessera.open(f"{directory}/{name}.db") for name in scenarios}
+        compare(
+            f"One claim among {tasks:,} ready tasks:",
+            {name: calls(tessera_store) for name, tessera_store in opened.items()},
         )
-        for one in opened.values():
-            one.close()
-        writers = {name: Writer(f"{folder}/{name}.db", real_runtime()) for name in scenes}
+        for tessera_store in opened.values():
+            tessera_store.close()
+        writers = {name: Writer(f"{directory}/{name}.db", real_runtime()) for name in scenarios}
         for writer in writers.values():
             writer.execute("pragma synchronous = off")
-        measured("The work alone:", {name: costs(writer) for name, writer in writers.items()})
+        compare("Without the disk sync:", {name: costs(writer) for name, writer in writers.items()})
         for writer in writers.values():
             writer.close()
 

@@ -1,9 +1,9 @@
-"""What lite claims cost. Run as `python -m benchmarks.lite [--short]`.
+"""Measure lite claims. Run with `python -m benchmarks.lite [--short]`.
 
-Verifying: a topic of claims followed, its winners found, beside the two bare SHA-384 a row that any reader
-owes: one over the message, one over the running hash's preimage.
+Verification (following a topic's hash chain and finding the winners) is compared with the two SHA-384 hashes
+per row that any reader must compute: one of the message and one for the running hash.
 
-Claiming: claim-next on the store's own log beside the plain durable claim (`lite_claims.py`).
+Claim-next on the store's own topic is compared with a plain durable claim (`lite_claims.py`).
 """
 
 from __future__ import annotations
@@ -28,16 +28,16 @@ PREIMAGE = bytes(27 + 48 + 78 + 10 + 48)
 ROUNDS = 5
 
 
-def seconds(act: Callable[[], object]) -> float:
-    """How long an act takes."""
+def seconds(operation: Callable[[], object]) -> float:
+    """Return the duration of one call in seconds."""
     start = time.perf_counter()
-    act()
+    operation()
     return time.perf_counter() - start
 
 
 def topic_of(rows: int) -> list[TopicMessage]:
-    """A topic of claims, two agents to a task, a millisecond apart."""
-    names, made, previous = Commitments(bytes(32)), [], GENESIS
+    """Build a topic of claims a millisecond apart, with two agents competing for each task."""
+    names, messages, previous = Commitments(bytes(32)), [], GENESIS
     for number in range(1, rows + 1):
         now_us = BEGIN_US + number * 1_000
         content = claim_message(
@@ -54,12 +54,12 @@ def topic_of(rows: int) -> list[TopicMessage]:
             created_at=rfc3339(now_us),
         )
         previous = running_hash(previous, entity(PAYER), entity(TOPIC), now_us * 1_000, number, content)
-        made.append(TopicMessage(timestamp(now_us * 1_000), content, PAYER, previous, 3, number, TOPIC))
-    return made
+        messages.append(TopicMessage(timestamp(now_us * 1_000), content, PAYER, previous, 3, number, TOPIC))
+    return messages
 
 
 def bare(topic: list[TopicMessage]) -> None:
-    """Two SHA-384 a row, and nothing else."""
+    """Compute two SHA-384 hashes per row, as the baseline."""
     sha384 = hashlib.sha384
     for row in topic:
         sha384(row.message).digest()
@@ -67,20 +67,23 @@ def bare(topic: list[TopicMessage]) -> None:
 
 
 def verify(topic: list[TopicMessage]) -> None:
-    """The topic's chain, and the winner of each of its contests."""
+    """Verify the topic's hash chain and find the winner of each task."""
     assert Chain(TOPIC).follow(topic) is None
     assert len(winners(topic, frozenset({PAYER}))) == len(topic) // 2 + 1
 
 
 def verifying(rows: int) -> None:
-    """Both, in turns."""
+    """Print the verification rate and its ratio to the baseline."""
     topic = topic_of(rows)
     rates = {
-        act: [rows / seconds(lambda act=act: act(topic)) for _ in range(ROUNDS)] for act in (bare, verify)
+        operation: [rows / seconds(lambda operation=operation: operation(topic)) for _ in range(ROUNDS)]
+        for operation in (bare, verify)
     }
-    owed, ours = (statistics.median(rates[act]) for act in (bare, verify))
-    print(f"two bare SHA-384 a row     {owed:>10,.0f} rows/s")
-    print(f"chain and winners          {ours:>10,.0f} rows/s   {ours / owed:.2f} x (bound: at least 0.20)")
+    baseline, ours = (statistics.median(rates[operation]) for operation in (bare, verify))
+    print(f"baseline: 2 SHA-384 per row {baseline:>10,.0f} rows/s")
+    print(
+        f"chain and winners           {ours:>10,.0f} rows/s   {ours / baseline:.2f} x (goal: at least 0.20)"
+    )
 
 
 if __name__ == "__main__":

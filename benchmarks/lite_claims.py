@@ -1,7 +1,7 @@
-"""claim-next on the store's own log beside the plain durable claim, 16 callers on one event loop, in turns.
+"""Compare claim-next on the store's own topic with a plain durable claim, on one event loop.
 
-Part of `python -m benchmarks.lite`. Nothing is handed in: both only claim, each from a queue of its own that
-is never emptied. Then the store's topic is verified as `tessera lite verify` does it, claims and all.
+This is part of `python -m benchmarks.lite`. Nothing is submitted, and each kind of claim has its own queue
+that never runs empty. Afterwards the topic and its claims are verified as by `tessera lite verify`.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ from tessera.surface import SURFACE
 
 CALLERS = 16
 PLAIN = SURFACE["claim"].run()
-Once = Callable[[LoopEngine, int, int], Awaitable[None]]
+ClaimFunction = Callable[[LoopEngine, int, int], Awaitable[None]]
 
 
 def fill(path: Path, tasks: int) -> None:
-    """A plain queue and a workspace's, with as many ready tasks each."""
+    """Create a plain queue and a workspace queue with `tasks` ready tasks each."""
     with tessera.open(str(path)) as store:
         for queue in ("plain", "drafts"):
             store.define_queue(queue, lease_seconds=3_600, heartbeat_seconds=600)
@@ -53,69 +53,70 @@ def _fill_lite(store: tessera.Tessera, tasks: int) -> None:
 
 
 async def plain(engine: LoopEngine, _caller: int, _number: int) -> None:
-    """One plain claim."""
+    """Make one plain claim."""
     lease = await engine.submit(PLAIN, OWNER, Claim(queue="plain", worker="w"))
     assert isinstance(lease, Lease)
 
 
 async def lite(engine: LoopEngine, caller: int, number: int) -> None:
-    """One claim-next: three transactions."""
-    ask = ClaimNext(queue_id="drafts", agent_id="agt_a", idempotency_key=f"k{caller}-{number}")
-    answer: Any = await carry_out_on_loop(claim_next(ask), engine, OWNER)
-    assert isinstance(answer, Claimed), answer
+    """Make one claim-next, which takes three transactions."""
+    request = ClaimNext(queue_id="drafts", agent_id="agt_a", idempotency_key=f"k{caller}-{number}")
+    result: Any = await carry_out_on_loop(claim_next(request), engine, OWNER)
+    assert isinstance(result, Claimed), result
 
 
-async def rate(path: Path, once: Once, claims: int, callers: int) -> tuple[float, float]:
-    """Claims a second, so many callers at once, and the processor's microseconds for each."""
+async def rate(path: Path, claim: ClaimFunction, claims: int, callers: int) -> tuple[float, float]:
+    """Return the claims per second and CPU microseconds per claim with `callers` concurrent callers."""
     engine = LoopEngine(str(path), real_runtime(), asyncio.get_running_loop())
 
-    async def live(caller: int) -> None:
+    async def run_caller(caller: int) -> None:
         for number in range(claims // callers):
-            await once(engine, caller, number + round_of[0])
+            await claim(engine, caller, number + round_of[0])
 
     round_of = [time.monotonic_ns()]
-    start, processor = time.perf_counter(), time.process_time()
-    await asyncio.gather(*(live(caller) for caller in range(callers)))
-    took, processor = time.perf_counter() - start, time.process_time() - processor
+    start, cpu = time.perf_counter(), time.process_time()
+    await asyncio.gather(*(run_caller(caller) for caller in range(callers)))
+    took, cpu = time.perf_counter() - start, time.process_time() - cpu
     engine.close()
     await asyncio.sleep(0)
     done = claims // callers * callers
-    return done / took, processor / done * 1_000_000
+    return done / took, cpu / done * 1_000_000
 
 
 def claiming(claims: int, rounds: int) -> None:
-    """Both, in turns, at 16 callers and at one."""
-    with tempfile.TemporaryDirectory(prefix="tessera-lite-", dir=".") as folder:
-        path = Path(folder) / "store.db"
+    """Print the rates of both kinds of claim with 16 callers and with one."""
+    with tempfile.TemporaryDirectory(prefix="tessera-lite-", dir=".") as directory:
+        path = Path(directory) / "store.db"
         fill(path, max(1_000, 2 * claims * rounds // 1_000 * 1_000 + 1_000))
         for callers in (CALLERS, 1):
             rates = {
-                once: [
-                    asyncio.run(rate(path, once, claims // (1 if callers > 1 else 8), callers))
+                claim: [
+                    asyncio.run(rate(path, claim, claims // (1 if callers > 1 else 8), callers))
                     for _ in range(rounds)
                 ]
-                for once in (plain, lite)
+                for claim in (plain, lite)
             }
             (of_plain, us_plain), (of_lite, us_lite) = (
-                (statistics.median(took) for took in zip(*rates[once], strict=True)) for once in (plain, lite)
+                (statistics.median(took) for took in zip(*rates[claim], strict=True))
+                for claim in (plain, lite)
             )
-            bound = "   (bound: at least 0.15)" if callers > 1 else ""
+            bound = "   (goal: at least 0.15)" if callers > 1 else ""
             print(f"plain claims, {callers:2} callers   {of_plain:>10,.0f} claims/s   {us_plain:>6,.0f} us")
             print(
                 f"claim-next,   {callers:2} callers   {of_lite:>10,.0f} claims/s   {us_lite:>6,.0f} us   "
                 f"{of_lite / of_plain:.2f} x{bound}"
             )
-        verified(path)
+        measure_verification(path)
 
 
-def verified(path: Path) -> None:
-    """How long the topic of these claims takes to verify, the store's claims compared."""
+def measure_verification(path: Path) -> None:
+    """Print how fast the topic is verified, including the comparison with the store's claims."""
     with tessera.open(str(path)) as store:
         start = time.process_time()
         (found,) = store.verify_topics().topics
         took = time.process_time() - start
     assert found.finding is None
-    print(f"lite verify on the store    {found.claims / took:>10,.0f} claims/s of processor time")
+    print(f"lite verify on the store    {found.claims / took:>10,.0f} claims/s of CPU time")
 
 
 if __name__ == "__main__":

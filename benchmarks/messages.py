@@ -1,7 +1,9 @@
-"""What mail costs: a send beside the syncs it owes and at any length of history, and the lists of a large
-catalog. Run as `python -m benchmarks.messages [--short] [FOLDER]`; the folder says which disk is measured.
+"""Measure the latency of sending messages, and of listing them in a large catalog.
 
-Everything is timed in turns in one run, through the library or the command line, as a user meets it.
+python -m benchmarks.messages [--short] [DIRECTORY]
+
+DIRECTORY selects the disk to measure. A send is timed with a short and a long history, and compared with the
+syncs that it requires. Measurements are interleaved and use the library or the command line.
 """
 
 from __future__ import annotations
@@ -26,15 +28,15 @@ HISTORIES = (20, 20_000)
 BODY = "x" * 500
 
 
-def milliseconds(act: Callable[[], object]) -> float:
-    """How long an act takes."""
+def milliseconds(operation: Callable[[], object]) -> float:
+    """Return the duration of one call in milliseconds."""
     start = time.perf_counter()
-    act()
+    operation()
     return (time.perf_counter() - start) * 1e3
 
 
-class Counting:
-    """`os`, counting the syncs that the room asks for."""
+class CountingOs:
+    """A proxy for `os` that counts `fsync` calls."""
 
     def __init__(self) -> None:
         self.files = self.folders = 0
@@ -43,7 +45,7 @@ class Counting:
         return getattr(os, name)
 
     def fsync(self, fd: int) -> None:
-        """Sync, and count what it was."""
+        """Sync `fd` and count it as a file or a directory."""
         os.fsync(fd)
         if os.path.isdir(f"/proc/self/fd/{fd}"):
             self.folders += 1
@@ -52,8 +54,8 @@ class Counting:
 
 
 def syncs_of_a_send(mail: Mail) -> tuple[int, int]:
-    """How many files and folders one send syncs."""
-    counting = Counting()
+    """Return the number of files and directories that one send syncs."""
+    counting = CountingOs()
     real, disk.os = disk.os, counting
     try:
         mail.send("h.a0", "h.b", BODY)
@@ -62,9 +64,9 @@ def syncs_of_a_send(mail: Mail) -> tuple[int, int]:
     return counting.files, counting.folders
 
 
-def bare(folder: Path, files: int, folders: int) -> None:
-    """The syncs that a send owes, and nothing else: new files of a message's size, names that come and go."""
-    fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+def bare(directory: Path, files: int, folders: int) -> None:
+    """Perform only the file writes, renames, unlinks and syncs that a send requires, as the baseline."""
+    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     for number in range(files):
         file = os.open("new", os.O_WRONLY | os.O_CREAT, dir_fd=fd)
         os.write(file, b"x" * 900)
@@ -79,7 +81,7 @@ def bare(folder: Path, files: int, folders: int) -> None:
 
 
 def fill(mail: Mail, sender: str, rows: int) -> None:
-    """A whole history, written without syncs: only its length is wanted."""
+    """Give a sender a history of `rows` messages, written without syncs."""
     mail.send(sender, "h.b", BODY)
     with (
         mail.catalog.folder(mail.find(sender)) as home,
@@ -103,31 +105,33 @@ def fill(mail: Mail, sender: str, rows: int) -> None:
 
 
 def write(sent: disk.Folder, name: str, document: ledger_documents.Document) -> None:
-    """A file of the ledger, without a sync."""
+    """Write a ledger file without syncing it."""
     (Path(sent.path) / f"{name}.json").write_bytes(ledger_documents.canonical_bytes(document))
 
 
-def sends(folder: Path, rounds: int) -> None:
-    """A send at two lengths of history beside the bare syncs, in turns."""
-    with messages.open(folder / "history") as mail:
+def sends(directory: Path, rounds: int) -> None:
+    """Compare a send at two history lengths with the baseline."""
+    with messages.open(directory / "history") as mail:
         mail.add_agent("h.b")
         for number, rows in enumerate(HISTORIES):
             mail.add_agent(f"h.a{number}")
             fill(mail, f"h.a{number}", rows)
         os.sync()
         files, folders = syncs_of_a_send(mail)
-        (folder / "bare").mkdir()
-        acts = {
-            f"bare: {files} files, {folders} folders synced": lambda: bare(folder / "bare", files, folders),
+        (directory / "bare").mkdir()
+        operations = {
+            f"bare: {files} files, {folders} directories synced": lambda: bare(
+                directory / "bare", files, folders
+            ),
             **{
                 f"send at {rows:,} messages": lambda number=number: mail.send(f"h.a{number}", "h.b", BODY)
                 for number, rows in enumerate(HISTORIES)
             },
         }
-        measured: dict[str, list[float]] = {name: [] for name in acts}
+        measured: dict[str, list[float]] = {name: [] for name in operations}
         for _ in range(rounds):
-            for name, act in acts.items():
-                measured[name].append(milliseconds(act))
+            for name, operation in operations.items():
+                measured[name].append(milliseconds(operation))
         base = None
         for name, times in measured.items():
             middle = statistics.median(times)
@@ -139,9 +143,9 @@ def sends(folder: Path, rounds: int) -> None:
             sys.stdout.write(f"{milliseconds(lambda sender=sender: mail.sent(sender)):.0f} ms\n")
 
 
-def lists(folder: Path, rounds: int) -> None:
-    """`sent --json` beside `ls --json` on a large catalog in which somebody's inbox is no folder."""
-    path = folder / "catalog"
+def lists(directory: Path, rounds: int) -> None:
+    """Compare `sent --json` with `ls --json` on a large catalog that contains one corrupt inbox."""
+    path = directory / "catalog"
     with messages.open(path) as mail:
         for number in range(AGENTS):
             mail.add_agent(f"h.agent-{number}")
@@ -157,16 +161,16 @@ def lists(folder: Path, rounds: int) -> None:
         for command, measured in times.items():
             args = [tessera, "message", command, "h.agent-1", "--json", "--catalog", str(path)]
             took = milliseconds(lambda args=args: subprocess.run(args, stdout=subprocess.DEVNULL, check=True))
-            if round_:  # the first warms up
+            if round_:  # the first round is a warm-up
                 measured.append(took)
     worst = {command: sorted(measured)[-1 - len(measured) // 20] for command, measured in times.items()}
     for command, took in worst.items():
         sys.stdout.write(f"{command + ' --json, ' + str(AGENTS) + ' agents':42} p95    {took:8.0f} ms\n")
-    sys.stdout.write(f"{'sent beside ls':42} {worst['sent'] / worst['ls']:.2f} x\n")
+    sys.stdout.write(f"{'sent / ls':42} {worst['sent'] / worst['ls']:.2f} x\n")
 
 
 def main() -> None:
-    """Measure in a temporary folder on the disk of the folder that is given."""
+    """Run the benchmarks in a temporary directory, under DIRECTORY if given."""
     args = [arg for arg in sys.argv[1:] if arg != "--short"]
     short = "--short" in sys.argv
     with tempfile.TemporaryDirectory(dir=args[0] if args else None) as name:

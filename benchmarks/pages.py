@@ -1,9 +1,9 @@
-"""What a page of a list and the service's figures cost as a store grows.
+"""Measure how paginated lists and the service's metrics scale with the size of the store.
 
     python -m benchmarks.pages [TASKS]
 
-Prints the median time of each look on a store of so many finished tasks and records (300,000 unless told),
-and its ratio to a store of 10,000. A ratio near 1 means that the look costs the same at any size.
+Prints each query's median time on a store with TASKS finished tasks and records (default: 300,000), and the
+ratio to a store with 10,000. A ratio near 1 means that the cost is independent of size.
 """
 
 from __future__ import annotations
@@ -27,8 +27,9 @@ NUMBERS = "with recursive g (i) as (select 1 union all select i + 1 from g where
 
 
 def store(path: str, size: int) -> tessera.Tessera:
-    """A store of so many finished tasks of one kind, ten dead ones of another, and as many records; each task
-    has a note and a question.
+    """Create a store with `size` finished tasks, records and objects.
+
+    Ten of the tasks are dead and have a rare kind. Every task has a note and a question.
     """
     with tessera.open(path) as store:
         store.define_queue("q")
@@ -74,8 +75,8 @@ def store(path: str, size: int) -> tessera.Tessera:
     return tessera.open(path)
 
 
-def looks(store: Any, size: int) -> dict[str, Callable[[], Any]]:
-    """Each look by its name."""
+def queries(store: Any, size: int) -> dict[str, Callable[[], Any]]:
+    """Return the queries to measure, keyed by label."""
     late = f"{size - 50:08d}"
     return {
         "records, first page": lambda: store.list_records("s", limit=20),
@@ -83,9 +84,9 @@ def looks(store: Any, size: int) -> dict[str, Callable[[], Any]]:
         "objects, near the end": lambda: store.list_objects("b", limit=20, after=late),
         "tasks, first page": lambda: store.tasks(limit=20),
         "tasks of a rare state": lambda: store.tasks(state="dead", limit=20),
-        "tasks of a state without any": lambda: store.tasks(state="cancelled", limit=20),
+        "tasks of an unused state": lambda: store.tasks(state="cancelled", limit=20),
         "tasks of a rare kind": lambda: store.tasks(kind="rare", limit=20),
-        "tasks of a kind without any": lambda: store.tasks(kind="none", limit=20),
+        "tasks of an unused kind": lambda: store.tasks(kind="none", limit=20),
         "tasks of a small queue": lambda: store.tasks(queue="small", limit=20),
         "notes of a small queue": lambda: store.notes(queue="small", limit=20),
         "questions of a small queue": lambda: store.questions(queue="small", limit=20),
@@ -93,29 +94,29 @@ def looks(store: Any, size: int) -> dict[str, Callable[[], Any]]:
         "open questions": lambda: store.questions(open=True, limit=20),
         "questions of a task": lambda: store.questions(f"t{size:08d}", limit=20),
         "health": lambda: store.health(),
-        "the service's figures": lambda: store._door._engine.read(figures.of_time),
+        "service metrics": lambda: store._door._engine.read(figures.of_time),
     }
 
 
-def median_us(look: Callable[[], Any]) -> float:
-    """The median time of a look."""
+def median_us(query: Callable[[], Any]) -> float:
+    """Return a query's median time in microseconds."""
     times = []
     for _ in range(ROUNDS):
         start = time.perf_counter()
-        look()
+        query()
         times.append(time.perf_counter() - start)
     return sorted(times)[ROUNDS // 2] * 1e6
 
 
 def main() -> None:
-    """Build two stores, measure, print."""
+    """Build a small and a large store, and print each query's time and ratio."""
     size = int(sys.argv[1]) if len(sys.argv) > 1 else 300_000
-    with tempfile.TemporaryDirectory(prefix="tessera-pages-") as folder:
-        small, large = (store(str(Path(folder) / f"{one}.db"), one) for one in (BASE, size))
+    with tempfile.TemporaryDirectory(prefix="tessera-pages-") as directory:
+        small, large = (store(str(Path(directory) / f"{count}.db"), count) for count in (BASE, size))
         with small, large:
-            base = looks(small, BASE)
-            for name, look in looks(large, size).items():
-                before, now = median_us(base[name]), median_us(look)
+            base = queries(small, BASE)
+            for name, query in queries(large, size).items():
+                before, now = median_us(base[name]), median_us(query)
                 sys.stdout.write(f"  {name:30} {now:10,.0f} us   {now / before:7.2f} x\n")
 
 

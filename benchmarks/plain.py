@@ -1,7 +1,7 @@
-"""The yardstick: the least that a queue on SQLite could do.
+"""The SQLite baseline: a minimal queue built on the `sqlite3` module.
 
-One table with two indexes, the standard module, a claim and a submit of one bare statement each; no lease, no
-token, no receipt, no log.
+It has one table with two indexes, and one statement each for claim and submit. It has no leases, fencing
+tokens, receipts or event log.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ SUBMIT = "update tasks set state = 2, output = ? where id = ?"
 
 
 def connect(path: Path, synchronous: str) -> sqlite3.Connection:
-    """A connection as a careful user would open it."""
+    """Open a connection in WAL mode with the given `synchronous` setting."""
     connection = sqlite3.connect(path, isolation_level=None, timeout=30, check_same_thread=False)
     connection.execute("pragma journal_mode = wal")
     connection.execute(f"pragma synchronous = {synchronous}")
@@ -33,7 +33,7 @@ def connect(path: Path, synchronous: str) -> sqlite3.Connection:
 
 
 def fill(path: Path, tasks: int) -> None:
-    """A new table with ready tasks."""
+    """Create the table and fill it with ready tasks."""
     connection = connect(path, "off")
     connection.executescript(SCHEMA)
     connection.execute("begin")
@@ -45,7 +45,7 @@ def fill(path: Path, tasks: int) -> None:
 
 
 def pairs(connection: sqlite3.Connection, end: float) -> int:
-    """Claim and submit one at a time, each its own transaction, until the time is up."""
+    """Claim and submit single tasks until `end`, and return the number completed."""
     done = 0
     while time.perf_counter() < end:
         task, _ = connection.execute(CLAIM, ("w",)).fetchone()
@@ -55,7 +55,7 @@ def pairs(connection: sqlite3.Connection, end: float) -> int:
 
 
 def batches(connection: sqlite3.Connection, end: float, size: int = 100) -> int:
-    """The same with many statements in each transaction."""
+    """Claim and submit `size` tasks per transaction until `end`, and return the number completed."""
     done = 0
     while time.perf_counter() < end:
         connection.execute("begin immediate")
@@ -70,7 +70,7 @@ def batches(connection: sqlite3.Connection, end: float, size: int = 100) -> int:
 
 
 def threads(path: Path, seconds: float, number: int) -> int:
-    """One pair at a time in each of several threads, every thread with its own connection."""
+    """Run `pairs` in `number` threads with one connection each, and return the total completed."""
     done = [0] * number
     end = time.perf_counter() + seconds
 

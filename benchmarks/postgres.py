@@ -1,10 +1,10 @@
-"""Durable claims and submits on PostgreSQL, beside the least that a queue could do there and other queues.
+"""Compare durable claims and submits on PostgreSQL with a minimal baseline and with other queues.
 
     python -m benchmarks.postgres [ROUNDS] [pairs | claims | snapshot]
 
-One server, which syncs; everything in turns, medians of the rounds, ratios within one run. `claims` measures
-only what a claim costs at 1,000 and at 1,000,000 ready tasks, `snapshot` only claims under a snapshot that is
-held open. TESSERA_TEST_DSN names another server.
+Measurements are interleaved on one server with fsync on, and ratios compare medians from the same run.
+`claims` measures only claim latency with 1,000 and 1,000,000 ready tasks. `snapshot` measures only claims
+during a long-running transaction. Set TESSERA_TEST_DSN to use an existing server.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ import psycopg
 
 import tessera
 from benchmarks import plain, postgres_plain
-from benchmarks.queue import library, median, pairs_of
+from benchmarks.queue import library, median, run_pairs
 from tessera.core.clock_and_chance import real_runtime
 from tessera.library import Tessera
 from tessera.queue import briefs
@@ -33,7 +33,7 @@ SECONDS = 2.0
 TASKS = 40_000
 BATCH = 100
 DEPTHS = (1_000, 1_000_000)
-CLAIMS = 150  # of each depth in a round
+CLAIMS = 150  # per depth and round
 SNAPSHOT_CLAIMS = 20_000
 ADD = """insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at)
   select 't' || lpad(i::text, 8, '0'), 1, 1 + i %% 3, 0, i %% 5, %(at)s + i, %(at)s
@@ -43,7 +43,7 @@ DEAD = """select relname, n_live_tup, n_dead_tup from pg_stat_user_tables
 
 
 def fill(dsn: str, tasks: int) -> None:
-    """A store with one queue of ready tasks in three lanes."""
+    """Create a store with one queue of ready tasks in three lanes."""
     with tessera.open(dsn) as store:
         store.define_queue("q", lease_seconds=3_600, heartbeat_seconds=600)
     with psycopg.connect(dsn, autocommit=True) as connection:
@@ -67,7 +67,7 @@ def fill(dsn: str, tasks: int) -> None:
 
 @contextmanager
 def server() -> Iterator[str]:
-    """The server to measure on."""
+    """Yield TESSERA_TEST_DSN if it is set, or the DSN of a temporary server."""
     if given := os.environ.get("TESSERA_TEST_DSN"):
         yield given
         return
@@ -75,13 +75,13 @@ def server() -> Iterator[str]:
         yield own.dsn
 
 
-def at_once(store: Tessera, callers: int, act: Callable[[Tessera, float], int]) -> float:
-    """How often threads that begin together do something in a second, all of them together."""
+def run_concurrently(store: Tessera, callers: int, operation: Callable[[Tessera, float], int]) -> float:
+    """Run a workload in `callers` threads and return their combined rate per second."""
     done = [0] * callers
     start = time.perf_counter()
 
     def work(index: int) -> None:
-        done[index] = act(store, start + SECONDS)
+        done[index] = operation(store, start + SECONDS)
 
     threads = [threading.Thread(target=work, args=(index,)) for index in range(callers)]
     for thread in threads:
@@ -92,7 +92,7 @@ def at_once(store: Tessera, callers: int, act: Callable[[Tessera, float], int]) 
 
 
 def batches(store: Tessera, end: float) -> int:
-    """Batches of claims and submits."""
+    """Claim and submit batches until `end`, and return the number of tasks completed."""
     done, output = 0, {"items": [1, 2, 3], "score": 0.5, "summary": "y" * 300}
     while time.perf_counter() < end:
         leases = store.claim_batch("q", "w", BATCH)
@@ -111,92 +111,92 @@ def batches(store: Tessera, end: float) -> int:
     return done
 
 
-def ours(dsn: str, callers: int, act: Callable[[Tessera, float], int]) -> float:
-    """The rate of threads that share one open store."""
-    with database(dsn) as own:
-        fill(own, TASKS)
-        with tessera.open(own) as store:
-            store.claim("q", "first")  # connections and statements are there before the clock runs
-            return at_once(store, callers, act)
+def threaded_rate(dsn: str, callers: int, operation: Callable[[Tessera, float], int]) -> float:
+    """Return the rate of `callers` threads that share one open store."""
+    with database(dsn) as own_dsn:
+        fill(own_dsn, TASKS)
+        with tessera.open(own_dsn) as store:
+            store.claim("q", "first")  # warm up connections and prepared statements
+            return run_concurrently(store, callers, operation)
 
 
-def node(dsn: str, callers: int) -> float:
-    """The rate of callers on one event loop, as a node's requests are."""
+def event_loop_rate(dsn: str, callers: int) -> float:
+    """Return the rate of `callers` coroutines on one event loop, as in a service."""
 
-    async def run(own: str) -> float:
-        engine = PostgresLoopEngine(own, real_runtime(), asyncio.get_running_loop())
-        await pairs_of(engine, callers, 0.3, [])  # connections and statements are there before the clock runs
+    async def run(own_dsn: str) -> float:
+        engine = PostgresLoopEngine(own_dsn, real_runtime(), asyncio.get_running_loop())
+        await run_pairs(engine, callers, 0.3, [])  # warm up connections and prepared statements
         start = time.perf_counter()
-        done = await pairs_of(engine, callers, SECONDS, [])
+        done = await run_pairs(engine, callers, SECONDS, [])
         rate = done / (time.perf_counter() - start)
         engine.close()
         return rate
 
-    with database(dsn) as own:
-        fill(own, TASKS)
-        return asyncio.run(run(own))
+    with database(dsn) as own_dsn:
+        fill(own_dsn, TASKS)
+        return asyncio.run(run(own_dsn))
 
 
 def side_by_side(dsn: str, rounds: int) -> None:
-    """Pairs a second of everybody."""
-    from benchmarks import postgres_peers  # an extra that the other measurements do without
+    """Print the pairs per second of Tessera, the baseline and the other queues."""
+    from benchmarks import postgres_peers  # optional dependency that only this scenario needs
 
     rates: dict[str, list[float]] = {}
     for _ in range(rounds):
-        with database(dsn) as theirs:
-            postgres_plain.fill(theirs, 4 * TASKS)
+        with database(dsn) as baseline_dsn:
+            postgres_plain.fill(baseline_dsn, 4 * TASKS)
             for callers in (8, 64):
-                rate = postgres_plain.callers(theirs, SECONDS, callers) / SECONDS
+                rate = postgres_plain.callers(baseline_dsn, SECONDS, callers) / SECONDS
                 rates.setdefault(f"bare loop, {callers} callers", []).append(rate)
-        with database(dsn) as theirs:  # a fresh one, as ours are
-            postgres_plain.fill(theirs, 4 * TASKS)
-            rate = postgres_plain.batched(theirs, SECONDS) / SECONDS
+        with database(dsn) as baseline_dsn:  # a new database, as for Tessera
+            postgres_plain.fill(baseline_dsn, 4 * TASKS)
+            rate = postgres_plain.batched(baseline_dsn, SECONDS) / SECONDS
             rates.setdefault("bare, batches of 100", []).append(rate)
         for name, rate in postgres_peers.measure(dsn, SECONDS).items():
             rates.setdefault(f"{name}, 8 workers", []).append(rate)
         for callers in (8, 64):
-            rates.setdefault(f"Tessera, {callers} callers", []).append(node(dsn, callers))
-        rates.setdefault("Tessera, 8 threads (library)", []).append(ours(dsn, 8, library))
-        rates.setdefault("Tessera, batches of 100", []).append(ours(dsn, 1, batches))
+            rates.setdefault(f"Tessera, {callers} callers", []).append(event_loop_rate(dsn, callers))
+        rates.setdefault("Tessera, 8 threads (library)", []).append(threaded_rate(dsn, 8, library))
+        rates.setdefault("Tessera, batches of 100", []).append(threaded_rate(dsn, 1, batches))
     rate_of = {name: median(values) for name, values in rates.items()}
     for name, rate in rate_of.items():
-        say(f"  {name:28} {rate:9,.0f} tasks/s")
-    for label, above, below, wanted in (
-        ("8 callers by the bare loop", "Tessera, 8 callers", "bare loop, 8 callers", "at least 0.35"),
-        ("64 callers by the bare loop", "Tessera, 64 callers", "bare loop, 64 callers", "at least 0.7"),
-        ("batches by bare batches", "Tessera, batches of 100", "bare, batches of 100", "at least 0.3"),
-        ("8 callers by procrastinate", "Tessera, 8 callers", "procrastinate, 8 workers", "above 1"),
-        ("8 callers by pgqueuer", "Tessera, 8 callers", "pgqueuer, 8 workers", "above 1"),
+        report(f"  {name:28} {rate:9,.0f} tasks/s")
+    for label, numerator, denominator, goal in (
+        ("8 callers / bare loop", "Tessera, 8 callers", "bare loop, 8 callers", "at least 0.35"),
+        ("64 callers / bare loop", "Tessera, 64 callers", "bare loop, 64 callers", "at least 0.7"),
+        ("batches / bare batches", "Tessera, batches of 100", "bare, batches of 100", "at least 0.3"),
+        ("8 callers / procrastinate", "Tessera, 8 callers", "procrastinate, 8 workers", "above 1"),
+        ("8 callers / pgqueuer", "Tessera, 8 callers", "pgqueuer, 8 workers", "above 1"),
     ):
-        say(f"{label:34} {rate_of[above] / rate_of[below]:6.2f}   ({wanted})")
+        report(f"{label:34} {rate_of[numerator] / rate_of[denominator]:6.2f}   ({goal})")
 
 
 def claims(dsn: str, rounds: int) -> None:
-    """What a claim costs at each depth: with its sync, which is the same at every depth, and without."""
+    """Print claim latency at each queue depth, with and without the commit's constant sync time."""
     for synced in ("on", "off"):
         with database(dsn) as shallow, database(dsn) as deep:
             stores = []
-            for own, depth in zip((shallow, deep), DEPTHS, strict=True):
-                fill(own, depth)
-                with psycopg.connect(own, autocommit=True) as connection:
+            for own_dsn, depth in zip((shallow, deep), DEPTHS, strict=True):
+                fill(own_dsn, depth)
+                with psycopg.connect(own_dsn, autocommit=True) as connection:
                     name = connection.info.dbname
                     connection.execute(f'alter database "{name}" set synchronous_commit = {synced}')
-                stores.append(tessera.open(own))
+                stores.append(tessera.open(own_dsn))
             times: list[list[float]] = [[], []]
             for _ in range(rounds):
                 for store, into in zip(stores, times, strict=True):
                     into += timed(store, CLAIMS)
             for store in stores:
                 store.close()
-            costs = [median(one) * 1e6 for one in times]
-            say(
+            costs = [median(samples) * 1e6 for samples in times]
+            report(
                 f"claim, synchronous_commit {synced:3}: {costs[0]:7.0f} us at {DEPTHS[0]:,} ready, "
                 f"{costs[1]:7.0f} us at {DEPTHS[1]:,}: {costs[1] / costs[0]:.2f}  (at most 1.5)"
             )
 
 
 def timed(store: Tessera, number: int) -> list[float]:
-    """Seconds of each of so many claims; what was claimed is given back."""
+    """Return the durations of `number` claims in seconds, and release the claimed tasks."""
     times, held = [], []
     for _ in range(number):
         start = time.perf_counter()
@@ -210,31 +210,31 @@ def timed(store: Tessera, number: int) -> list[float]:
 
 
 def snapshot(dsn: str) -> None:
-    """Claims while nobody looks, then while one transaction keeps looking at how it was."""
+    """Compare the claim rate with and without another transaction holding an old snapshot."""
     rates = []
     for is_held in (False, True):
-        with database(dsn) as own:
-            fill(own, 2 * SNAPSHOT_CLAIMS)
-            with tessera.open(own) as store, psycopg.connect(own) as reader:
+        with database(dsn) as own_dsn:
+            fill(own_dsn, 2 * SNAPSHOT_CLAIMS)
+            with tessera.open(own_dsn) as store, psycopg.connect(own_dsn) as reader:
                 if is_held:
                     reader.execute("set transaction isolation level repeatable read")
                     reader.execute("select count(*) from tasks")
                 parts = [drained(store, SNAPSHOT_CLAIMS // 4) for _ in range(4)]
                 rates.append(SNAPSHOT_CLAIMS / sum(parts))
-                say(
+                report(
                     f"{SNAPSHOT_CLAIMS:,} claims, snapshot {'held' if is_held else 'not held'}: "
                     f"{rates[-1]:,.0f} claims/s; seconds of each quarter "
                     + ", ".join(f"{part:.1f}" for part in parts)
                 )
-                with psycopg.connect(own, autocommit=True) as connection:
+                with psycopg.connect(own_dsn, autocommit=True) as connection:
                     connection.execute("select pg_stat_force_next_flush()")
                     for name, live, dead in connection.execute(DEAD).fetchall():
-                        say(f"    {name:14} {live:9,} rows, {dead:9,} dead")
-    say(f"slower under a held snapshot by {rates[0] / rates[1]:5.2f}   (at most 1.5)")
+                        report(f"    {name:14} {live:9,} rows, {dead:9,} dead")
+    report(f"slowdown with a held snapshot: {rates[0] / rates[1]:5.2f}   (at most 1.5)")
 
 
 def drained(store: Tessera, number: int) -> float:
-    """Seconds that so many claims from 16 threads take."""
+    """Return the seconds that 16 threads take to make `number` claims."""
     left = iter(range(number))
     lock = threading.Lock()
 
@@ -254,29 +254,30 @@ def drained(store: Tessera, number: int) -> float:
     return time.perf_counter() - start
 
 
-def say(line: str) -> None:
-    """Tell at once, for some of this takes minutes."""
+def report(line: str) -> None:
+    """Print a line and flush it, because some scenarios take minutes."""
     sys.stdout.write(line + "\n")
     sys.stdout.flush()
 
 
 def main(rounds: int, only: str | None) -> None:
-    """Measure all, or what was named."""
-    acts: dict[str, Callable[[str], Any]] = {
+    """Run all scenarios, or just the one named by `only`."""
+    operations: dict[str, Callable[[str], Any]] = {
         "pairs": lambda dsn: side_by_side(dsn, rounds),
         "claims": lambda dsn: claims(dsn, rounds),
         "snapshot": snapshot,
     }
     with server() as dsn:
         with psycopg.connect(dsn) as connection:
-            said = connection.execute(
+            settings = connection.execute(
                 "select version(), current_setting('fsync'), current_setting('synchronous_commit')"
             ).fetchone()
-        assert said is not None
-        say(f"{said[0].split(' on ')[0]}, fsync {said[1]}, synchronous_commit {said[2]}; medians of {rounds}")
-        for name, act in acts.items():
+        assert settings is not None
+        version, fsync, commit = settings
+        report(f"{version.split(' on ')[0]}, fsync {fsync}, synchronous_commit {commit}; medians of {rounds}")
+        for name, operation in operations.items():
             if only in (None, name):
-                act(dsn)
+                operation(dsn)
 
 
 if __name__ == "__main__":

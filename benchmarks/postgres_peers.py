@@ -1,6 +1,6 @@
-"""Two queues on PostgreSQL, one job at a time from each worker: procrastinate and pgqueuer.
+"""Benchmarks of procrastinate and pgqueuer, with each worker running one job at a time.
 
-Each is given jobs that do nothing, and is timed from the first to the last that it runs. (Extra: bench.)
+Each queue runs no-op jobs and is timed from the first job to the last. Requires the `bench` extra.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ WORKERS = 8
 
 
 class Timer:
-    """When jobs ran."""
+    """A timer that counts completed jobs and signals when enough have run."""
 
     def __init__(self, seconds: float) -> None:
         self.enough = asyncio.Event()
@@ -31,7 +31,7 @@ class Timer:
         self._done = 0
 
     def note(self) -> None:
-        """One more."""
+        """Record one completed job."""
         self._last = time.perf_counter()
         self._first = self._first or self._last
         self._done += 1
@@ -39,12 +39,12 @@ class Timer:
             self.enough.set()
 
     def rate(self) -> float:
-        """Jobs a second."""
+        """Return the jobs per second."""
         return (self._done - 1) / (self._last - self._first)
 
 
 async def run_procrastinate(dsn: str, seconds: float, workers: int) -> float:
-    """Its worker with so many jobs at once."""
+    """Return the jobs per second of one procrastinate worker with a concurrency of `workers`."""
     connector = procrastinate.PsycopgConnector(conninfo=dsn, min_size=workers, max_size=workers + 4)
     app = procrastinate.App(connector=connector)
     timer = Timer(seconds)
@@ -66,7 +66,7 @@ async def run_procrastinate(dsn: str, seconds: float, workers: int) -> float:
 
 
 async def run_pgqueuer(dsn: str, seconds: float, workers: int) -> float:
-    """So many of its managers, each taking one job at a time."""
+    """Return the jobs per second of `workers` pgqueuer managers that each run one job at a time."""
     pool = await asyncpg.create_pool(dsn, min_size=workers + 16, max_size=workers + 16)
     queries = Queries(AsyncpgPoolDriver(pool))
     await queries.install()
@@ -74,21 +74,22 @@ async def run_pgqueuer(dsn: str, seconds: float, workers: int) -> float:
     timer = Timer(seconds)
 
     def manager() -> QueueManager:
-        made = QueueManager(Queries(AsyncpgPoolDriver(pool)))
+        queue_manager = QueueManager(Queries(AsyncpgPoolDriver(pool)))
 
-        @made.entrypoint("nothing")
+        @queue_manager.entrypoint("nothing")
         async def nothing(job: Job) -> None:
             timer.note()
 
-        return made
+        return queue_manager
 
     managers = [manager() for _ in range(workers)]
     running = [
-        asyncio.create_task(one.run(batch_size=1, dequeue_timeout=timedelta(seconds=5))) for one in managers
+        asyncio.create_task(instance.run(batch_size=1, dequeue_timeout=timedelta(seconds=5)))
+        for instance in managers
     ]
     await asyncio.wait_for(timer.enough.wait(), 60)
-    for one in managers:
-        one.shutdown.set()
+    for instance in managers:
+        instance.shutdown.set()
     await asyncio.wait(running, timeout=20)
     pool.terminate()
     return timer.rate()
@@ -98,7 +99,7 @@ PEERS = {"procrastinate": run_procrastinate, "pgqueuer": run_pgqueuer}
 
 
 def measure_one(name: str, dsn: str, seconds: float, workers: int) -> float:
-    """Jobs a second of one, in a database of its own on a server."""
+    """Return the jobs per second of the named queue, in a new database."""
     with psycopg.connect(dsn, autocommit=True) as connection:
         connection.execute(f"drop database if exists {name} with (force)")
         connection.execute(f"create database {name}")
@@ -106,5 +107,5 @@ def measure_one(name: str, dsn: str, seconds: float, workers: int) -> float:
 
 
 def measure(dsn: str, seconds: float) -> dict[str, float]:
-    """Jobs a second of each, with eight workers."""
+    """Return the jobs per second of each queue with eight workers."""
     return {name: measure_one(name, dsn, seconds, WORKERS) for name in PEERS}

@@ -1,7 +1,7 @@
-"""The yardstick on PostgreSQL: the least that a queue could do there.
+"""The PostgreSQL baseline: a minimal queue built on psycopg with prepared statements.
 
-One table with one partial index, psycopg with prepared statements, a claim of one bare statement with
-`SKIP LOCKED` and a submit of another, each a durable transaction; no lease, no token, no receipt, no log.
+It has one table with one partial index. A claim is one `SKIP LOCKED` statement and a submit is one update,
+each in a durable transaction. It has no leases, fencing tokens, receipts or event log.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ SUBMIT_MANY = """update plain set state = 2, output = given.output
 
 
 def connect(dsn: str) -> psycopg.Connection:
-    """A connection as a careful user would open it."""
+    """Open an autocommit connection that uses prepared statements."""
     return psycopg.connect(dsn, autocommit=True, prepare_threshold=1)
 
 
 def fill(dsn: str, tasks: int) -> None:
-    """A new table with ready tasks."""
+    """Create the table and fill it with ready tasks."""
     with connect(dsn) as connection:
         connection.execute(SCHEMA)
         connection.execute(FILL, (BRIEF, tasks))
@@ -46,7 +46,7 @@ def fill(dsn: str, tasks: int) -> None:
 
 
 def pairs(connection: psycopg.Connection, end: float) -> int:
-    """Claim and submit one at a time until the time is up."""
+    """Claim and submit single tasks until `end`, and return the number completed."""
     done = 0
     while time.perf_counter() < end:
         found = connection.execute(CLAIM, ("w",)).fetchone()
@@ -57,7 +57,7 @@ def pairs(connection: psycopg.Connection, end: float) -> int:
 
 
 def batches(connection: psycopg.Connection, end: float, size: int = 100) -> int:
-    """The same with one statement for many tasks."""
+    """Claim and submit `size` tasks per statement until `end`, and return the number completed."""
     done = 0
     while time.perf_counter() < end:
         tasks = [task for task, _ in connection.execute(CLAIM_MANY, ("w", size)).fetchall()]
@@ -67,7 +67,7 @@ def batches(connection: psycopg.Connection, end: float, size: int = 100) -> int:
 
 
 def callers(dsn: str, seconds: float, number: int) -> int:
-    """Pairs from so many threads, each with a connection of its own."""
+    """Run `pairs` in `number` threads with one connection each, and return the total completed."""
     done = [0] * number
     connections = [connect(dsn) for _ in range(number)]
     end = time.perf_counter() + seconds
@@ -86,6 +86,6 @@ def callers(dsn: str, seconds: float, number: int) -> int:
 
 
 def batched(dsn: str, seconds: float) -> int:
-    """Batches from one connection."""
+    """Run `batches` on one connection and return the number of tasks completed."""
     with connect(dsn) as connection:
         return batches(connection, time.perf_counter() + seconds)

@@ -1,12 +1,12 @@
-"""Where a claim and a submit spend their time.
+"""Profile a claim and a submit. Linux only.
 
     python -m benchmarks.profile
 
-First on a memory disk, where nothing waits: pairs by one caller of the library and by batches of 100, and how
-much of each is begin, commit and every statement, rows built included; the rest is Python. Then on the disk
-of this folder: one caller while the cores may fall asleep in its waits, and while a process of the lowest
-priority keeps them awake; and eight threads, on all cores and on one. Linux only: other systems have no such
-scheduling.
+The first part runs on a RAM disk, with single pairs and with batches of 100. It reports the time in begin,
+commit and each statement (including building rows). The remainder is Python.
+
+The second part runs on the current directory's disk, with one caller and with eight threads. It compares
+default scheduling, cores kept awake by idle-priority processes, and pinning to one core.
 """
 
 from __future__ import annotations
@@ -33,38 +33,38 @@ PAIRS, SIZE, ROUNDS = 5_000, 100, 3
 BUSY_SECONDS_MAX = 60
 
 
-class Spent:
-    """Seconds by name, each without what it calls that has a name of its own."""
+class Profile:
+    """Exclusive time in seconds, accumulated by name."""
 
     def __init__(self) -> None:
         self.seconds: dict[str, float] = defaultdict(float)
         self._inner = [0.0]
 
     def timed(self, call: Callable[..., Any], name: Callable[[Any], str]) -> Callable[..., Any]:
-        """The same method, timed under the name that its object has."""
+        """Wrap a method so that its time is recorded under `name(instance)`."""
 
         @wraps(call)
-        def run(itself: Any, *args: Any) -> Any:
+        def run(instance: Any, *args: Any) -> Any:
             self._inner.append(0.0)
             start = time.perf_counter()
             try:
-                return call(itself, *args)
+                return call(instance, *args)
             finally:
                 took = time.perf_counter() - start
-                self.seconds[name(itself)] += took - self._inner.pop()
+                self.seconds[name(instance)] += took - self._inner.pop()
                 self._inner[-1] += took
 
         return run
 
 
 @contextlib.contextmanager
-def watched() -> Iterator[Spent]:
-    """Every statement, begin and commit of this process is timed."""
-    spent, before = Spent(), []
+def profiling() -> Iterator[Profile]:
+    """Time every statement, begin and commit in this process while the block runs."""
+    spent, before = Profile(), []
     for owner, methods, name in (
         (Prepared, ("one", "all", "write", "save", "save_all"), lambda statement: statement.name),
         (Writer, ("begin",), lambda _: "(begin)"),
-        (Writer, ("commit",), lambda _: "(commit, with counts and the log)"),
+        (Writer, ("commit",), lambda _: "(commit, with counts and events)"),
     ):
         for method in methods:
             before.append((owner, method, getattr(owner, method)))
@@ -76,35 +76,35 @@ def watched() -> Iterator[Spent]:
             setattr(owner, method, call)
 
 
-def alone(store: tessera.Tessera) -> None:
-    """Pairs, one after the other."""
+def single_pairs(store: tessera.Tessera) -> None:
+    """Run `PAIRS` claim and submit pairs one at a time."""
     for _ in range(PAIRS):
         queue.pair(store)
 
 
 def in_batches(store: tessera.Tessera) -> None:
-    """As many pairs, a hundred at a time."""
+    """Run `PAIRS` claim and submit pairs in batches of `SIZE`."""
     for _ in range(PAIRS // SIZE):
         queue.batch(store, SIZE)
 
 
-def statements(title: str, run: Callable[[tessera.Tessera], None], folder: Path) -> None:
-    """Print where the time of some pairs goes."""
-    path = folder / "store.db"
+def statements(title: str, run: Callable[[tessera.Tessera], None], directory: Path) -> None:
+    """Print a breakdown of the time per pair."""
+    path = directory / "store.db"
     queue.fill(path, 3 * PAIRS)
     with tessera.open(str(path)) as store:
         run(store)
         start = time.perf_counter()
         run(store)
         whole = (time.perf_counter() - start) / PAIRS * 1e6
-        with watched() as spent:
+        with profiling() as spent:
             run(store)
     path.unlink()
     named = sum(spent.seconds.values()) / PAIRS * 1e6
-    sys.stdout.write(f"\n{title}: {whole:.0f} us a pair\n")
-    for name, seconds in sorted(spent.seconds.items(), key=lambda one: -one[1]):
+    sys.stdout.write(f"\n{title}: {whole:.0f} us per pair\n")
+    for name, seconds in sorted(spent.seconds.items(), key=lambda item: -item[1]):
         sys.stdout.write(f"  {seconds / PAIRS * 1e6:8.1f} us  {name}\n")
-    sys.stdout.write(f"  {whole - named:8.1f} us  the rest, which is Python\n")
+    sys.stdout.write(f"  {whole - named:8.1f} us  other (Python)\n")
 
 
 def _spin(core: int) -> None:
@@ -117,7 +117,7 @@ def _spin(core: int) -> None:
 
 @contextlib.contextmanager
 def awake() -> Iterator[None]:
-    """No core falls asleep: each has something to do whenever nobody else wants it."""
+    """Keep every core awake with an idle-priority busy loop while the block runs."""
     spinners = [multiprocessing.Process(target=_spin, args=(core,)) for core in os.sched_getaffinity(0)]
     for spinner in spinners:
         spinner.start()
@@ -131,7 +131,7 @@ def awake() -> Iterator[None]:
 
 @contextlib.contextmanager
 def on_one_core() -> Iterator[None]:
-    """Every thread started here runs on the same core."""
+    """Pin the threads started in the block to one core."""
     cores = os.sched_getaffinity(0)
     os.sched_setaffinity(0, {max(cores)})
     try:
@@ -140,39 +140,39 @@ def on_one_core() -> Iterator[None]:
         os.sched_setaffinity(0, cores)
 
 
-def waits(folder: Path) -> None:
-    """Print what sleeping cores and many cores do to callers that wait for the disk."""
+def waits(directory: Path) -> None:
+    """Print how core sleep and core count affect callers that wait for the disk."""
     table = queue.Table()
-    ways = {"as it is": contextlib.nullcontext, "cores kept awake": awake, "on one core": on_one_core}
+    modes = {"default": contextlib.nullcontext, "cores kept awake": awake, "on one core": on_one_core}
     for _ in range(ROUNDS):
-        for way, surroundings in ways.items():
-            ours, theirs = folder / "ours.db", folder / "plain.db"
-            queue.fill(ours, queue.TASKS)
-            plain.fill(theirs, queue.TASKS)
-            with surroundings():
-                table.measure(f"plain loop, {way}", queue.plainly, theirs, "full", plain.pairs)
-                table.measure(f"library, 1 caller, {way}", queue.library_alone, ours)
-                table.measure(f"plain loop, 8 threads, {way}", plain.threads, theirs, queue.SECONDS, 8)
-                table.measure(f"library, 8 threads, {way}", queue.library_threads, ours, 8)
-            for file in folder.iterdir():
+        for mode, context in modes.items():
+            tessera_path, plain_path = directory / "ours.db", directory / "plain.db"
+            queue.fill(tessera_path, queue.TASKS)
+            plain.fill(plain_path, queue.TASKS)
+            with context():
+                table.measure(f"plain loop, {mode}", queue.run_baseline, plain_path, "full", plain.pairs)
+                table.measure(f"library, 1 caller, {mode}", queue.library_alone, tessera_path)
+                table.measure(f"plain loop, 8 threads, {mode}", plain.threads, plain_path, queue.SECONDS, 8)
+                table.measure(f"library, 8 threads, {mode}", queue.library_threads, tessera_path, 8)
+            for file in directory.iterdir():
                 file.unlink()
     sys.stdout.write(f"\non the disk, medians of {ROUNDS} rounds\n")
     table.show()
-    for scene in ("1 caller", "8 threads"):
-        for way in ways:
-            base = f"plain loop, {way}" if scene == "1 caller" else f"plain loop, {scene}, {way}"
-            ratio = table.rate(f"library, {scene}, {way}") / table.rate(base)
-            sys.stdout.write(f"\nlibrary, {scene} / plain loop, {way:20} {ratio:6.2f}")
+    for scenario in ("1 caller", "8 threads"):
+        for mode in modes:
+            base = f"plain loop, {mode}" if scenario == "1 caller" else f"plain loop, {scenario}, {mode}"
+            ratio = table.rate(f"library, {scenario}, {mode}") / table.rate(base)
+            sys.stdout.write(f"\nlibrary, {scenario} / plain loop, {mode:20} {ratio:6.2f}")
     sys.stdout.write("\n")
 
 
 def main() -> None:
-    """Print everything."""
-    with tempfile.TemporaryDirectory(prefix="tessera-profile-", dir=MEMORY_DISK) as folder:
-        statements("one caller", alone, Path(folder))
-        statements(f"batches of {SIZE}", in_batches, Path(folder))
-    with tempfile.TemporaryDirectory(prefix="tessera-profile-", dir=".") as folder:
-        waits(Path(folder))
+    """Run both parts of the profile."""
+    with tempfile.TemporaryDirectory(prefix="tessera-profile-", dir=MEMORY_DISK) as directory:
+        statements("one caller", single_pairs, Path(directory))
+        statements(f"batches of {SIZE}", in_batches, Path(directory))
+    with tempfile.TemporaryDirectory(prefix="tessera-profile-", dir=".") as directory:
+        waits(Path(directory))
 
 
 if __name__ == "__main__":

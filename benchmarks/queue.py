@@ -1,10 +1,10 @@
-"""Durable claim + submit pairs: callers on the event loop, the library, threads and batches, against a plain
-SQLite loop in the same run.
+"""Compare durable claim and submit pairs with a plain SQLite loop in the same run.
 
     python -m benchmarks.queue [ROUNDS]
 
-Everything is measured in turns, and the disk's rate of syncs is printed beside it: where a sync is slow,
-group commit gains more, where the machine is slow, the work of a verb counts more. Ratios are of medians.
+The scenarios cover the event loop, the library, threads and batches. They are interleaved, and ratios compare
+medians. The disk's sync rate is printed too: group commit gains more on a slow disk, and per-operation CPU
+time matters more on a slow machine.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ ADD = """insert into tasks (task_id, queue, lane, state, priority, created_at, u
 
 
 def fill(path: Path, tasks: int) -> None:
-    """A store with one queue of ready tasks in three lanes."""
+    """Create a store with one queue of ready tasks in three lanes."""
     from tessera.queue import briefs
 
     with tessera.open(str(path)) as store:
@@ -64,9 +64,9 @@ def fill(path: Path, tasks: int) -> None:
     writer.close()
 
 
-def disk(folder: Path) -> float:
-    """Syncs a second of a small append."""
-    handle = os.open(folder / "disk", os.O_RDWR | os.O_CREAT)
+def disk(directory: Path) -> float:
+    """Return how many 4 KiB appends the disk can sync per second."""
+    handle = os.open(directory / "disk", os.O_RDWR | os.O_CREAT)
     end, done = time.perf_counter() + 0.5, 0
     while time.perf_counter() < end:
         os.write(handle, b"x" * 4096)
@@ -77,32 +77,32 @@ def disk(folder: Path) -> float:
 
 
 async def on_loop(path: Path, callers: int, times: list[float]) -> int:
-    """Pairs from callers of one event loop."""
+    """Return the number of pairs completed by `callers` coroutines on the SQLite event-loop engine."""
     engine = LoopEngine(str(path), real_runtime(), asyncio.get_running_loop())
-    done = await pairs_of(engine, callers, SECONDS, times)
+    done = await run_pairs(engine, callers, SECONDS, times)
     engine.close()
     return done
 
 
-async def pairs_of(engine: EngineOnLoop, callers: int, seconds: float, times: list[float]) -> int:
-    """Pairs from callers that each wait for their durable answers, on any engine."""
+async def run_pairs(engine: EngineOnLoop, callers: int, seconds: float, times: list[float]) -> int:
+    """Run pairs in `callers` coroutines, append each latency to `times`, and return the number completed."""
     end, done = time.perf_counter() + seconds, 0
 
     async def call(name: str) -> None:
         nonlocal done
         while (start := time.perf_counter()) < end:
             lease = await engine.submit(CLAIM, OWNER, Claim(queue="q", worker=name))
-            middle = time.perf_counter()
+            claimed_at = time.perf_counter()
             assert isinstance(lease, Lease)
-            ask = Submit(
+            request = Submit(
                 task_id=lease.task_id,
                 fencing_token=lease.fencing_token,
                 output=OUTPUT,
                 idempotency_key=f"{lease.task_id}:{lease.fencing_token}",
             )
-            await engine.submit(SUBMIT, OWNER, ask)
-            times.append(middle - start)
-            times.append(time.perf_counter() - middle)
+            await engine.submit(SUBMIT, OWNER, request)
+            times.append(claimed_at - start)
+            times.append(time.perf_counter() - claimed_at)
             done += 1
 
     await asyncio.gather(*(call(f"w{n}") for n in range(callers)))
@@ -110,19 +110,19 @@ async def pairs_of(engine: EngineOnLoop, callers: int, seconds: float, times: li
 
 
 def loop(path: Path, callers: int, times: list[float]) -> int:
-    """The same, with a loop of its own."""
+    """Run `on_loop` in a new event loop."""
     return asyncio.run(on_loop(path, callers, times))
 
 
 def pair(store: tessera.Tessera) -> None:
-    """A claim and its submit through the synchronous library."""
+    """Claim and submit one task through the synchronous library."""
     lease = store.claim("q", "w")
     store.submit(lease.task_id, lease.fencing_token, VALUE, f"{lease.task_id}:{lease.fencing_token}")
 
 
 def batch(store: tessera.Tessera, size: int) -> int:
-    """The same for so many tasks at once; how many there were."""
-    asks = [
+    """Claim and submit up to `size` tasks as a batch, and return the number of tasks."""
+    submits = [
         dict(
             task_id=lease.task_id,
             fencing_token=lease.fencing_token,
@@ -131,12 +131,12 @@ def batch(store: tessera.Tessera, size: int) -> int:
         )
         for lease in store.claim_batch("q", "w", size)
     ]
-    store.submit_batch(asks)
-    return len(asks)
+    store.submit_batch(submits)
+    return len(submits)
 
 
 def library(store: tessera.Tessera, end: float) -> int:
-    """Pairs one at a time."""
+    """Run single pairs until `end`, and return the number completed."""
     done = 0
     while time.perf_counter() < end:
         pair(store)
@@ -145,7 +145,7 @@ def library(store: tessera.Tessera, end: float) -> int:
 
 
 def library_threads(path: Path, number: int) -> int:
-    """The same from several threads of one open store."""
+    """Return the number of pairs completed by `number` threads that share one open store."""
     done = [0] * number
     with tessera.open(str(path)) as store:
         end = time.perf_counter() + SECONDS
@@ -162,7 +162,7 @@ def library_threads(path: Path, number: int) -> int:
 
 
 def library_batches(path: Path, size: int) -> int:
-    """Batches through the synchronous library."""
+    """Return the number of tasks completed in batches through the synchronous library."""
     done = 0
     with tessera.open(str(path)) as store:
         end = time.perf_counter() + SECONDS
@@ -172,13 +172,13 @@ def library_batches(path: Path, size: int) -> int:
 
 
 def library_alone(path: Path) -> int:
-    """One caller."""
+    """Return the number of pairs completed by a single caller."""
     with tessera.open(str(path)) as store:
         return library(store, time.perf_counter() + SECONDS)
 
 
-def plainly(path: Path, synchronous: str, run: Callable[[Any, float], int]) -> int:
-    """A scene of the yardstick on one connection."""
+def run_baseline(path: Path, synchronous: str, run: Callable[[Any, float], int]) -> int:
+    """Run a baseline scenario on one connection and return the number of pairs completed."""
     connection = plain.connect(path, synchronous)
     done = run(connection, time.perf_counter() + SECONDS)
     connection.close()
@@ -186,77 +186,75 @@ def plainly(path: Path, synchronous: str, run: Callable[[Any, float], int]) -> i
 
 
 class Table:
-    """Rates and CPU by scene, a value a round."""
+    """The rate, CPU time and latencies of each scenario, accumulated over rounds."""
 
     def __init__(self) -> None:
         self.rates: dict[str, list[float]] = defaultdict(list)
         self.cpu: dict[str, list[float]] = defaultdict(list)
         self.times: dict[str, list[float]] = defaultdict(list)
 
-    def measure(self, name: str, scene: Callable[..., int], *args: Any) -> None:
-        """Run a scene once."""
+    def measure(self, name: str, scenario: Callable[..., int], *args: Any) -> None:
+        """Run a scenario once and record its rate and CPU time."""
         wall, cpu = time.perf_counter(), time.process_time()
-        done = scene(*args)
+        done = scenario(*args)
         self.rates[name].append(done / (time.perf_counter() - wall))
         self.cpu[name].append((time.process_time() - cpu) / done * 1e6)
 
     def rate(self, name: str) -> float:
-        """The median rate, pairs a second."""
+        """Return a scenario's median rate in pairs per second."""
         return median(self.rates[name])
 
     def show(self) -> None:
-        """Every scene: pairs a second, CPU a pair, and how long a verb took."""
+        """Print each scenario's rate, CPU time per pair and operation latency."""
         for name, rates in self.rates.items():
             cpu, times = median(self.cpu[name]), sorted(self.times[name])
-            line = f"  {name:32} {median(rates):9,.0f} pairs/s   {cpu:7.1f} us CPU a pair"
+            line = f"  {name:32} {median(rates):9,.0f} pairs/s   {cpu:7.1f} us CPU per pair"
             if times:
-                middle, late = times[len(times) // 2] * 1e3, times[int(len(times) * 0.99)] * 1e3
-                line += f"   p50 {middle:7.2f}  p99 {late:7.2f} ms"
+                p50, p99 = times[len(times) // 2] * 1e3, times[int(len(times) * 0.99)] * 1e3
+                line += f"   p50 {p50:7.2f}  p99 {p99:7.2f} ms"
             sys.stdout.write(line + "\n")
 
 
 def median(values: list[float]) -> float:
-    """The middle one."""
+    """Return the median, taking the upper middle value for an even count."""
     return sorted(values)[len(values) // 2]
 
 
-def one_round(table: Table, folder: Path) -> None:
-    """Every scene once, each on a fresh store."""
+def run_round(table: Table, directory: Path) -> None:
+    """Run every scenario once, each on a new store."""
     fresh = iter(range(1_000))
 
-    def ours() -> Path:
-        path = folder / f"ours-{next(fresh)}.db"
+    def new_store() -> Path:
+        path = directory / f"ours-{next(fresh)}.db"
         fill(path, TASKS)
         return path
 
-    def theirs() -> Path:
-        path = folder / f"plain-{next(fresh)}.db"
+    def new_plain_store() -> Path:
+        path = directory / f"plain-{next(fresh)}.db"
         plain.fill(path, TASKS * 2)
         return path
 
-    path = theirs()
-    table.measure("plain loop", plainly, path, "full", plain.pairs)
-    table.measure("plain loop, synchronous off", plainly, path, "off", plain.pairs)
-    table.measure("plain, batches of 100", plainly, path, "full", plain.batches)
-    table.measure("plain loop, 8 threads", plain.threads, theirs(), SECONDS, 8)
+    path = new_plain_store()
+    table.measure("plain loop", run_baseline, path, "full", plain.pairs)
+    table.measure("plain loop, synchronous off", run_baseline, path, "off", plain.pairs)
+    table.measure("plain, batches of 100", run_baseline, path, "full", plain.batches)
+    table.measure("plain loop, 8 threads", plain.threads, new_plain_store(), SECONDS, 8)
     for callers in (1, 8, 64, 256):
         name = f"loop, {callers} callers"
-        table.measure(name, loop, ours(), callers, table.times[name])
-    table.measure("library, 1 caller", library_alone, ours())
-    table.measure("library, 8 threads", library_threads, ours(), 8)
-    table.measure("library, batches of 100", library_batches, ours(), 100)
+        table.measure(name, loop, new_store(), callers, table.times[name])
+    table.measure("library, 1 caller", library_alone, new_store())
+    table.measure("library, 8 threads", library_threads, new_store(), 8)
+    table.measure("library, batches of 100", library_batches, new_store(), 100)
 
 
 def main(rounds: int) -> None:
-    """Measure in turns, then print what was measured and the ratios."""
+    """Run the rounds, then print the medians and their ratios."""
     table, syncs = Table(), []
     for _ in range(rounds):
-        with tempfile.TemporaryDirectory(prefix="tessera-queue-", dir=".") as folder:
-            syncs.append(disk(Path(folder)))
-            one_round(table, Path(folder))
-    sys.stdout.write(
-        f"disk: {median(syncs):,.0f} fdatasync a second; medians of {rounds} rounds of {SECONDS} s\n\n"
-    )
+        with tempfile.TemporaryDirectory(prefix="tessera-queue-", dir=".") as directory:
+            syncs.append(disk(Path(directory)))
+            run_round(table, Path(directory))
+    sys.stdout.write(f"disk: {median(syncs):,.0f} fdatasync/s; medians of {rounds} rounds of {SECONDS} s\n\n")
     table.show()
     base = table.rate("plain loop")
     cpu = median(table.cpu["loop, 64 callers"]) / median(table.cpu["plain loop, synchronous off"])

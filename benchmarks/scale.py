@@ -1,8 +1,8 @@
-"""What one claim costs as the store grows: ready tasks, delayed tasks ahead, filters that match few.
+"""Measure how claim latency scales with ready tasks, delayed tasks and selective filters.
 
-Prints ratios against a queue of 1,000 ready tasks measured in the same run; the claims of each store are
-measured in turns, so that a slow phase of the machine meets them all. Only the verb's own work is timed
-(reads, checks, writes), with no disk sync, which is the same at every size.
+Ratios are relative to a queue of 1,000 ready tasks in the same run. Measurements are interleaved so that
+machine noise affects all stores equally. The disk sync is excluded, because it does not depend on the store's
+size.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from tessera.schedules.claim import claim
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.storage.sqlite.writer import Job, Writer
 
-SCENES = {
+SCENARIOS = {
     "1,000 ready": (1_000, 0),
     "100,000 ready": (100_000, 0),
     "1,000,000 ready": (1_000_000, 0),
@@ -41,9 +41,11 @@ ADD = """insert into tasks (task_id, queue, lane, state, priority, created_at, u
   select ?2 || printf('%08d', i), 1, 1 + i % 3, 0, i % 5, ?3 + i, ?3, ?4 + i, ?4 + i from g"""
 
 
-def store(folder: str, ready: int, delayed: int) -> Writer:
-    """A store with one queue: three lanes, and a rare one with one task in 100,000, at least 10."""
-    path = str(Path(folder) / f"{ready}-{delayed}.db")
+def store(directory: str, ready: int, delayed: int) -> Writer:
+    """Create a store with one queue: three common lanes, and a rare one with 1 in 100,000 tasks (at least
+    10).
+    """
+    path = str(Path(directory) / f"{ready}-{delayed}.db")
     engine = DirectEngine(path, real_runtime())
     engine.submit(
         define_queue, OWNER, DefineQueue(name="q", lease_seconds=3_600, heartbeat_seconds=600)
@@ -73,32 +75,32 @@ def store(folder: str, ready: int, delayed: int) -> Writer:
 
 
 def costs(writer: Writer, filters: dict[str, list[str]]) -> Iterator[float]:
-    """Microseconds of one claim, several times; each batch is undone, so that the store stays as it was."""
-    ask = Claim(queue="q", worker="w", **filters)
+    """Yield the mean microseconds per claim for successive batches, rolling back each batch."""
+    request = Claim(queue="q", worker="w", **filters)
     while True:
         writer.begin()
         start = time.perf_counter()
         for _ in range(CLAIMS):
-            writer.attempt([Job(claim, (OWNER, ask))])
+            writer.attempt([Job(claim, (OWNER, request))])
         yield (time.perf_counter() - start) / CLAIMS * 1e6
         writer.rollback()
 
 
 def main() -> None:
-    """Build the stores, measure in turns, print medians and ratios."""
-    with tempfile.TemporaryDirectory(prefix="tessera-scale-") as folder:
+    """Build the stores, measure them, and print medians and ratios."""
+    with tempfile.TemporaryDirectory(prefix="tessera-scale-") as directory:
         writers = {}
-        for name, (ready, delayed) in SCENES.items():
+        for name, (ready, delayed) in SCENARIOS.items():
             sys.stdout.write(f"building: {name}\n")
-            writers[name] = store(folder, ready, delayed)
+            writers[name] = store(directory, ready, delayed)
         for label, filters in FILTERS.items():
-            takers = {name: costs(writer, filters) for name, writer in writers.items()}
-            measured: dict[str, list[float]] = {name: [] for name in SCENES}
+            samplers = {name: costs(writer, filters) for name, writer in writers.items()}
+            measured: dict[str, list[float]] = {name: [] for name in SCENARIOS}
             for _ in range(ROUNDS):
-                for name, taker in takers.items():
-                    measured[name].append(next(taker))
-            for taker in takers.values():
-                taker.close()
+                for name, sampler in samplers.items():
+                    measured[name].append(next(sampler))
+            for sampler in samplers.values():
+                sampler.close()
             for writer in writers.values():
                 writer.rollback()
             base = median(measured["1,000 ready"])
@@ -111,7 +113,7 @@ def main() -> None:
 
 
 def median(times: list[float]) -> float:
-    """The middle one."""
+    """Return the median, taking the upper middle value for an even count."""
     return sorted(times)[len(times) // 2]
 
 

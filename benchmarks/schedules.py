@@ -1,4 +1,4 @@
-"""How the cost of a reap grows with the number of schedules that are due together.
+"""Measure how the cost of a reap grows with the number of schedules that are due together.
 
 Usage: python -m benchmarks.schedules [URL of an empty store]. Linear cost gives a ratio of about 1.
 """
@@ -25,14 +25,14 @@ COPIES_PER_TRANSACTION = 400
 
 
 def define_copies(store: tessera.Tessera, names: Sequence[str], **settings: Any) -> None:
-    """Give many schedules the same settings, without a transaction for each."""
+    """Define many schedules with the same settings, in a few large transactions."""
     if not names:
         return
     store.define_schedule(names[0], **settings)
 
-    def copy(some: Sequence[str], tx: Transaction, runtime: Runtime) -> None:
+    def copy(batch: Sequence[str], tx: Transaction, runtime: Runtime) -> None:
         original = tx.one("schedule_named", name=names[0])
-        tx.save_all("save_schedule", [replace(original, name=name) for name in some])
+        tx.save_all("save_schedule", [replace(original, name=name) for name in batch])
 
     for first in range(1, len(names), COPIES_PER_TRANSACTION):
         store.door._engine.submit(partial(copy, names[first : first + COPIES_PER_TRANSACTION])).result()

@@ -1,9 +1,9 @@
-"""The command line on a disk as slow as a file says, for measurements and tests of a service under load.
+"""Run the `tessera` command with an artificially slow disk, for load tests and benchmarks.
 
     python -m benchmarks.slow_disk FILE serve ...
 
-FILE holds milliseconds that every sync takes more; it is read before each. With a second number in it, the
-limit of claims in the engine is fixed there, to compare it with the one that adapts.
+FILE contains the extra milliseconds for each sync and is read before every sync. An optional second number
+replaces the adaptive claim admission limit with that fixed value.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ from tessera.storage.sqlite import wal
 
 
 def slow_down(file: Path) -> None:
-    """From now on this process's disk is as slow as the file says."""
-    adapting = AdmissionLimit.limit
+    """Delay every sync in this process by the number of milliseconds in `file`."""
+    adaptive_limit = AdmissionLimit.limit
 
     def fdatasync(fd: int) -> None:
         time.sleep(float(file.read_text().split()[0]) / 1_000)
         os.fdatasync(fd)
 
     def limit(self: AdmissionLimit, now_us: int) -> int:
-        words = file.read_text().split()
-        return int(words[1]) if len(words) > 1 else adapting(self, now_us)
+        values = file.read_text().split()
+        return int(values[1]) if len(values) > 1 else adaptive_limit(self, now_us)
 
     wal.fdatasync = fdatasync
     if len(file.read_text().split()) > 1:

@@ -1,6 +1,7 @@
-"""What commands cost beside `python -c "import click"`, in turns, in one run: `tessera --help`, a claim on a
-file and against a service, and the bridge for agents until it has said who it is and which tools it has.
-Processor time counts: agents that use a shell start a command with every step.
+"""Compare the start-up time of commands with `python -c "import click"`.
+
+The commands are `--help`, a claim on a file and against a service, and the MCP stdio server up to its tool
+list. CPU time matters because agents that use a shell start a new command for every step.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ COMMANDS = {
     "tessera claim, a service": [TESSERA, "claim", "q", "--worker", "w", "--idempotency-key", "s"],
     "tessera mcp stdio": [TESSERA, "mcp", "stdio", "--short"],
 }
-ASKED = "".join(
+MCP_REQUESTS = "".join(
     json.dumps({"jsonrpc": "2.0", "id": number, "method": method, "params": params}) + "\n"
     for number, (method, params) in enumerate(
         [("initialize", {"protocolVersion": "2025-11-25"}), ("tools/list", {})]
@@ -37,43 +38,43 @@ ASKED = "".join(
 ).encode()
 
 
-def spent() -> float:
-    """The processor time of all commands so far, in seconds."""
+def child_cpu_seconds() -> float:
+    """Return the total CPU seconds used by child processes so far."""
     used = resource.getrusage(resource.RUSAGE_CHILDREN)
     return used.ru_utime + used.ru_stime
 
 
-def middle(times: list[float]) -> float:
-    """Their median, in milliseconds."""
+def median_ms(times: list[float]) -> float:
+    """Return the median of `times`, converted from seconds to milliseconds."""
     return sorted(times)[len(times) // 2] * 1e3
 
 
 def main() -> None:
-    """Measure in turns; print the medians of each, and of its ratios within a round."""
-    with TemporaryDirectory() as folder, serving(f"{folder}/served.db") as service:
-        for path, key in ((f"{folder}/own.db", ""), (f"{folder}/served.db", "TESSERA_KEY")):
+    """Print each command's median time and its median per-round ratio to the baseline."""
+    with TemporaryDirectory() as directory, serving(f"{directory}/served.db") as service:
+        for path, key in ((f"{directory}/own.db", ""), (f"{directory}/served.db", "TESSERA_KEY")):
             with tessera.open(path) as store:
                 store.define_queue("q", heartbeat_seconds=600, lease_seconds=3_600)
                 store.enqueue(queue="q", kind="k", brief={"a": 1})
                 if key:
                     os.environ[key] = store.issue_key().key
-        measure({"tessera claim, a service": service.url}, f"{folder}/own.db")
+        measure({"tessera claim, a service": service.url}, f"{directory}/own.db")
 
 
-def measure(stores: dict[str, str], other: str) -> None:
-    """Run each command on its store, or on the other one."""
+def measure(stores: dict[str, str], default_store: str) -> None:
+    """Time each command against its entry in `stores`, or against `default_store`."""
     measured: dict[str, list[tuple[float, float]]] = {name: [] for name in COMMANDS}
     for _ in range(ROUNDS):
         for name, command in COMMANDS.items():
-            environ = {**os.environ, "TESSERA_STORE": stores.get(name, other)}
-            start, before = time.perf_counter(), spent()
-            subprocess.run(command, input=ASKED, stdout=subprocess.DEVNULL, check=True, env=environ)
-            measured[name].append((time.perf_counter() - start, spent() - before))
+            environ = {**os.environ, "TESSERA_STORE": stores.get(name, default_store)}
+            start, before = time.perf_counter(), child_cpu_seconds()
+            subprocess.run(command, input=MCP_REQUESTS, stdout=subprocess.DEVNULL, check=True, env=environ)
+            measured[name].append((time.perf_counter() - start, child_cpu_seconds() - before))
     base = [used for _, used in measured['python -c "import click"']]
     for name, times in measured.items():
-        took, used = middle([one for one, _ in times]), middle([one for _, one in times])
-        ratio = median(one / beside for (_, one), beside in zip(times, base, strict=True))
-        sys.stdout.write(f"{name:31} {took:6.1f} ms   processor {used:6.1f} ms   {ratio:5.2f} x\n")
+        took, used = median_ms([wall for wall, _ in times]), median_ms([cpu for _, cpu in times])
+        ratio = median(cpu / baseline for (_, cpu), baseline in zip(times, base, strict=True))
+        sys.stdout.write(f"{name:31} {took:6.1f} ms   CPU {used:6.1f} ms   {ratio:5.2f} x\n")
 
 
 if __name__ == "__main__":

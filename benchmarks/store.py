@@ -1,11 +1,10 @@
-"""What records cost: compare-and-set from many callers against a plain SQLite loop, and one put as the store
-grows.
+"""Measure record writes: compare-and-set throughput, and put latency as the store grows.
 
     python -m benchmarks.store [ROUNDS] [KEYS]
 
-The yardstick of the first is the least that would be safe: two bare statements in a transaction of their own,
-synced, with no log and no check of a key. Everything is measured in turns; ratios are of medians. The second
-times a whole transaction but for its disk sync, which is the same at every size.
+The throughput baseline is two bare SQLite statements in a synced transaction, with no event log or API key
+check. Measurements are interleaved, and ratios compare medians. The latency covers a whole transaction except
+the disk sync, which does not depend on the store's size.
 """
 
 from __future__ import annotations
@@ -57,7 +56,7 @@ ADD_HEADS = """insert into record_heads (store, key, version)
 
 
 def plain_loop(path: Path) -> int:
-    """Compare-and-set with two statements, one after the other on one connection."""
+    """Run the two-statement baseline on one connection and return the number of writes."""
     connection = plain.connect(path, "full")
     connection.executescript(SCHEMA)
     done, end = 0, time.perf_counter() + SECONDS
@@ -86,8 +85,8 @@ async def _on_loop(path: Path) -> int:
         nonlocal done
         version = None
         while time.perf_counter() < end:
-            ask = PutRecord(store="s", key=key, value=RAW, expected_version=version)
-            written = await engine.submit(PUT, OWNER, ask)
+            request = PutRecord(store="s", key=key, value=RAW, expected_version=version)
+            written = await engine.submit(PUT, OWNER, request)
             assert isinstance(written, RecordVersion)
             version = written.version
             done += 1
@@ -98,12 +97,12 @@ async def _on_loop(path: Path) -> int:
 
 
 def on_loop(path: Path) -> int:
-    """16 callers of one event loop, as a service has them, each with a record of its own."""
+    """Return the writes made by 16 coroutines on one event loop, each with its own record."""
     return asyncio.run(_on_loop(path))
 
 
 def threads(path: Path) -> int:
-    """16 threads of one open store, each with a record of its own."""
+    """Return the writes made by 16 threads that share one open store, each with its own record."""
     done = [0] * CALLERS
     with tessera.open(str(path)) as store:
         end = time.perf_counter() + SECONDS
@@ -122,8 +121,8 @@ def threads(path: Path) -> int:
     return sum(done)
 
 
-def alone(path: Path) -> int:
-    """One caller of the library, one record."""
+def single_caller(path: Path) -> int:
+    """Return the writes made by one library caller to one record."""
     with tessera.open(str(path)) as store:
         done, end = 0, time.perf_counter() + SECONDS
         while time.perf_counter() < end:
@@ -133,7 +132,7 @@ def alone(path: Path) -> int:
 
 
 def batched(path: Path) -> int:
-    """One caller of the library, 100 records a batch."""
+    """Return the writes made by one library caller in batches of 100."""
     with tessera.open(str(path)) as store:
         turn, end = 0, time.perf_counter() + SECONDS
         while time.perf_counter() < end:
@@ -145,30 +144,31 @@ def batched(path: Path) -> int:
     return 100 * turn
 
 
-WAYS: dict[str, Callable[[Path], int]] = {
+SCENARIOS: dict[str, Callable[[Path], int]] = {
     "plain loop, two statements": plain_loop,
     "16 callers on an event loop": on_loop,
     "16 threads of the library": threads,
-    "the library, one caller": alone,
+    "the library, one caller": single_caller,
     "the library, batches of 100": batched,
 }
 
 
-def rates(folder: Path, rounds: int) -> None:
-    """Compare-and-sets a second, in turns."""
+def rates(directory: Path, rounds: int) -> None:
+    """Print the compare-and-set rate of each scenario."""
     measured: dict[str, list[float]] = defaultdict(list)
     for number in range(rounds):
-        for place, (name, way) in enumerate(WAYS.items()):
-            measured[name].append(way(folder / f"{number}-{place}.db") / SECONDS)
+        for place, (name, scenario) in enumerate(SCENARIOS.items()):
+            measured[name].append(scenario(directory / f"{number}-{place}.db") / SECONDS)
     base = median(measured["plain loop, two statements"])
-    sys.stdout.write("compare-and-set, durable, a second\n")
+    sys.stdout.write("durable compare-and-set writes per second\n")
     for name, found in measured.items():
         sys.stdout.write(f"  {name:32} {median(found):9,.0f}   {median(found) / base:5.2f} x\n")
 
 
-def filled(path: Path, keys: int) -> Writer:
-    """A store that holds so many records. They come in three passes, so that pages are about as full as when
-    keys come in no order.
+def create_store(path: Path, keys: int) -> Writer:
+    """Create a store with `keys` records.
+
+    They are inserted in three passes, so that pages are about as full as after inserts in random order.
     """
     writer = Writer(str(path), real_runtime())
     writer.execute("pragma synchronous = off")
@@ -182,12 +182,12 @@ def filled(path: Path, keys: int) -> Writer:
 
 
 def puts(writer: Writer, keys: int, *, new: bool) -> Iterator[float]:
-    """Microseconds of one put after the other, each in a transaction of its own, on keys in no order."""
-    chance = random.Random(7)
-    for number in chance.sample(range(keys), PUTS):
+    """Yield the microseconds of successive puts to random keys, each in its own transaction."""
+    rng = random.Random(7)
+    for number in rng.sample(range(keys), PUTS):
         key = f"key-{number:08d}" + ("-new" if new else "")
-        ask = PutRecord(store="s", key=key, value=RAW, expected_version=None if new else 1)
-        job = Job(put_record, (OWNER, ask))
+        request = PutRecord(store="s", key=key, value=RAW, expected_version=None if new else 1)
+        job = Job(put_record, (OWNER, request))
         start = time.perf_counter()
         writer.begin()
         writer.attempt([job])
@@ -196,15 +196,15 @@ def puts(writer: Writer, keys: int, *, new: bool) -> Iterator[float]:
         assert isinstance(job.outcome, RecordVersion)
 
 
-def growth(folder: Path, sizes: tuple[int, ...]) -> None:
-    """What one put costs in stores of these sizes, in turns."""
-    writers = {keys: filled(folder / f"grown-{keys}.db", keys) for keys in sizes}
+def growth(directory: Path, sizes: tuple[int, ...]) -> None:
+    """Print the put latency for stores of the given sizes."""
+    writers = {keys: create_store(directory / f"grown-{keys}.db", keys) for keys in sizes}
     for new in (False, True):
-        takers = {keys: puts(writer, keys, new=new) for keys, writer in writers.items()}
+        samplers = {keys: puts(writer, keys, new=new) for keys, writer in writers.items()}
         measured: dict[int, list[float]] = {keys: [] for keys in sizes}
         for _ in range(PUTS):
-            for keys, taker in takers.items():
-                measured[keys].append(next(taker))
+            for keys, sampler in samplers.items():
+                measured[keys].append(next(sampler))
         base = median(measured[sizes[0]])
         sys.stdout.write(f"put_record, {'a new key' if new else 'the next version of a key'}\n")
         for keys, times in measured.items():
@@ -216,11 +216,11 @@ def growth(folder: Path, sizes: tuple[int, ...]) -> None:
 
 
 def main(rounds: int = 5, keys: int = SIZES[-1]) -> None:
-    """Measure and print."""
-    with tempfile.TemporaryDirectory(prefix="tessera-records-") as folder:
-        rates(Path(folder), rounds)
-        growth(Path(folder), (SIZES[0], keys))
+    """Run both benchmarks."""
+    with tempfile.TemporaryDirectory(prefix="tessera-records-") as directory:
+        rates(Path(directory), rounds)
+        growth(Path(directory), (SIZES[0], keys))
 
 
 if __name__ == "__main__":
-    main(*(int(one) for one in sys.argv[1:3]))
+    main(*(int(argument) for argument in sys.argv[1:3]))

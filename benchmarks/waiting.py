@@ -1,4 +1,6 @@
-"""How soon a waiting claim has its task, and whether 1,000 of them cost a lease. For `benchmarks.http`."""
+"""Long-poll scenarios for `benchmarks.http`: wake-up latency, and lease expiries under 1,000 waiting
+claims.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +14,7 @@ HOLDERS = 20
 
 
 class Connection:
-    """One kept connection of a client that does as little as it can."""
+    """A minimal keep-alive HTTP connection."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, key: str) -> None:
         self._reader = reader
@@ -21,12 +23,12 @@ class Connection:
 
     @classmethod
     async def open(cls, url: str, key: str) -> Connection:
-        """Connect."""
+        """Open a connection to the service at `url`."""
         parts = urlsplit(url)
         return cls(*await asyncio.open_connection(parts.hostname, parts.port), key)
 
     async def post(self, path: str, **body: Any) -> tuple[int, Any]:
-        """Ask, and wait for the status and the value."""
+        """Send a POST and return the status and the parsed JSON body."""
         data = json.dumps(body).encode()
         self._writer.write(
             f"POST {path} HTTP/1.1\r\nhost: h\r\nauthorization: Bearer {self._key}\r\n"
@@ -41,34 +43,35 @@ class Connection:
         return status, json.loads(await self._reader.readexactly(length))
 
     def close(self) -> None:
-        """Hang up."""
+        """Close the connection."""
         self._writer.close()
 
 
 async def wake_ms(url: str, key: str, times: int) -> list[float]:
-    """Milliseconds from sending an enqueue to the waiting claim's answer, sorted; nothing else runs."""
-    asks, waits = await Connection.open(url, key), await Connection.open(url, key)
-    await asks.post("/v1/queues/define", name="wakes")
-    taken = []
+    """Return the sorted milliseconds from an enqueue to the waiting claim's response on an idle service."""
+    producer, consumer = await Connection.open(url, key), await Connection.open(url, key)
+    await producer.post("/v1/queues/define", name="wakes")
+    latencies = []
     for _ in range(times):
         waiting = asyncio.create_task(
-            waits.post("/v1/tasks/claim", queue="wakes", worker="w", wait_seconds=20)
+            consumer.post("/v1/tasks/claim", queue="wakes", worker="w", wait_seconds=20)
         )
-        await asyncio.sleep(0.01)  # until it waits
+        await asyncio.sleep(0.01)  # give the claim time to start waiting
         start = time.perf_counter()
-        enqueuing = asyncio.create_task(asks.post("/v1/tasks", queue="wakes", kind="k", brief={}))
+        enqueuing = asyncio.create_task(producer.post("/v1/tasks", queue="wakes", kind="k", brief={}))
         status, _ = await waiting
-        taken.append((time.perf_counter() - start) * 1e3)
+        latencies.append((time.perf_counter() - start) * 1e3)
         await enqueuing
         assert status == 200
-    asks.close()
-    waits.close()
-    return sorted(taken)
+    producer.close()
+    consumer.close()
+    return sorted(latencies)
 
 
 async def crowd(url: str, key: str, seconds: float = 4, waiting: int = 1_000, leases: int = 200) -> int:
-    """How many of so many leases lapse though each has a heartbeat a second, on a queue that forgives two,
-    while so many claims wait on it.
+    """Return the number of heartbeats rejected while `waiting` claims long-poll the same queue.
+
+    Each of `leases` leases gets one heartbeat per second and expires after two seconds without one.
     """
     beats = await Connection.open(url, key)
     await beats.post("/v1/queues/define", name="crowd", heartbeat_seconds=1, miss_limit=2, lease_seconds=600)
@@ -78,20 +81,20 @@ async def crowd(url: str, key: str, seconds: float = 4, waiting: int = 1_000, le
     while len(held) < leases:
         _, batch = await beats.post("/v1/tasks/claim-batch", queue="crowd", worker="w", limit=100)
         held += [lease["task_id"] for lease in batch["leases"]]
-    crowding = [asyncio.create_task(_wait(url, key, seconds + 1)) for _ in range(waiting)]
+    waiters = [asyncio.create_task(_wait(url, key, seconds + 1)) for _ in range(waiting)]
     holders = [
         asyncio.create_task(_beat(url, key, held[first::HOLDERS], seconds)) for first in range(HOLDERS)
     ]
     lapsed = sum(await asyncio.gather(*holders))
-    for task in crowding:
+    for task in waiters:
         task.cancel()
-    await asyncio.gather(*crowding, return_exceptions=True)
+    await asyncio.gather(*waiters, return_exceptions=True)
     beats.close()
     return lapsed
 
 
 async def _beat(url: str, key: str, held: list[str], seconds: float) -> int:
-    """Send each lease's heartbeat once a second; how many were refused."""
+    """Send a heartbeat for each lease once per second, and return the number rejected."""
     connection = await Connection.open(url, key)
     lapsed, end = 0, time.perf_counter() + seconds
     while (start := time.perf_counter()) < end:

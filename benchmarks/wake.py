@@ -1,6 +1,8 @@
-"""What the wake room promises of its speed: an answer to a send, text on a pane, a start with a full queue.
+"""Measure the wake service: send latency, delivery to a tmux pane, and start-up with a full queue.
 
-python -m benchmarks.wake [FOLDER]      (needs tmux; FOLDER says which disk is measured)
+python -m benchmarks.wake [DIRECTORY]
+
+Requires tmux. DIRECTORY selects the disk to measure.
 """
 
 from __future__ import annotations
@@ -21,20 +23,20 @@ QUEUED = 1_000
 
 
 def median(times: list[float]) -> float:
-    """The middle one, in milliseconds."""
+    """Return the median of `times`, converted from seconds to milliseconds."""
     return sorted(times)[len(times) // 2] * 1e3
 
 
-def timed(act: Callable[[], Any]) -> float:
-    """Seconds that something takes."""
+def timed(operation: Callable[[], Any]) -> float:
+    """Return the duration of one call in seconds."""
     begin = time.perf_counter()
-    act()
+    operation()
     return time.perf_counter() - begin
 
 
-def disk(folder: Path) -> float:
-    """One small write and fdatasync in that folder: the median in milliseconds."""
-    with open(folder / "probe", "wb", buffering=0) as file:
+def disk(directory: Path) -> float:
+    """Return the median milliseconds for a small write and fdatasync in the directory."""
+    with open(directory / "probe", "wb", buffering=0) as file:
 
         def once() -> None:
             file.write(b"x" * 4_096)
@@ -44,17 +46,17 @@ def disk(folder: Path) -> float:
 
 
 def sends(daemon: Daemon) -> float:
-    """From a send to its answer, one client, one connection each."""
+    """Return the median milliseconds for a send, with one client and a new connection each time."""
     daemon.register("file", {"path": str(daemon.folder / "out.txt")}, delivery_ack_mode="injected")
     numbers = iter(range(SENDS))
     return median([timed(lambda: daemon.send(f"s{next(numbers)}", "x" * 200)) for _ in range(SENDS)])
 
 
 def deliveries(daemon: Daemon, tmux: Tmux) -> float:
-    """From a send to the text submitted in a pane's application."""
+    """Return the median milliseconds from a send until the pane's application receives the text."""
     pane, log = tmux.composer()
-    words = ("attach", "--repo", "web", "--pane", pane, "--tmux-socket", tmux.socket, "--bracketed")
-    daemon.run(*words, "--ack-mode", "injected")
+    arguments = ("attach", "--repo", "web", "--pane", pane, "--tmux-socket", tmux.socket, "--bracketed")
+    daemon.run(*arguments, "--ack-mode", "injected")
     times = []
     for number in range(DELIVERIES):
 
@@ -64,16 +66,16 @@ def deliveries(daemon: Daemon, tmux: Tmux) -> float:
                 time.sleep(0.002)
 
         times.append(timed(once))
-        time.sleep(0.5)  # else the next one waits until this one is seen to have left the composer
+        time.sleep(0.5)  # otherwise the next send waits for this one to leave the composer
     return median(times)
 
 
 def full_start(daemon: Daemon, tmux: Tmux) -> float:
-    """From the start of a service with a full queue to the first text in its pane, process start included."""
+    """Return the milliseconds from launching a service with a full queue to its first delivery."""
     pane, log = tmux.composer()
-    words = ("attach", "--repo", "web", "--pane", pane, "--tmux-socket", tmux.socket, "--bracketed")
-    endpoint = daemon.run(*words, "--ack-mode", "injected", "--name", "full").stdout.strip()
-    tmux("copy-mode", "-t", pane)  # nothing is typed now: all of them wait
+    arguments = ("attach", "--repo", "web", "--pane", pane, "--tmux-socket", tmux.socket, "--bracketed")
+    endpoint = daemon.run(*arguments, "--ack-mode", "injected", "--name", "full").stdout.strip()
+    tmux("copy-mode", "-t", pane)  # copy mode blocks delivery, so the wakes queue up
     for number in range(QUEUED):
         daemon.send(f"q{number}", "x" * 200, target_repo="web", endpoint_id=endpoint)
     daemon.stop()
@@ -88,16 +90,16 @@ def full_start(daemon: Daemon, tmux: Tmux) -> float:
 
 
 def main() -> None:
-    """Measure on the disk of the folder that was named; print one line for each promise."""
-    place = sys.argv[1] if len(sys.argv) > 1 else None
-    with tempfile.TemporaryDirectory(prefix="tw", dir=place) as name:
-        folder = Path(name)
-        daemon, tmux = Daemon(folder), Tmux(folder)
+    """Print each measurement with its goal."""
+    parent = sys.argv[1] if len(sys.argv) > 1 else None
+    with tempfile.TemporaryDirectory(prefix="tw", dir=parent) as name:
+        directory = Path(name)
+        daemon, tmux = Daemon(directory), Tmux(directory)
         try:
-            sync = disk(folder)
+            sync = disk(directory)
             daemon.start()
             report("one fdatasync", sync, None)
-            report("send to answer", sends(daemon), 3 * sync + 2)
+            report("send to response", sends(daemon), 3 * sync + 2)
             report("send to text submitted in a pane", deliveries(daemon, tmux), 400)
             report(f"start with {QUEUED} queued to first text", full_start(daemon, tmux), 1_000)
         finally:
@@ -105,10 +107,10 @@ def main() -> None:
             tmux.close()
 
 
-def report(what: str, found: float, bound: float | None) -> None:
-    """One line."""
-    promised = "" if bound is None else f"   promised: {bound:.1f} ms"
-    sys.stdout.write(f"{what:44} median {found:7.2f} ms{promised}\n")
+def report(label: str, found: float, bound: float | None) -> None:
+    """Print one measurement and its goal, if it has one."""
+    goal = "" if bound is None else f"   goal: {bound:.1f} ms"
+    sys.stdout.write(f"{label:44} median {found:7.2f} ms{goal}\n")
 
 
 if __name__ == "__main__":

@@ -1,1 +1,1 @@
-"""Tessera beside other queues: `python -m benchmarks.peers`."""
+"""Compare Tessera with other queues: `python -m benchmarks.peers`."""

@@ -1,10 +1,10 @@
-"""Tessera beside other queues, in turns: take a job of 300 bytes and finish it, each at its most durable.
+"""Compare Tessera with other queues at claiming and finishing 300-byte jobs, at maximum durability.
 
     python -m benchmarks.peers [ROUNDS [NAME...]]
 
-`make bench-peers` installs what it needs. Each has 8 and 64 clients, on the same cores as its server. The
-disk's flushes for each pair show what "durable" comes to: they are few where clients share a sync, or nothing
-is synced.
+`make bench-peers` installs the dependencies. Each queue runs with 8 and with 64 clients, which share the
+server's cores. A pair is one claim and its completion. Few disk flushes per pair mean that clients share
+syncs, or that nothing is synced.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from statistics import median
 import apsw
 
 from benchmarks import plain, postgres, postgres_peers, postgres_plain
-from benchmarks.http import seen, served, wrk
+from benchmarks.http import read_results, served, wrk
 from benchmarks.peers import beanstalkd, bullmq, jetstream
 from benchmarks.peers.servers import JOBS, SECONDS, Measured, measured
 from benchmarks.queue import disk, fill
@@ -34,28 +34,28 @@ OURS = "Tessera"
 _servers = ExitStack()
 
 
-def tessera(folder: Path, clients: int) -> Measured:
-    """The service on SQLite, over HTTP."""
-    fill(folder / "store.db", JOBS)
-    with served(folder / "store.db") as service:
-        return measured(lambda: seen(wrk(service, clients, SECONDS), 0).rate / 2)
+def tessera(directory: Path, clients: int) -> Measured:
+    """Measure Tessera's service on SQLite over HTTP."""
+    fill(directory / "store.db", JOBS)
+    with served(directory / "store.db") as service:
+        return measured(lambda: read_results(wrk(service, clients, SECONDS), 0).rate / 2)
 
 
-def plain_sqlite(folder: Path, clients: int) -> Measured:
-    """Threads on one file, without a server."""
-    plain.fill(folder / "plain.db", JOBS)
-    return measured(lambda: plain.threads(folder / "plain.db", SECONDS, clients) / SECONDS)
+def plain_sqlite(directory: Path, clients: int) -> Measured:
+    """Measure the plain SQLite baseline, with threads on one file and no server."""
+    plain.fill(directory / "plain.db", JOBS)
+    return measured(lambda: plain.threads(directory / "plain.db", SECONDS, clients) / SECONDS)
 
 
-def plain_postgres(folder: Path, clients: int) -> Measured:
-    """Threads with a connection each."""
+def plain_postgres(directory: Path, clients: int) -> Measured:
+    """Measure the plain PostgreSQL baseline, with one connection per thread."""
     with database(_postgres()) as dsn:
         postgres_plain.fill(dsn, JOBS)
         return measured(lambda: postgres_plain.callers(dsn, SECONDS, clients) / SECONDS)
 
 
-def on_postgres(name: str, folder: Path, clients: int) -> Measured:
-    """A queue with its own workers."""
+def on_postgres(name: str, directory: Path, clients: int) -> Measured:
+    """Measure a PostgreSQL queue library using its own workers."""
     return Measured(postgres_peers.measure_one(name, _postgres(), SECONDS, clients))
 
 
@@ -85,9 +85,9 @@ QUEUES: dict[str, tuple[Callable[[Path, int], Measured], Callable[[], str]]] = {
 
 
 def main(rounds: str = "7", *names: str) -> None:
-    """Measure in turns, then print the medians and Tessera's ratio to each."""
+    """Run the rounds, then print the medians and Tessera's ratio to each queue."""
     if unknown := set(names) - set(QUEUES):
-        sys.exit(f"not among {', '.join(QUEUES)}: {', '.join(unknown)}")
+        sys.exit(f"unknown queue {', '.join(unknown)}: choose from {', '.join(QUEUES)}")
     about = {name: QUEUES[name][1]() for name in (OURS, *(names or QUEUES))}
     found: dict[tuple[str, int], list[Measured]] = defaultdict(list)
     syncs = []
@@ -95,23 +95,23 @@ def main(rounds: str = "7", *names: str) -> None:
         print(f"round {number} of {rounds}", file=sys.stderr)
         for name in about:
             for clients in CLIENTS:
-                with tempfile.TemporaryDirectory(prefix="tessera-peers-", dir=Path.cwd()) as folder:
-                    syncs.append(disk(Path(folder)))
-                    found[name, clients].append(QUEUES[name][0](Path(folder), clients))
-    rate = {key: median(one.rate for one in some) for key, some in found.items()}
-    print(f"{median(syncs):,.0f} syncs a second. Pairs a second, Tessera's by these, flushes a pair:")
+                with tempfile.TemporaryDirectory(prefix="tessera-peers-", dir=Path.cwd()) as directory:
+                    syncs.append(disk(Path(directory)))
+                    found[name, clients].append(QUEUES[name][0](Path(directory), clients))
+    rate = {key: median(result.rate for result in results) for key, results in found.items()}
+    print(f"{median(syncs):,.0f} syncs/s. Columns: pairs/s, Tessera / this queue, flushes per pair")
     print(f"{'':14}" + "".join(f"{f'{clients} clients':>23}" for clients in CLIENTS))
     for name, settings in about.items():
         cells = (_cell(found[name, clients], rate[OURS, clients]) for clients in CLIENTS)
         print(f"{name:14}{''.join(cells)}   {settings}")
     if "beanstalkd" in about:
         ratio = rate[OURS, 64] / rate["beanstalkd", 8]
-        print(f"Tessera with 64 by beanstalkd with 8: {ratio:.2f}   (at least 0.7)")
+        print(f"Tessera with 64 clients / beanstalkd with 8: {ratio:.2f}   (goal: at least 0.7)")
 
 
 def _cell(rounds: list[Measured], ours: float) -> str:
-    rate = median(one.rate for one in rounds)
-    flushes = "" if rounds[0].flushes is None else f"{median(one.flushes for one in rounds):.2f}"
+    rate = median(result.rate for result in rounds)
+    flushes = "" if rounds[0].flushes is None else f"{median(result.flushes for result in rounds):.2f}"
     return f"{rate:10,.0f}{ours / rate:7.2f}{flushes:>6}"
 
 

@@ -1,7 +1,8 @@
-// bullmq.cjs PORT fill JOBS BRIEF, or PORT work CONCURRENCY OUTPUT SECONDS, which prints jobs a second.
+// Usage: bullmq.cjs PORT fill JOBS BRIEF
+//        bullmq.cjs PORT work CONCURRENCY OUTPUT SECONDS   (prints jobs per second)
 const { Queue, Worker } = require("bullmq");
 
-const [port, what, number, text, seconds] = process.argv.slice(2);
+const [port, mode, number, text, seconds] = process.argv.slice(2);
 const connection = { host: "127.0.0.1", port: Number(port) };
 const value = JSON.parse(text);
 
@@ -22,4 +23,4 @@ function work() {
   );
 }
 
-what === "fill" ? fill() : work();
+mode === "fill" ? fill() : work();

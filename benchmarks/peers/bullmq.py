@@ -1,6 +1,4 @@
-"""BullMQ on Redis with every write synced. Its own worker hands in a result and takes the next job in one
-call.
-"""
+"""BullMQ on Redis with every write synced. Its worker finishes a job and fetches the next in one call."""
 
 from __future__ import annotations
 
@@ -17,13 +15,13 @@ MODULES = Path(sys.prefix, "peers", "node_modules")
 
 
 def about() -> str:
-    """Its version and settings."""
+    """Return the BullMQ and Redis versions and the durability settings."""
     own = json.loads((MODULES / "bullmq" / "package.json").read_text())["version"]
     return f"{own} on Redis {version('redis-server', '-v')}, appendfsync always"
 
 
-def measure(folder: Path, clients: int) -> Measured:
-    """One worker with so many jobs at once."""
+def measure(directory: Path, clients: int) -> Measured:
+    """Measure one worker with a concurrency of `clients`."""
     syncs = (
         "--appendonly",
         "yes",
@@ -34,11 +32,11 @@ def measure(folder: Path, clients: int) -> Measured:
         "--save",
         "",
     )
-    with server("redis-server", "--bind", HOST, "--port", "PORT", "--dir", folder, *syncs) as port:
+    with server("redis-server", "--bind", HOST, "--port", "PORT", "--dir", directory, *syncs) as port:
         _node(port, "fill", JOBS, plain.BRIEF)
         return measured(lambda: float(_node(port, "work", clients, plain.OUTPUT, SECONDS)))
 
 
-def _node(*words: object) -> str:
-    command = ["node", Path(__file__).with_suffix(".cjs"), *map(str, words)]
+def _node(*arguments: object) -> str:
+    command = ["node", Path(__file__).with_suffix(".cjs"), *map(str, arguments)]
     return subprocess.check_output(command, env={**os.environ, "NODE_PATH": str(MODULES)}, text=True)

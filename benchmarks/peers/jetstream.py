@@ -1,6 +1,4 @@
-"""NATS JetStream as a work queue in files. A pair is a pull of one message and a confirmed
-acknowledgement.
-"""
+"""NATS JetStream as a file-backed work queue. A pair is one pull and one confirmed acknowledgement."""
 
 from __future__ import annotations
 
@@ -20,24 +18,24 @@ _inboxes = (b"inbox%d" % number for number in itertools.count())
 
 
 def about() -> str:
-    """Its version and settings."""
+    """Return the server's version and durability settings."""
     syncs = "sync_interval: always" if _can_sync() else "NOT DURABLE: syncs need 2.10"
     return f"{version('nats-server', '-v')}, {syncs}"
 
 
-def measure(folder: Path, clients: int) -> Measured:
-    """It is filled without syncs, and started again with them."""
-    settings = folder / "nats.conf"
+def measure(directory: Path, clients: int) -> Measured:
+    """Fill the server without syncs, restart it with syncs, and measure it."""
+    settings = directory / "nats.conf"
     command = ("nats-server", "-a", HOST, "-p", "PORT", "-c", settings)
-    settings.write_text(f'jetstream {{ store_dir: "{folder}" }}')
+    settings.write_text(f'jetstream {{ store_dir: "{directory}" }}')
     with server(*command) as port:
-        _ask(port, b"$JS.API.STREAM.CREATE.jobs", json.dumps(STREAM))
+        _send(port, b"$JS.API.STREAM.CREATE.jobs", json.dumps(STREAM))
         for _ in range(JOBS // 1_000):
-            _ask(port, b"job", plain.BRIEF, times=1_000)
+            _send(port, b"job", plain.BRIEF, times=1_000)
     if _can_sync():
-        settings.write_text(f'jetstream {{ store_dir: "{folder}", sync_interval: always }}')
+        settings.write_text(f'jetstream {{ store_dir: "{directory}", sync_interval: always }}')
     with server(*command) as port:
-        _ask(port, b"$JS.API.CONSUMER.DURABLE.CREATE.jobs.w", json.dumps(CONSUMER))
+        _send(port, b"$JS.API.CONSUMER.DURABLE.CREATE.jobs.w", json.dumps(CONSUMER))
         return measured(lambda: pairs(port, clients, _client))
 
 
@@ -45,24 +43,24 @@ def _can_sync() -> bool:
     return tuple(map(int, version("nats-server", "-v").split("."))) >= (2, 10)
 
 
-def _ask(port: int, subject: bytes, text: str, times: int = 1) -> None:
+def _send(port: int, subject: bytes, text: str, times: int = 1) -> None:
     inbox = next(_inboxes)
-    with socket.create_connection((HOST, port)) as connection, connection.makefile("rb") as answers:
+    with socket.create_connection((HOST, port)) as connection, connection.makefile("rb") as responses:
         connection.sendall(_greeting(inbox) + _request(subject, inbox, text.encode()) * times)
         for _ in range(times):
-            _, said = _message(answers)
-            assert b'"error"' not in said, said
+            _, body = _message(responses)
+            assert b'"error"' not in body, body
 
 
-def _client(answers: BinaryIO) -> Generator[bytes, None, None]:
+def _client(responses: BinaryIO) -> Generator[bytes, None, None]:
     inbox = next(_inboxes)
     pull = _request(b"$JS.API.CONSUMER.MSG.NEXT.jobs.w", inbox, b"1")
-    answers.readline()  # the server speaks first
+    responses.readline()  # skip the server's INFO line
     yield _greeting(inbox) + pull
     while True:
-        reply_to, _ = _message(answers)
+        reply_to, _ = _message(responses)
         yield _request(reply_to, inbox, b"+ACK")
-        _message(answers)
+        _message(responses)
         yield pull
 
 
@@ -74,8 +72,8 @@ def _request(subject: bytes, inbox: bytes, body: bytes) -> bytes:
     return b"PUB %b %b %d\r\n%b\r\n" % (subject, inbox, len(body), body)
 
 
-def _message(answers: BinaryIO) -> tuple[bytes, bytes]:
-    """Where the next message is answered, and its body."""
-    while (words := answers.readline().split())[0] != b"MSG":
+def _message(responses: BinaryIO) -> tuple[bytes, bytes]:
+    """Read the next message and return its reply subject and body."""
+    while (words := responses.readline().split())[0] != b"MSG":
         assert words[0] in (b"INFO", b"PING"), words
-    return words[-2], answers.read(int(words[-1]) + 2)
+    return words[-2], responses.read(int(words[-1]) + 2)

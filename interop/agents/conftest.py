@@ -1,4 +1,4 @@
-"""The fixtures of the tests with agent programs."""
+"""Fixtures for tests that run real agent programs."""
 
 from tests.system.agents.conftest import home, model, shared_model, terminal
 

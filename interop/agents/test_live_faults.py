@@ -1,4 +1,4 @@
-"""A live session is cut off in the middle of a task: by `kill -9`, or by its budget."""
+"""Tests of a live session that is interrupted mid-task by `kill -9` or by its token budget."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.system.agents.scripts import Say, Steps, long_turn, say
 
 @pytest.fixture(params=["claude", "codex", "opencode"])
 def swarm(request: pytest.FixtureRequest) -> Iterator[Swarm]:
-    """One that is not up yet. At its end no process or worktree is left."""
+    """Yield a swarm that is not started yet. Afterwards, check that no process or worktree remains."""
     model = Model(say("Understood."))
     home = Home(model)
     home.env["TESSERA_PORT"] = "0"
@@ -28,7 +28,9 @@ def swarm(request: pytest.FixtureRequest) -> Iterator[Swarm]:
             store.define_queue("tasks", heartbeat_seconds=4, miss_limit=10, backoff_base_seconds=0)
             yield Swarm(home, store, request.param)
         home.run("tessera", "down")
-        assert [one.cmdline() for one in home.processes() if "TESSERA_WORKTREE" in one.environ()] == []
+        assert [
+            process.cmdline() for process in home.processes() if "TESSERA_WORKTREE" in process.environ()
+        ] == []
         assert list(home.project.glob(".tessera/worktrees/*")) == []
     finally:
         home.close()
@@ -36,11 +38,13 @@ def swarm(request: pytest.FixtureRequest) -> Iterator[Swarm]:
 
 
 def test_kills(swarm: Swarm) -> None:
-    """What was written stays on a branch, and the task lands once. The work goes on with those files, unless
-    the session itself has crashed.
+    """After a kill, written files survive on a branch and the task lands once.
+
+    The next attempt continues with those files, unless the session itself crashed.
     """
     home, end = swarm.home, threading.Event()
-    cut_off: dict[str, int] = {}  # attempts, by task: a busy program may not take the first one's wake
+    # task -> interrupted attempt; a busy agent may miss the first attempt's wake
+    cut_off: dict[str, int] = {}
 
     def script(name: str) -> Steps:
         attempt = swarm.store.task(name).attempts
@@ -56,7 +60,9 @@ def test_kills(swarm: Swarm) -> None:
         swarm.task(name, partial(script, name))
         swarm.until((swarm.folder / f"{name}.before").exists, "the session to be at work")
         top = psutil.Process(up.pid)
-        next(one for one in (top, *top.children(True)) if victim in " ".join(one.cmdline()[:5])).kill()
+        next(
+            process for process in (top, *top.children(True)) if victim in " ".join(process.cmdline()[:5])
+        ).kill()
         if name == "up":
             up.wait()
             up = home.start("tessera", "up")
@@ -68,8 +74,8 @@ def test_kills(swarm: Swarm) -> None:
     end.set()
 
 
-def test_a_turn_without_an_end(swarm: Swarm) -> None:
-    """At its budget the task waits for a person. After a yes it goes on with the files that were written."""
+def test_endless_turn_is_parked_at_its_budget(swarm: Swarm) -> None:
+    """A task that exceeds its budget is parked. Once approved, it continues with the files it wrote."""
     settings = swarm.home.project / "swarm.toml"
     settings.write_text(settings.read_text().replace("live = true", "task_tokens = 100\nlive = true", 1))
 
@@ -79,14 +85,14 @@ def test_a_turn_without_an_end(swarm: Swarm) -> None:
 
     swarm.task("one", endless)
     swarm.home.start("tessera", "up")
-    asked = swarm.until(lambda: swarm.store.task("one").park_reason, "the task to be parked")
-    assert asked == "May the agent spend more than 100 tokens on this task?"
+    question = swarm.until(lambda: swarm.store.task("one").park_reason, "the task to be parked")
+    assert question == "May the agent spend more than 100 tokens on this task?"
     assert swarm.store.costs("tasks").tokens >= 100
 
     swarm.home.model.script_for = lambda _: say("DONE")
 
     def landed() -> bool:
-        """A yes allows as much again, and this quick model may have spent several times that."""
+        """Approve each park until the task lands, since the fast mock model may exceed several budgets."""
         if swarm.store.task("one").park_reason:
             swarm.store.resume("one", "allow")
         return (swarm.home.project / "0.txt").exists()

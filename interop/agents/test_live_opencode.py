@@ -1,4 +1,4 @@
-"""A live session of opencode takes tasks."""
+"""Run the live session scenarios with opencode."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An open session of opencode is found, and takes a wake while nobody touches a key."""
+"""An open opencode session is discovered and receives a wake without any keyboard input."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ Terminals = Callable[..., Terminal]
 MESSAGE_ID = "m_0123456789abcdef"
 
 
-def test_opencode_that_nobody_has_touched(terminal: Terminals, home: Home, model: Model) -> None:
-    """The wake begins a conversation, which the terminal shows with the draft under it."""
+def test_wake_reaches_an_unused_opencode_session(terminal: Terminals, home: Home, model: Model) -> None:
+    """The wake starts a conversation, and the user's draft stays in the input box below it."""
     screen = terminal()
     screen.enter("opencode --port 0")
     screen.until(READY["opencode"])
@@ -27,7 +27,7 @@ def test_opencode_that_nobody_has_touched(terminal: Terminals, home: Home, model
     screen.until("half a thought")
     homes = [opencode.home_of(home.env)]
     [session] = until(
-        lambda: [one for one in opencode.find(homes) if one.status != "unknown"], "its server to answer"
+        lambda: [found for found in opencode.find(homes) if found.status != "unknown"], "its server to answer"
     )
     assert (session.folder, session.status, session.trouble) == (str(home.project), "idle", "")
     text = frame(MESSAGE_ID, "web", "The task pr-7 is ready.")

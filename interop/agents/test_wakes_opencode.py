@@ -1,4 +1,4 @@
-"""Wakes for opencode."""
+"""Run the wake scenarios with opencode."""
 
 from __future__ import annotations
 
@@ -6,6 +6,6 @@ from tests.system.agents.wake_scenes import Scenes
 
 
 class TestOpencode(Scenes):
-    """The scenes, with opencode."""
+    """The wake scenarios, run with opencode."""
 
     program = "opencode"

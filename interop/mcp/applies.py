@@ -1,4 +1,4 @@
-"""Which scenarios of the conformance suite apply to a service of seven tools, and why the others do not."""
+"""The MCP conformance scenarios that apply to Tessera, and the reasons why the others do not."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from typing import Final
 HANDSHAKE: Final = "2025-11-25"
 STATELESS: Final = "2026-07-28"
 
-_FIXTURE: Final = "wants a tool that servers have only for this suite"
-_NO_PROMPTS: Final = "there are no prompts"
-_NO_RESOURCES: Final = "there are no resources"
+_FIXTURE: Final = "requires a test-only tool"
+_NO_PROMPTS: Final = "Tessera has no prompts"
+_NO_RESOURCES: Final = "Tessera has no resources"
 
-# Revision -> scenario -> the checks in it that cannot pass here, each with the reason.
-APPLY: Final[dict[str, dict[str, dict[str, str]]]] = {
+# Revision -> scenario -> checks that are expected to fail, each with its reason.
+APPLICABLE: Final[dict[str, dict[str, dict[str, str]]]] = {
     HANDSHAKE: {"server-initialize": {}, "ping": {}, "tools-list": {}, "dns-rebinding-protection": {}},
     STATELESS: {
         "tools-list": {},
@@ -34,25 +34,25 @@ APPLY: Final[dict[str, dict[str, dict[str, str]]]] = {
     },
 }
 
-# The beginnings of the names of all others.
-DO_NOT: Final[dict[str, str]] = {
-    "completion-": "nothing is completed: arguments are the caller's own",
+# Name prefixes of the scenarios that do not apply, each with its reason.
+EXCLUDED: Final[dict[str, str]] = {
+    "completion-": "Tessera does not offer argument completion",
     "elicitation-": _FIXTURE,
     "http-custom-header-": _FIXTURE,
     "input-required-result-": _FIXTURE,
     "json-schema-": _FIXTURE,
-    "logging-": "the log belongs to the service's operator",
+    "logging-": "logs go to the service's operator, not to clients",
     "prompts-": _NO_PROMPTS,
     "resources-": _NO_RESOURCES,
     "sep-2164-": _NO_RESOURCES,
-    "sep-2640-": "an extension that is not offered: skills",
-    "server-session-lifecycle": "there are no sessions: each message stands alone",
-    "server-sse-polling": "there are no streams: each answer is one document",
-    "tasks-": "an extension that is not offered: a task here is Tessera's own",
+    "sep-2640-": "the skills extension is not supported",
+    "server-session-lifecycle": "the server is stateless and has no sessions",
+    "server-sse-polling": "responses are single JSON documents, not streams",
+    "tasks-": "the MCP tasks extension is not supported; Tessera's tasks are unrelated",
     "tools-call-": _FIXTURE,
 }
 
 
-def applies_not(scenario: str) -> bool:
-    """Whether there is a reason why a scenario does not apply."""
-    return any(scenario.startswith(beginning) for beginning in DO_NOT)
+def is_excluded(scenario: str) -> bool:
+    """Return True if the scenario is listed as not applicable."""
+    return any(scenario.startswith(prefix) for prefix in EXCLUDED)

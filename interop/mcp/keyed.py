@@ -1,4 +1,4 @@
-"""A service's `/mcp` for programs that cannot be given a key: a door on loopback that adds one."""
+"""A loopback proxy that adds an API key, for MCP clients that cannot send one."""
 
 from __future__ import annotations
 
@@ -10,52 +10,53 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from tests.service.running import HOST, Running
 
-_HOP = {"connection", "transfer-encoding", "content-length", "date", "server"}
+_SKIPPED_HEADERS = {"connection", "transfer-encoding", "content-length", "date", "server"}
 
 
 @contextmanager
 def keyed(service: Running, key: str) -> Iterator[str]:
-    """The URL of a door to the service's `/mcp`. What comes goes through as it is, the host's name too, and
-    so do the answers.
+    """Run a proxy for the service and yield its `/mcp` URL.
+
+    Apart from the added key, requests and responses are forwarded unchanged, including the Host header.
     """
 
-    class Door(BaseHTTPRequestHandler):
-        """Passes requests on."""
+    class ProxyHandler(BaseHTTPRequestHandler):
+        """A handler that forwards each request to the service."""
 
         protocol_version = "HTTP/1.1"
 
-        def _pass(self) -> None:
+        def _forward(self) -> None:
             body = self.rfile.read(int(self.headers.get("content-length") or 0))
-            onward = http.client.HTTPConnection(HOST, service.port, timeout=60)
-            onward.putrequest(self.command, self.path, skip_host=True, skip_accept_encoding=True)
+            upstream = http.client.HTTPConnection(HOST, service.port, timeout=60)
+            upstream.putrequest(self.command, self.path, skip_host=True, skip_accept_encoding=True)
             for name, value in self.headers.items():
-                if name.lower() not in _HOP:
-                    onward.putheader(name, value)
-            onward.putheader("authorization", f"Bearer {key}")
-            onward.putheader("content-length", str(len(body)))
-            onward.endheaders(body)
-            answer = onward.getresponse()
-            content = answer.read()
-            self.send_response(answer.status)
-            for name, value in answer.getheaders():
-                if name.lower() not in _HOP:
+                if name.lower() not in _SKIPPED_HEADERS:
+                    upstream.putheader(name, value)
+            upstream.putheader("authorization", f"Bearer {key}")
+            upstream.putheader("content-length", str(len(body)))
+            upstream.endheaders(body)
+            response = upstream.getresponse()
+            content = response.read()
+            self.send_response(response.status)
+            for name, value in response.getheaders():
+                if name.lower() not in _SKIPPED_HEADERS:
                     self.send_header(name, value)
             self.send_header("content-length", str(len(content)))
             self.end_headers()
             self.wfile.write(content)
-            onward.close()
+            upstream.close()
 
-        do_GET = do_POST = do_DELETE = do_OPTIONS = _pass
+        do_GET = do_POST = do_DELETE = do_OPTIONS = _forward
 
         def log_message(self, format: str, *args: object) -> None:
-            """Say nothing."""
+            """Suppress request logging."""
 
-    door = ThreadingHTTPServer((HOST, 0), Door)
-    thread = threading.Thread(target=door.serve_forever, daemon=True)
+    proxy = ThreadingHTTPServer((HOST, 0), ProxyHandler)
+    thread = threading.Thread(target=proxy.serve_forever, daemon=True)
     thread.start()
     try:
-        yield f"http://{HOST}:{door.server_address[1]}/mcp"
+        yield f"http://{HOST}:{proxy.server_address[1]}/mcp"
     finally:
-        door.shutdown()
-        door.server_close()
+        proxy.shutdown()
+        proxy.server_close()
         thread.join()

@@ -1,4 +1,4 @@
-"""The protocol's own conformance suite."""
+"""Run the official MCP conformance suite against the service."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from interop.mcp.applies import APPLY, applies_not
+from interop.mcp.applies import APPLICABLE, is_excluded
 from interop.mcp.conftest import Run
 from interop.mcp.keyed import keyed
 from tests.service.running import Running
@@ -20,31 +20,29 @@ SUITE = "conformance/dist/index.js"
 
 @pytest.fixture(scope="module")
 def url(service: Running) -> Iterator[str]:
-    """Where the suite finds the service, without a key."""
+    """Yield an MCP URL that needs no API key."""
     with keyed(service, service.admin) as url:
         yield url
 
 
 def test_every_scenario_is_accounted_for(run: Run) -> None:
-    """The suite has no scenario of these revisions, or of an extension, that nobody has decided about; and
-    those that are said to apply are there.
-    """
+    """Every scenario in the suite is listed as applicable or excluded, and every applicable one exists."""
     listed = run(SUITE, "list", "--server").stdout
     scenarios = {name: tags.split(",") for name, tags in re.findall(r"- ([\w-]+) \[(.*)\]", listed)}
 
     for name, tags in scenarios.items():
-        applies = {revision for revision, names in APPLY.items() if name in names}
-        assert applies or applies_not(name), name
+        applies = {revision for revision, names in APPLICABLE.items() if name in names}
+        assert applies or is_excluded(name), name
         assert applies <= set(tags), name
-    assert {name for names in APPLY.values() for name in names} <= scenarios.keys()
+    assert {name for names in APPLICABLE.values() for name in names} <= scenarios.keys()
 
 
 @pytest.mark.parametrize(
-    ("revision", "scenario"), [(revision, name) for revision, names in APPLY.items() for name in names]
+    ("revision", "scenario"), [(revision, name) for revision, names in APPLICABLE.items() for name in names]
 )
 def test_a_scenario_passes(run: Run, url: str, tmp_path: Path, revision: str, scenario: str) -> None:
-    """Of what applies every check passes, and exactly those fail that cannot be met here."""
-    ran = run(
+    """In an applicable scenario, only the checks that are listed as expected failures fail."""
+    process = run(
         SUITE,
         "server",
         "--url",
@@ -58,7 +56,7 @@ def test_a_scenario_passes(run: Run, url: str, tmp_path: Path, revision: str, sc
     )
     (results,) = tmp_path.rglob("checks.json")
     checks: list[dict[str, Any]] = json.loads(results.read_text())
-    failed = {one["id"]: one.get("errorMessage") for one in checks if one["status"] == "FAILURE"}
+    failed = {check["id"]: check.get("errorMessage") for check in checks if check["status"] == "FAILURE"}
 
-    assert failed.keys() == APPLY[revision][scenario].keys(), (failed, ran.stdout)
-    assert [one for one in checks if one["status"] == "SUCCESS"]
+    assert failed.keys() == APPLICABLE[revision][scenario].keys(), (failed, process.stdout)
+    assert [check for check in checks if check["status"] == "SUCCESS"]

@@ -1,4 +1,4 @@
-"""The inspector's command line, and with it the official client in TypeScript."""
+"""Test the service with the MCP inspector CLI, which uses the official TypeScript client."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from tests.service.tools import SEVEN
 INSPECTOR = "inspector/clients/launcher/build/index.js"
 
 
-def asked(run: Run, service: Running, method: str, *more: str, key: str | None = None) -> tuple[int, Any]:
-    """What the inspector's exit code is, and what it prints."""
-    ran = run(
+def inspect(run: Run, service: Running, method: str, *more: str, key: str | None = None) -> tuple[int, Any]:
+    """Run the inspector and return its exit code with its JSON output, or with its stderr."""
+    process = run(
         INSPECTOR,
         "--cli",
         f"http://{HOST}:{service.port}/mcp",
@@ -26,37 +26,39 @@ def asked(run: Run, service: Running, method: str, *more: str, key: str | None =
         method,
         *more,
     )
-    return ran.returncode, json.loads(ran.stdout) if ran.stdout.startswith("{") else ran.stderr
+    return process.returncode, json.loads(process.stdout) if process.stdout.startswith(
+        "{"
+    ) else process.stderr
 
 
-def tool(run: Run, service: Running, name: str, **given: Any) -> tuple[int, Any]:
-    """A tool's result."""
-    words = [word for field, value in given.items() for word in ("--tool-arg", f"{field}={value}")]
-    return asked(run, service, "tools/call", "--tool-name", name, *words)
+def tool(run: Run, service: Running, name: str, **arguments: Any) -> tuple[int, Any]:
+    """Call a tool and return the inspector's exit code and output."""
+    options = [word for field, value in arguments.items() for word in ("--tool-arg", f"{field}={value}")]
+    return inspect(run, service, "tools/call", "--tool-name", name, *options)
 
 
-def test_h04_it_finds_and_uses_the_tools(run: Run, service: Running) -> None:
-    """H04: it lists exactly the seven tools, claims a task, hands in its result, and is told of a refusal."""
+def test_h04_inspector_lists_and_calls_the_tools(run: Run, service: Running) -> None:
+    """H04: the inspector lists the seven tools, claims and submits a task, and reports an error result."""
     task_id = service.enqueue("q", brief={"do": "it"})
-    code, listed = asked(run, service, "tools/list")
-    assert (code, [one["name"] for one in listed["tools"]]) == (0, SEVEN)
+    code, listed = inspect(run, service, "tools/list")
+    assert (code, [entry["name"] for entry in listed["tools"]]) == (0, SEVEN)
 
     code, claimed = tool(run, service, "claim", queue="q", worker="w")
     lease = claimed["structuredContent"]["lease"]
     assert (code, lease["task_id"], lease["brief"]) == (0, task_id, {"do": "it"})
 
-    ended = {"task_id": task_id, "fencing_token": 1, "output": '{"a": 1}', "idempotency_key": "once"}
-    code, submitted = tool(run, service, "submit", **ended)
+    submission = {"task_id": task_id, "fencing_token": 1, "output": '{"a": 1}', "idempotency_key": "once"}
+    code, submitted = tool(run, service, "submit", **submission)
     assert (code, submitted["structuredContent"]["state"]) == (0, "done")
 
-    code, refused = tool(run, service, "heartbeat", task_id=task_id, fencing_token=1)
+    code, rejected = tool(run, service, "heartbeat", task_id=task_id, fencing_token=1)
     assert code != 0
-    assert json.loads(refused["content"][0]["text"])["code"] == "stale_lease"
+    assert json.loads(rejected["content"][0]["text"])["code"] == "stale_lease"
 
 
-def test_without_a_key_it_is_refused(run: Run, service: Running) -> None:
-    """A wrong key gets no list of tools."""
-    code, said = asked(run, service, "tools/list", key="tessera_of_nobody")
+def test_wrong_key_is_rejected(run: Run, service: Running) -> None:
+    """A wrong API key cannot list the tools."""
+    code, output = inspect(run, service, "tools/list", key="tessera_of_nobody")
 
     assert code != 0
-    assert "tools" not in said
+    assert "tools" not in output
